@@ -5,6 +5,7 @@ started is stopped, by its own process id, when the script ends, however it ends
 """
 
 import atexit
+import contextlib
 import fcntl
 import os
 import pathlib
@@ -460,11 +461,17 @@ def needs_file(path, package):
         install(package)
 
 
+@contextlib.contextmanager
+def one_at_a_time(name):
+    """Scripts may run side by side, and neither apt-get nor Maven waits for another one."""
+    with open(pathlib.Path(tempfile.gettempdir()) / f"raftline-{name}-{os.geteuid()}", "w") as turn:
+        fcntl.flock(turn, fcntl.LOCK_EX)
+        yield
+
+
 def install(package):
     as_root = [] if os.geteuid() == 0 else ["sudo"]
-    # Scripts may run side by side, and apt-get does not wait for another one.
-    with open(pathlib.Path(tempfile.gettempdir()) / f"raftline-installs-{os.geteuid()}", "w") as turn:
-        fcntl.flock(turn, fcntl.LOCK_EX)
+    with one_at_a_time("installs"):
         try:
             # A fresh machine has no lists of packages yet.
             subprocess.run([*as_root, "apt-get", "update", "-q"], check=True, stdout=sys.stderr)

@@ -6,7 +6,7 @@ import re
 import subprocess
 import time
 
-from harness import checked, needs_program
+from harness import checked, needs_program, one_at_a_time
 
 VERSION = os.environ.get("KAFKA_VERSION", "4.1.0")
 TOPICS = "org.apache.kafka.tools.TopicCommand"
@@ -26,40 +26,41 @@ API_VERSIONS = "org.apache.kafka.tools.BrokerApiVersionsCommand"
 CLASS_PATH_GOAL = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1:build-classpath"
 POM = """<project xmlns="http://maven.apache.org/POM/4.0.0">
 <modelVersion>4.0.0</modelVersion><groupId>none</groupId><artifactId>none</artifactId><version>1</version>
-<dependencies>
-<dependency><groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId><version>{0}</version></dependency>
-<dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>{0}</version></dependency>
-<dependency><groupId>org.slf4j</groupId><artifactId>slf4j-simple</artifactId><version>1.7.36</version></dependency>
-</dependencies></project>"""
+<dependencies>{}</dependencies></project>"""
+DEPENDENCY = "<dependency><groupId>{}</groupId><artifactId>{}</artifactId><version>{}</version></dependency>"
+LOGGER = "org.slf4j:slf4j-simple:1.7.36"
 ATTEMPTS = 3
+
+
+def fetched_class_path(directory, *artifacts):
+    """Has Maven download what is not there yet of each GROUP:ARTIFACT:VERSION; a download that breaks is tried again."""
+    needs_program("java", "default-jre-headless")
+    needs_program("mvn", "maven")
+    dependencies = "".join(DEPENDENCY.format(*artifact.split(":")) for artifact in (*artifacts, LOGGER))
+    (directory / "pom.xml").write_text(POM.format(dependencies))
+    command = ["mvn", "-q", "-B", CLASS_PATH_GOAL, "-Dmdep.outputFile=class-path"]
+    for attempt in range(1, ATTEMPTS + 1):
+        with one_at_a_time("maven"):
+            done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=600)
+        if done.returncode == 0:
+            return (directory / "class-path").read_text().strip()
+        print(f"Maven, attempt {attempt} of {ATTEMPTS}: {(done.stdout + done.stderr)[-500:]}", flush=True)
+        time.sleep(2 * attempt)  # whoever refused is not asked at once again
+    raise SystemExit(f"Maven cannot fetch {', '.join(artifacts)}")
 
 
 class Java:
     """The tools against one cluster."""
 
     def __init__(self, cluster):
-        needs_program("java", "default-jre-headless")
-        needs_program("mvn", "maven")
         self.cluster = cluster
-        self.class_path = self._class_path()
+        artifacts = [f"org.apache.kafka:{name}:{VERSION}" for name in ("kafka-tools", "kafka_2.13")]
+        self.class_path = fetched_class_path(cluster.directory, *artifacts)
         # The classes that a first run loaded, laid out for the next ones: these start in half the time.
         self.archive = cluster.directory / "classes.jsa"
         first = self.command(TOPICS, "--list")
         first.insert(1, f"-XX:ArchiveClassesAtExit={self.archive}")
         subprocess.run(first, capture_output=True, timeout=120)
-
-    def _class_path(self):
-        """Has Maven download what is not there yet; a download that breaks is tried again."""
-        directory = self.cluster.directory
-        (directory / "pom.xml").write_text(POM.format(VERSION))
-        command = ["mvn", "-q", "-B", CLASS_PATH_GOAL, "-Dmdep.outputFile=class-path"]
-        for attempt in range(1, ATTEMPTS + 1):
-            done = subprocess.run(command, cwd=directory, capture_output=True, text=True, timeout=600)
-            if done.returncode == 0:
-                return (directory / "class-path").read_text().strip()
-            print(f"Maven, attempt {attempt} of {ATTEMPTS}: {(done.stdout + done.stderr)[-500:]}", flush=True)
-            time.sleep(2 * attempt)  # whoever refused is not asked at once again
-        raise SystemExit(f"Maven cannot fetch Kafka's tools {VERSION}")
 
     def compiled(self, name):
         """The directory with the classes of a program of `java/`, compiled."""
