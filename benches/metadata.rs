@@ -93,6 +93,7 @@ fn config(shard: u32) -> ShardConfig {
         incarnation: Incarnation(1),
         boot: BootId(1),
         peers: vec![NodeId(1)],
+        joined: None,
         cluster_name: "bench".into(),
         cluster_id_seed: 1,
         seed: 1,

@@ -194,6 +194,35 @@ impl Admin {
         Ok(())
     }
 
+    /// Takes a broker, as [`Admin::overview`] tells it, out of the cluster for good: one without replicas, which ends then; or, if its disk is lost (`is_lost`), one that is
+    /// down. Its replicas are given up in that case, and made anew once it comes back with an empty data directory.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InvalidRequest`] says why it cannot go yet, and what to do.
+    pub async fn remove_broker(&self, broker: &api::BrokerInfo, is_lost: bool) -> Result<(), AdminError> {
+        let (node, incarnation) = (broker.node, broker.incarnation.clone());
+        let request = api::RemoveBrokerRequest { node, is_lost, incarnation };
+        self.ask(&format!("remove node {node}"), Whom::Coordinator, |mut stub| {
+            let request = request.clone();
+            async move { stub.remove_broker(request).await }
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Has so many brokers decide about the cluster's metadata: an odd number, and no more than there are.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InvalidRequest`] says what would do.
+    pub async fn count_voters(&self, wanted: u32) -> Result<(), AdminError> {
+        let request = api::CountVotersRequest { wanted };
+        self.ask("change who decides about the metadata", Whom::Coordinator, |mut stub| async move {
+            stub.count_voters(request).await
+        })
+        .await?;
+        Ok(())
+    }
+
     /// A topic's partitions, and all its configs with defaults and documentation.
     ///
     /// # Errors

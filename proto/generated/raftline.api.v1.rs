@@ -233,7 +233,7 @@ pub struct PartitionInfo {
     /// Its Raft group.
     #[prost(uint64, tag = "2")]
     pub group: u64,
-    /// Nodes, the preferred leader first.
+    /// Nodes, the preferred leader first. Those come last that have lost their replica, and get another one once they are back.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
     /// Who leads, as far as the answering broker knows.
@@ -374,6 +374,23 @@ pub struct ConfigEntry {
     pub is_default: bool,
     #[prost(string, tag = "5")]
     pub documentation: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveBrokerRequest {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// Its disk is lost: the replicas on it are given up, and made anew once the node comes back with an empty one. Else it must have none.
+    #[prost(bool, tag = "2")]
+    pub is_lost: bool,
+    /// The disk that it has, as BrokerInfo tells it: what is heard late, or twice, concerns no other one.
+    #[prost(string, tag = "3")]
+    pub incarnation: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountVotersRequest {
+    /// Odd, and no more than there are brokers.
+    #[prost(uint32, tag = "1")]
+    pub wanted: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinalizeUpgradeRequest {
@@ -1656,6 +1673,50 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "FinalizeUpgrade"));
             self.inner.unary(req, path, codec).await
         }
+        /// Takes a broker out of the cluster for good.
+        pub async fn remove_broker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RemoveBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/RemoveBroker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "RemoveBroker"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Says how many brokers decide about the cluster's metadata.
+        pub async fn count_voters(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CountVotersRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/CountVoters",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "CountVoters"));
+            self.inner.unary(req, path, codec).await
+        }
         /// The groups of all coordinators, by name.
         pub async fn list_consumer_groups(
             &mut self,
@@ -2129,6 +2190,16 @@ pub mod broker_server {
             tonic::Response<super::FinalizeUpgradeReply>,
             tonic::Status,
         >;
+        /// Takes a broker out of the cluster for good.
+        async fn remove_broker(
+            &self,
+            request: tonic::Request<super::RemoveBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        /// Says how many brokers decide about the cluster's metadata.
+        async fn count_voters(
+            &self,
+            request: tonic::Request<super::CountVotersRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
         /// The groups of all coordinators, by name.
         async fn list_consumer_groups(
             &self,
@@ -3003,6 +3074,96 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = FinalizeUpgradeSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/RemoveBroker" => {
+                    #[allow(non_camel_case_types)]
+                    struct RemoveBrokerSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::RemoveBrokerRequest>
+                    for RemoveBrokerSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RemoveBrokerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::remove_broker(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RemoveBrokerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/CountVoters" => {
+                    #[allow(non_camel_case_types)]
+                    struct CountVotersSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::CountVotersRequest>
+                    for CountVotersSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CountVotersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::count_voters(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CountVotersSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

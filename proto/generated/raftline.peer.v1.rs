@@ -6,7 +6,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -38,6 +38,13 @@ pub mod coordinate_request {
         PlacePartition(super::PlacePartition),
         #[prost(message, tag = "12")]
         SettlePartition(super::SettlePartition),
+        /// All three since feature level 6.
+        #[prost(message, tag = "13")]
+        AdmitBroker(super::AdmitBroker),
+        #[prost(message, tag = "14")]
+        RemoveBroker(super::RemoveBroker),
+        #[prost(message, tag = "15")]
+        CountVoters(super::CountVoters),
     }
 }
 /// Where a broker is.
@@ -142,6 +149,30 @@ pub struct SettlePartition {
     #[prost(uint64, tag = "5")]
     pub wish: u64,
 }
+/// A broker that knows nothing of the cluster is about to register.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmitBroker {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+}
+/// A broker is to be no part of the cluster any more.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RemoveBroker {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// Its disk is: the replicas on it are given up. Else it must have none.
+    #[prost(bool, tag = "2")]
+    pub is_lost: bool,
+    /// By this disk alone.
+    #[prost(uint64, tag = "3")]
+    pub incarnation: u64,
+}
+/// So many brokers are to vote in the coordinator group.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CountVoters {
+    #[prost(uint32, tag = "1")]
+    pub wanted: u32,
+}
 /// A block of them, for a broker to give away.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllocateProducerIds {}
@@ -243,7 +274,7 @@ pub struct SchemaReference {
 pub struct ConfirmMetadata {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CoordinateReply {
-    #[prost(oneof = "coordinate_reply::Outcome", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "coordinate_reply::Outcome", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub outcome: ::core::option::Option<coordinate_reply::Outcome>,
 }
 /// Nested message and enum types in `CoordinateReply`.
@@ -268,7 +299,26 @@ pub mod coordinate_reply {
         /// Everything is committed through this entry of the coordinator group.
         #[prost(uint64, tag = "7")]
         Through(u64),
+        #[prost(message, tag = "8")]
+        Admitted(super::Admitted),
     }
+}
+/// A broker may begin.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Admitted {
+    /// If the node was part of the cluster before: where that is now.
+    #[prost(message, optional, tag = "1")]
+    pub joined: ::core::option::Option<Joined>,
+}
+/// Where a cluster was when a node joined it that had been part of it before.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Joined {
+    /// The coordinator group's.
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// Its last entry that was applied.
+    #[prost(uint64, tag = "2")]
+    pub applied: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Done {}
@@ -1077,6 +1127,9 @@ pub struct DescribeMembersRequest {
     /// As configured.
     #[prost(string, tag = "1")]
     pub cluster_name: ::prost::alloc::string::String,
+    /// Who asks.
+    #[prost(uint32, tag = "2")]
+    pub node: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DescribeMembersReply {
@@ -1086,6 +1139,12 @@ pub struct DescribeMembersReply {
     /// All that have registered.
     #[prost(message, repeated, tag = "2")]
     pub brokers: ::prost::alloc::vec::Vec<RegisterBroker>,
+    /// What the cluster may write.
+    #[prost(uint32, tag = "3")]
+    pub feature_level: u32,
+    /// If the node that asks was part of the cluster before.
+    #[prost(message, optional, tag = "4")]
+    pub joined: ::core::option::Option<Joined>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadMetadataRequest {

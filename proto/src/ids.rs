@@ -215,6 +215,8 @@ pub struct Membership {
     /// While the voters change: those of before. Whatever needs a majority needs one of them as well (joint consensus). Sorted, with
     /// the same bound; as a rule empty.
     pub outgoing: alloc::vec::Vec<NodeId>,
+    /// Which of the wishes for the replicas that answers, if there are any: the group never goes back to an earlier one.
+    pub wish: u64,
 }
 
 impl Membership {

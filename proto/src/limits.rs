@@ -23,7 +23,7 @@ pub const TERM_MAX: u64 = i32::MAX as u64;
 pub const VOTERS_MAX: usize = 9;
 
 /// Replicas of one group, learners included.
-pub const REPLICAS_MAX: usize = 16;
+pub const REPLICAS_MAX: usize = 250;
 
 /// Kafka's bound on a topic name.
 pub const TOPIC_NAME_BYTES_MAX: usize = 249;
@@ -40,8 +40,8 @@ pub const TEXT_BYTES_MAX: usize = 1024;
 /// Kafka listeners of one broker.
 pub const KAFKA_LISTENERS_MAX: usize = 16;
 
-/// Brokers of one cluster.
-pub const BROKERS_MAX: usize = 1024;
+/// Brokers of one cluster: each has a copy of the metadata.
+pub const BROKERS_MAX: usize = 240;
 
 /// Metadata records of one coordinator entry.
 pub const METADATA_RECORDS_MAX: usize = 20_000;
@@ -75,3 +75,5 @@ const _: () = assert!(
     "every schema fits an entry"
 );
 const _: () = assert!(BATCH_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX);
+
+const _: () = assert!(BROKERS_MAX + VOTERS_MAX <= REPLICAS_MAX, "every broker copies the metadata");

@@ -51,6 +51,16 @@ pub enum MetadataRecord {
         /// In place of what was; the group is the same.
         partition: PartitionRecord,
     },
+    /// A broker is no part of the cluster any more, nor is its disk ever again. The replicas that it had are lost, and come back to the node
+    /// with its next disk. In snapshots it tells of a disk that went. Since level 6, as the next one.
+    BrokerRemoved { node: NodeId, incarnation: Incarnation },
+    /// Who is to vote in the coordinator group from here on.
+    CoordinatorVoters {
+        /// Ascending; one at least.
+        voters: Vec<NodeId>,
+        /// How many there shall be; zero if that was never said.
+        wanted: u32,
+    },
     /// All brokers know this feature level, and from here on the cluster may write what belongs to it. Since level 2.
     FeatureLevel {
         /// Higher than the last one.
@@ -137,6 +147,10 @@ pub struct ReplicaChanges {
     pub before: Vec<NodeId>,
     /// Of the replicas, those that go as soon as the group has settled without them.
     pub leaving: Vec<NodeId>,
+    /// Brokers that have lost their replica, and that the group has yet to settle without.
+    pub lost: Vec<NodeId>,
+    /// Where the replicas are to be again, in that order, once brokers that lost theirs are back; none if there is nothing to wait for.
+    pub returning: Vec<NodeId>,
     /// Brokers that ever had a replica and had to let it go.
     pub former: Vec<NodeId>,
     /// The group's term when it settled last.
@@ -151,6 +165,12 @@ impl PartitionRecord {
         let goes =
             |node: &NodeId| self.changes.as_ref().is_some_and(|changes| changes.leaving.contains(node));
         self.replicas.iter().copied().filter(move |node| !goes(node))
+    }
+
+    /// Brokers that have lost their replica, and get another one once they are back.
+    pub fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);
+        returning.iter().copied().filter(|node| !self.replicas.contains(node))
     }
 
     /// Who voted when its group began.

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! membership  u16 version, u8 voters, u32 each, u8 learners, u32 each          both ascending, disjoint
-//!             in version 2: u8 outgoing voters, u32 each                       ascending, one at least
+//!             in version 2: u8 outgoing voters, u32 each, u64 wish             ascending; not both empty and zero
 //! metadata    u16 version, u32 records, each: u8 tag and
 //!   1 Cluster          u128 id, text name, u32 feature level
 //!   2 Broker           u32 node, u64 incarnation, text grpc address
@@ -22,7 +22,10 @@
 //!  14 VersionRemoved   text subject, u32 version
 //!  15 SubjectConfigured text subject, configs
 //!  16 SchemaIds        text context, u32 next; in snapshots only
-//!  17 PartitionPlaced  u128 id, u32 partition, u64 group, u64 term, and five lists of brokers, each: u32 count, u32 each; since level 6
+//!  17 PartitionPlaced  u128 id, u32 partition, u64 group, u64 term, u64 wish, and seven lists of brokers, each: u32 count, u32 each; since
+//!                      level 6, as all that follow
+//!  18 BrokerRemoved    u32 node, u64 incarnation
+//!  19 CoordinatorVoters u32 how many are wanted or 0, u8 voters, u32 each
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -33,10 +36,13 @@
 //! There is one encoding of each value, so replicas that apply the same records hold the same bytes. A new tag needs a feature
 //! level that allows it (docs/decisions/0013), a change of one that is there a new tag.
 
+mod error;
 mod partitions;
 mod schemas;
 
-use crate::cursor::{CursorError, Reader, Writer};
+pub use error::PayloadError;
+
+use crate::cursor::{Reader, Writer};
 use crate::ids::{
     ClusterId, GroupId, Incarnation, Membership, NodeId, PartitionIndex, ProducerId, SchemaId, TopicId,
 };
@@ -47,14 +53,13 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use core::fmt;
 use partitions::{get_partitions, get_placed, put_partitions, put_placed};
 
 /// The layouts described above.
 pub const VERSION: u16 = 1;
 
-/// That of a membership whose voters are changing.
-const JOINT_VERSION: u16 = 2;
+/// That of a membership which has changed, or is changing.
+const CHANGED_VERSION: u16 = 2;
 
 /// Encodes a membership.
 ///
@@ -63,11 +68,13 @@ const JOINT_VERSION: u16 = 2;
 pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadError> {
     check_membership(membership)?;
     let mut writer = Writer::new();
-    writer.u16(if membership.is_joint() { JOINT_VERSION } else { VERSION });
+    let has_changed = membership.is_joint() || membership.wish > 0;
+    writer.u16(if has_changed { CHANGED_VERSION } else { VERSION });
     put_nodes(&mut writer, &membership.voters);
     put_nodes(&mut writer, &membership.learners);
-    if membership.is_joint() {
+    if has_changed {
         put_nodes(&mut writer, &membership.outgoing);
+        writer.u64(membership.wish);
     }
     Ok(writer.into_bytes())
 }
@@ -78,19 +85,20 @@ pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadErro
 /// Says what is malformed, unordered or over its bound.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
     let mut reader = Reader::new(bytes);
-    let is_joint = match reader.u16()? {
+    let has_changed = match reader.u16()? {
         VERSION => false,
-        JOINT_VERSION => true,
+        CHANGED_VERSION => true,
         found => return Err(PayloadError::Version { found }),
     };
     let voters = get_nodes(&mut reader)?;
     let learners = get_nodes(&mut reader)?;
-    let outgoing = if is_joint { get_nodes(&mut reader)? } else { Vec::new() };
+    let outgoing = if has_changed { get_nodes(&mut reader)? } else { Vec::new() };
+    let wish = if has_changed { reader.u64()? } else { 0 };
     reader.finish()?;
-    if is_joint && outgoing.is_empty() {
+    if has_changed && outgoing.is_empty() && wish == 0 {
         return Err(PayloadError::NoVoters);
     }
-    let membership = Membership { voters, learners, outgoing };
+    let membership = Membership { voters, learners, outgoing, wish };
     check_membership(&membership)?;
     Ok(membership)
 }
@@ -188,6 +196,16 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u32(index.0);
             put_placed(writer, partition)?;
         }
+        MetadataRecord::BrokerRemoved { node, incarnation } => {
+            writer.u8(TAG_BROKER_REMOVED);
+            writer.u32(node.0);
+            writer.u64(incarnation.0);
+        }
+        MetadataRecord::CoordinatorVoters { voters, wanted } => {
+            writer.u8(TAG_COORDINATOR_VOTERS);
+            writer.u32(*wanted);
+            put_voters(writer, voters)?;
+        }
         MetadataRecord::FeatureLevel { level } => {
             writer.u8(TAG_FEATURE_LEVEL);
             // As wide as what was the shortest record when it came.
@@ -274,6 +292,14 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             index: PartitionIndex(reader.u32()?),
             partition: get_placed(reader)?,
         },
+        TAG_BROKER_REMOVED => MetadataRecord::BrokerRemoved {
+            node: NodeId(reader.u32()?),
+            incarnation: Incarnation(reader.u64()?),
+        },
+        TAG_COORDINATOR_VOTERS => {
+            let wanted = reader.u32()?;
+            MetadataRecord::CoordinatorVoters { voters: get_voters(reader)?, wanted }
+        }
         TAG_FEATURE_LEVEL => {
             let level = reader.u64()?;
             let level = u32::try_from(level).map_err(|_| PayloadError::Limit {
@@ -412,6 +438,22 @@ fn get_nodes(reader: &mut Reader<'_>) -> Result<Vec<NodeId>, PayloadError> {
     (0..count).map(|_| Ok(NodeId(reader.u32()?))).collect()
 }
 
+fn put_voters(writer: &mut Writer, voters: &[NodeId]) -> Result<(), PayloadError> {
+    check_voters(voters)?;
+    put_nodes(writer, voters);
+    Ok(())
+}
+
+fn get_voters(reader: &mut Reader<'_>) -> Result<Vec<NodeId>, PayloadError> {
+    let voters = get_nodes(reader)?;
+    check_voters(&voters)?;
+    Ok(voters)
+}
+
+fn check_voters(voters: &[NodeId]) -> Result<(), PayloadError> {
+    check_membership(&Membership { voters: voters.to_vec(), ..Membership::default() })
+}
+
 fn put_text(
     writer: &mut Writer,
     what: &'static str,
@@ -436,7 +478,7 @@ fn check_version(reader: &mut Reader<'_>) -> Result<(), PayloadError> {
 }
 
 fn check_membership(membership: &Membership) -> Result<(), PayloadError> {
-    let Membership { voters, learners, outgoing } = membership;
+    let Membership { voters, learners, outgoing, wish: _ } = membership;
     at_most("voters", voters.len().max(outgoing.len()), limits::VOTERS_MAX)?;
     at_most("replicas", voters.len() + learners.len(), limits::REPLICAS_MAX)?;
     if voters.is_empty() {
@@ -477,6 +519,8 @@ const TAG_SUBJECT_VERSION_REMOVED: u8 = 14;
 const TAG_SUBJECT_CONFIGURED: u8 = 15;
 const TAG_SCHEMA_IDS: u8 = 16;
 const TAG_PARTITION_PLACED: u8 = 17;
+const TAG_BROKER_REMOVED: u8 = 18;
+const TAG_COORDINATOR_VOTERS: u8 = 19;
 
 /// The shortest record: a tag, an empty text and a `u32`.
 const RECORD_BYTES_MIN: usize = 7;
@@ -488,76 +532,3 @@ const PAIR_BYTES_MIN: usize = 4;
 const _: () = assert!(limits::REPLICAS_MAX <= u8::MAX as usize);
 const _: () = assert!(limits::TEXT_BYTES_MAX <= u16::MAX as usize);
 const _: () = assert!(limits::TOPIC_NAME_BYTES_MAX <= u16::MAX as usize);
-
-/// Why a value has no encoding, or bytes are not one.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PayloadError {
-    /// Written by a newer Raftline.
-    Version {
-        /// Its version; ours is [`VERSION`].
-        found: u16,
-    },
-    /// A record of a kind that this version does not know.
-    Tag { found: u8 },
-    /// A command of a kind that this version does not know.
-    Command { found: u8 },
-    /// A command that lets records go for a reason that this version does not know.
-    TrimReason { found: u8 },
-    /// A gap whose entries take other offsets than its header says, or no entries.
-    Gap {
-        /// What the header says.
-        expected: u64,
-        /// What its entries add up to.
-        found: u64,
-    },
-    /// Cut short, too long, or not made of the right types.
-    Malformed(CursorError),
-    /// Over one of the bounds in [`limits`].
-    Limit { what: &'static str, found: u64, max: u64 },
-    /// Not in ascending order, or with repeats.
-    Order { what: &'static str },
-    /// A membership that could never commit anything.
-    NoVoters,
-    /// A producer of whom nothing is known.
-    NoBatches { producer: ProducerId },
-}
-
-impl From<CursorError> for PayloadError {
-    fn from(error: CursorError) -> Self {
-        Self::Malformed(error)
-    }
-}
-
-impl fmt::Display for PayloadError {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Version { found } => write!(
-                formatter,
-                "payload version {found} is not known here, only version {VERSION} is: run a newer Raftline"
-            ),
-            Self::Tag { found } => {
-                write!(formatter, "metadata record {found} is not known here: run a newer Raftline")
-            }
-            Self::Command { found } => {
-                write!(formatter, "command {found} is not known here: run a newer Raftline")
-            }
-            Self::TrimReason { found } => {
-                write!(formatter, "reason {found} to let records go is not known here: run a newer Raftline")
-            }
-            Self::Gap { expected, found } => {
-                write!(formatter, "the entries of a gap of {expected} offsets take {found}")
-            }
-            Self::Malformed(error) => write!(formatter, "{error}"),
-            Self::Limit { what, found, max } => {
-                write!(formatter, "{found} {what} are over the bound of {max}")
-            }
-            Self::Order { what } => write!(formatter, "{what} are not in ascending order without repeats"),
-            Self::NoVoters => write!(formatter, "a membership needs at least one voter"),
-            Self::NoBatches { producer } => {
-                write!(formatter, "producer {producer} is listed without a batch")
-            }
-        }
-    }
-}
-
-impl core::error::Error for PayloadError {}

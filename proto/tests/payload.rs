@@ -16,7 +16,7 @@ use raftline_proto::time::Timestamp;
 
 fn membership(voters: &[u32], learners: &[u32]) -> Membership {
     let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect();
-    Membership { voters: nodes(voters), learners: nodes(learners), outgoing: Vec::new() }
+    Membership { voters: nodes(voters), learners: nodes(learners), ..Membership::default() }
 }
 
 fn noop(term: u64, index: u64) -> Vec<u8> {
@@ -88,6 +88,8 @@ fn a_partition_whose_replicas_move_is_as_the_layout_says() {
         first: vec![NodeId(1)],
         before: vec![NodeId(1)],
         leaving: vec![NodeId(1)],
+        lost: vec![NodeId(7)],
+        returning: vec![NodeId(7), NodeId(2)],
         former: Vec::new(),
         settled: Term(9),
         wish: 2,
@@ -102,7 +104,7 @@ fn a_partition_whose_replicas_move_is_as_the_layout_says() {
         index: PartitionIndex(4),
         partition: partition.clone(),
     };
-    let by_hand: [&[u8]; 12] = [
+    let by_hand: [&[u8]; 14] = [
         &[1, 0],       // version
         &[1, 0, 0, 0], // records
         &[17],         // partition placed
@@ -114,6 +116,8 @@ fn a_partition_whose_replicas_move_is_as_the_layout_says() {
         &[1, 0, 0, 0, 1, 0, 0, 0],
         &[1, 0, 0, 0, 1, 0, 0, 0],
         &[1, 0, 0, 0, 1, 0, 0, 0],
+        &[1, 0, 0, 0, 7, 0, 0, 0],
+        &[2, 0, 0, 0, 7, 0, 0, 0, 2, 0, 0, 0],
         &[0, 0, 0, 0],
     ];
     assert_eq!(payload::encode_metadata(std::slice::from_ref(&placed)).unwrap(), by_hand.concat());
@@ -134,16 +138,21 @@ fn a_membership_out_of_order_or_bounds_has_no_encoding() {
     assert_eq!(refused(&[1, 2], &[2]), PayloadError::Order { what: "voters and learners together" });
     let ten: Vec<u32> = (1..=10).collect();
     assert_eq!(refused(&ten, &[]), PayloadError::Limit { what: "voters", found: 10, max: 9 });
-    let learners: Vec<u32> = (20..36).collect();
-    assert_eq!(refused(&[1], &learners), PayloadError::Limit { what: "replicas", found: 17, max: 16 });
+    let learners: Vec<u32> = (20..270).collect();
+    assert_eq!(refused(&[1], &learners), PayloadError::Limit { what: "replicas", found: 251, max: 250 });
 }
 
 #[test]
 fn a_membership_whose_voters_change_names_both() {
     let joint = Membership { outgoing: vec![NodeId(1), NodeId(3)], ..membership(&[1, 2], &[3]) };
     let bytes = payload::encode_membership(&joint).unwrap();
-    let by_hand: [&[u8]; 4] =
-        [&[2, 0], &[2, 1, 0, 0, 0, 2, 0, 0, 0], &[1, 3, 0, 0, 0], &[2, 1, 0, 0, 0, 3, 0, 0, 0]];
+    let by_hand: [&[u8]; 5] = [
+        &[2, 0],
+        &[2, 1, 0, 0, 0, 2, 0, 0, 0],
+        &[1, 3, 0, 0, 0],
+        &[2, 1, 0, 0, 0, 3, 0, 0, 0],
+        &[0, 0, 0, 0, 0, 0, 0, 0],
+    ];
     assert_eq!(bytes, by_hand.concat());
     assert_eq!(payload::decode_membership(&bytes), Ok(joint.clone()));
     assert_eq!(joint.electors().collect::<Vec<_>>(), [1, 2, 3].map(NodeId));
@@ -154,9 +163,13 @@ fn a_membership_whose_voters_change_names_both() {
 fn a_malformed_membership_is_refused() {
     let refused = |bytes: &[u8]| payload::decode_membership(bytes).unwrap_err();
     assert_eq!(refused(&[3, 0, 1, 1, 0, 0, 0, 0]), PayloadError::Version { found: 3 });
-    assert_eq!(refused(&[2, 0, 1, 1, 0, 0, 0, 0, 0]), PayloadError::NoVoters, "there is a shorter form");
+    assert_eq!(
+        refused(&[2, 0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]),
+        PayloadError::NoVoters,
+        "there is a shorter form"
+    );
     assert_eq!(refused(&[1, 0, 0, 0]), PayloadError::NoVoters);
-    assert_eq!(refused(&[1, 0, 200]), PayloadError::Limit { what: "replicas", found: 200, max: 16 });
+    assert_eq!(refused(&[1, 0, 251]), PayloadError::Limit { what: "replicas", found: 251, max: 250 });
     assert_eq!(
         refused(&[1, 0, 1, 1, 0, 0, 0, 0, 77]),
         PayloadError::Malformed(CursorError::Trailing { bytes: 1 })
@@ -331,10 +344,10 @@ fn metadata_over_its_bounds_has_no_encoding() {
         refused(&added(vec![partition; 10_001])),
         PayloadError::Limit { what: "partitions", found: 10_001, max: 10_000 }
     );
-    let replicas = vec![NodeId(1); 17];
+    let replicas = vec![NodeId(1); 251];
     assert_eq!(
         refused(&added(vec![PartitionRecord { group: GroupId(1), replicas, changes: None }])),
-        PayloadError::Limit { what: "replicas", found: 17, max: 16 }
+        PayloadError::Limit { what: "replicas", found: 251, max: 250 }
     );
     let name = "n".repeat(250);
     let topic =

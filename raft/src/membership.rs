@@ -28,9 +28,12 @@ impl Raft {
     /// Who did not vote before first follows as a learner, and votes once it keeps up. So the group commits at any time with voters
     /// that have what it takes, and whoever was a member before, and forgot it, has learnt what it may not contradict.
     pub fn pursue(&mut self, now: Monotonic, target: &Membership, outputs: &mut Vec<Output>) -> Pursuit {
+        if self.settled_membership().is_none() {
+            return Pursuit::UnderWay;
+        }
         let current = self.log.membership();
-        let is_pending = self.log.membership_index() > self.commit || !self.knows_commit();
-        if is_pending || current.is_joint() {
+        if target.wish < current.wish {
+            // Somebody has known better before.
             return Pursuit::UnderWay;
         }
         if current == target {
@@ -48,7 +51,7 @@ impl Raft {
             leading.progress_mut(*node).is_some_and(|progress| progress.keeps_up(now, last, within))
         };
         let next = if learners != current.learners {
-            Membership { learners, ..Membership::of_voters(current.voters.clone()) }
+            Membership { learners, wish: target.wish, ..Membership::of_voters(current.voters.clone()) }
         } else if newcomers.iter().all(keep_up) {
             target.clone()
         } else {
@@ -57,6 +60,13 @@ impl Raft {
         // Refused while too much waits, or another one is to lead: then later.
         let _ = self.propose(now, HEADER_BYTES as u64, Some(next), outputs);
         Pursuit::UnderWay
+    }
+
+    /// The members, if this replica leads, they are committed, and nobody is on the way in or out.
+    #[must_use]
+    pub fn settled_membership(&self) -> Option<&Membership> {
+        let is_pending = self.log.membership_index() > self.commit || !self.knows_commit();
+        Some(self.log.membership()).filter(|current| !is_pending && !current.is_joint())
     }
 
     /// What to append on the way from the membership in force to `target`.

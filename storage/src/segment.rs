@@ -30,10 +30,10 @@
 //! 120  u64  tombstones_before  and lost the tombstones below this offset
 //! ```
 //!
-//! Where somebody else votes than when the group began, the header says so: 128 bytes more, before the entries.
+//! Where somebody else votes than when the group began, the header says so: 1152 bytes more, before the entries.
 //!
 //! ```text
-//!   0  u32  crc     CRC-32 of bytes 4..128
+//!   0  u32  crc     CRC-32 of bytes 4..1152
 //!   4  u32  length  of the membership
 //!   8       the membership in force before the first entry, as an entry's payload has it; then zeros
 //! ```
@@ -43,6 +43,7 @@
 use crate::error::HeaderError;
 use crate::index::SparseIndex;
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
+use raftline_proto::limits::{REPLICAS_MAX, VOTERS_MAX};
 use raftline_proto::time::Timestamp;
 
 /// The first 64 bytes of a segment.
@@ -105,8 +106,10 @@ pub const SEGMENT_HEADER_BYTES: u64 = 64;
 /// The same for a compacted segment.
 pub const COMPACTED_HEADER_BYTES: u64 = 128;
 
-/// How much more a membership takes.
-pub(crate) const MEMBERSHIP_BYTES: u64 = 128;
+/// How much more a membership takes: as many replicas as there may be, whose voters change.
+pub(crate) const MEMBERSHIP_BYTES: u64 = 1152;
+
+const _: () = assert!(8 + 13 + 4 * (REPLICAS_MAX + VOTERS_MAX) as u64 <= MEMBERSHIP_BYTES);
 
 /// The most that may stand before a segment's first entry: so much of a file is needed to read any header.
 pub const HEAD_BYTES_MAX: u64 = COMPACTED_HEADER_BYTES + MEMBERSHIP_BYTES;
@@ -466,7 +469,7 @@ mod tests {
             up_to: Index(90),
             next_offset: Offset(230),
             end_position: Position(9000),
-            end: 1128,
+            end: 2128,
             clean_through: Index(88),
             tombstones_before: Offset(150),
         };
@@ -498,9 +501,9 @@ mod tests {
     #[test]
     fn a_compacted_segment_counts_positions_from_its_end() {
         let header = compacted();
-        assert_eq!(header.position(1128), Position(9000));
-        assert_eq!(header.position(1028), Position(8900));
-        assert_eq!(header.position(0), Position(7872));
+        assert_eq!(header.position(2128), Position(9000));
+        assert_eq!(header.position(2028), Position(8900));
+        assert_eq!(header.position(0), Position(6872));
         // Packed anew it may be larger than what it stands for.
         let range = CompactedRange { end: 6000, ..compacted().compacted.unwrap() };
         let larger = SegmentHeader { compacted: Some(range), ..header };

@@ -16,6 +16,7 @@ use raftline_tests::idle::Idle;
 use raftline_tests::interrupted;
 use raftline_tests::mutations::judge::{self, Choice};
 use raftline_tests::sim::campaign::{self, OnBad, Summary};
+use raftline_tests::sim::plan::{Fault, Plan};
 use raftline_tests::sim::run::{self, Outcome, Story, Verdict};
 use raftline_tests::versions;
 
@@ -90,6 +91,9 @@ struct Sim {
     /// The first of them.
     #[arg(long, default_value_t = 0)]
     start: u64,
+    /// Pass over seeds whose runs lack this fault.
+    #[arg(long, value_name = "FAULT")]
+    with: Option<Fault>,
     /// Threads; each runs whole seeds.
     #[arg(long)]
     threads: Option<usize>,
@@ -290,13 +294,16 @@ fn many(sim: &Sim) -> ExitCode {
     let begun = wall_clock();
     let shown = std::sync::Mutex::new(begun);
     let seeds = sim.seeds;
-    let summary = campaign::campaign(sim.start..sim.start + seeds, threads, on_bad, |outcome, summary| {
+    let chosen = (sim.start..).filter(|seed| sim.with.is_none_or(|fault| Plan::draw(*seed).has(fault)));
+    let chosen = chosen.take(usize::try_from(seeds).unwrap_or(usize::MAX));
+    let summary = campaign::campaign(chosen, threads, on_bad, |outcome, summary| {
         progress(outcome, summary, seeds, begun, &shown);
     });
     print!("{summary}");
     let spent = begun.elapsed().as_secs_f64();
     println!("took {spent:.1} s, {:.1} seeds per second", f64_of(summary.seeds()) / spent);
-    match summary.complaint() {
+    // Chosen seeds need not reach every mark.
+    match summary.complaint().filter(|_| sim.with.is_none() || !summary.bad.is_empty()) {
         Some(complaint) => {
             println!("RED: {complaint}");
             ExitCode::FAILURE

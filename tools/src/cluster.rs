@@ -1,9 +1,10 @@
 //! `raftline cluster`: status, health ([`health`], of one broker `one`), nodes, upgrades ([`upgrade`]), replicas that go to a broker or leave it
-//! (`placing` says which, [`shifting`] moves them).
+//! (`placing` says which, [`shifting`] moves them), brokers that go for good (`removing`).
 
 pub mod health;
 mod one;
 mod placing;
+mod removing;
 pub mod shifting;
 pub mod upgrade;
 
@@ -64,6 +65,25 @@ pub enum ClusterCommand {
         /// Do not wait until it has none.
         #[arg(long)]
         no_wait: bool,
+    },
+    /// Take a broker out of the cluster for good: its replicas move to the others first, and its process ends.
+    Remove {
+        /// The broker's node id.
+        node: u32,
+    },
+    /// Give up a broker's lost data directory, and have its replicas made anew on an empty one: start the broker with that, before
+    /// or after.
+    Replace {
+        /// The broker's node id.
+        node: u32,
+        /// Do not wait until it has all its replicas again.
+        #[arg(long)]
+        no_wait: bool,
+    },
+    /// Have so many brokers decide about the cluster's metadata: 3 unless you say otherwise.
+    Voters {
+        /// An odd number, and no more than there are brokers.
+        count: u32,
     },
     /// Take back what is on its way to a broker, or from it.
     Cancel {
@@ -129,6 +149,18 @@ pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<Exi
         }
         ClusterCommand::Cancel { node } => {
             shifting::run(common, Shift::Cancel, node, false).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        ClusterCommand::Remove { node } => {
+            removing::remove(common, node).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        ClusterCommand::Replace { node, no_wait } => {
+            removing::replace(common, node, no_wait).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        ClusterCommand::Voters { count } => {
+            removing::count_voters(common, count).await?;
             return Ok(ExitCode::SUCCESS);
         }
         ClusterCommand::Health { broker: Some(node) } => return one::health(common, NodeId(node)).await,

@@ -40,6 +40,7 @@ pub enum Api {
     ListPartitionReassignments,
     OffsetDelete,
     DescribeCluster,
+    UnregisterBroker,
     ConsumerGroupHeartbeat,
     ConsumerGroupDescribe,
 }
@@ -61,7 +62,7 @@ struct Row {
 }
 
 #[rustfmt::skip]
-const TABLE: [Row; 35] = [
+const TABLE: [Row; 36] = [
     row(Api::Produce,                  0,  (0, 3, 13), 13, Some(9)),
     row(Api::Fetch,                    1,  (4, 4, 18), 18, Some(12)),
     row(Api::ListOffsets,              2,  (1, 1, 10), 10, Some(6)),
@@ -95,6 +96,7 @@ const TABLE: [Row; 35] = [
     row(Api::ListPartitionReassignments, 46, (0, 0, 0), 0, Some(0)),
     row(Api::OffsetDelete,             47, (0, 0, 0),   0, None),
     row(Api::DescribeCluster,          60, (0, 0, 2),   2, Some(0)),
+    row(Api::UnregisterBroker,         64, (0, 0, 0),   0, Some(0)),
     row(Api::ConsumerGroupHeartbeat,   68, (0, 0, 1),   1, Some(0)),
     row(Api::ConsumerGroupDescribe,    69, (0, 0, 1),   1, Some(0)),
 ];

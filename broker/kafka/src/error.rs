@@ -206,6 +206,8 @@ error_codes! {
     DuplicateResource = 92, "DUPLICATE_RESOURCE", Useless;
     /// The topic id is unknown here.
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", Allowed;
+    /// There is no such broker.
+    BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED", Useless;
     /// The topic's id is another than the one in the log.
     InconsistentTopicId = 103, "INCONSISTENT_TOPIC_ID", Allowed;
     /// No such transactional id.

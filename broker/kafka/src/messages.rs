@@ -79,6 +79,7 @@ macro_rules! messages {
                     | Self::ListPartitionReassignments(_)
                     | Self::OffsetDelete(_)
                     | Self::DescribeCluster(_)
+                    | Self::UnregisterBroker(_)
                     | Self::ConsumerGroupHeartbeat(_)
                     | Self::ConsumerGroupDescribe(_) => return None,
                 };
@@ -140,6 +141,7 @@ messages! {
         ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, LIST_PARTITION_REASSIGNMENTS;
     OffsetDelete: OffsetDeleteRequest, OffsetDeleteResponse, OFFSET_DELETE;
     DescribeCluster: DescribeClusterRequest, DescribeClusterResponse, DESCRIBE_CLUSTER;
+    UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerResponse, UNREGISTER_BROKER;
     ConsumerGroupHeartbeat:
         ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CONSUMER_GROUP_HEARTBEAT;
     ConsumerGroupDescribe:

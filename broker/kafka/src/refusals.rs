@@ -74,6 +74,9 @@ pub fn refuse(
         Body::DescribeCluster(_) => {
             call.encode(&m::DescribeClusterResponse::default().with_error_code(CLUSTER))?
         }
+        Body::UnregisterBroker(_) => {
+            call.encode(&m::UnregisterBrokerResponse::default().with_error_code(CLUSTER))?
+        }
     };
     Ok(vec![frame])
 }

@@ -333,6 +333,9 @@ const CREATE_PARTITIONS_ASSIGNMENT: Shape = Shape::of::<
 pub(crate) const DELETE_GROUPS: Shape =
     Shape::of::<m::DeleteGroupsRequest>("DeleteGroups", &[Field::texts("groups_names")]);
 
+pub(crate) const UNREGISTER_BROKER: Shape =
+    Shape::of::<m::UnregisterBrokerRequest>("UnregisterBroker", &[Field::i32("broker_id")]);
+
 pub(crate) const ELECT_LEADERS: Shape = Shape::of::<m::ElectLeadersRequest>(
     "ElectLeaders",
     &[

@@ -54,7 +54,7 @@ fn clients_of_every_version_read_the_answers() {
         CreateAclsResponse DeleteAclsResponse DescribeConfigsResponse AlterConfigsResponse
         DescribeLogDirsResponse CreatePartitionsResponse DeleteGroupsResponse IncrementalAlterConfigsResponse
         ElectLeadersResponse AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse
-        OffsetDeleteResponse DescribeClusterResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
+        OffsetDeleteResponse DescribeClusterResponse UnregisterBrokerResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
     );
     let by_hand = |api: &Api| !matches!(api, Api::Produce | Api::Fetch);
     let versions = |api: Api| usize::try_from(api.last_version() - api.first_version() + 1).expect("some");

@@ -36,7 +36,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
         ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup SyncGroup
         DescribeGroups ListGroups ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId
         OffsetForLeaderEpoch DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs CreatePartitions DeleteGroups
-        ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete DescribeCluster ConsumerGroupHeartbeat ConsumerGroupDescribe
+        ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete DescribeCluster UnregisterBroker ConsumerGroupHeartbeat ConsumerGroupDescribe
     );
     encoded.expect("what was decoded can be encoded");
     output.freeze()
@@ -132,7 +132,7 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
         ElectLeaders: ElectLeadersRequest
         AlterPartitionReassignments: AlterPartitionReassignmentsRequest
         ListPartitionReassignments: ListPartitionReassignmentsRequest
-        OffsetDelete: OffsetDeleteRequest DescribeCluster: DescribeClusterRequest
+        OffsetDelete: OffsetDeleteRequest DescribeCluster: DescribeClusterRequest UnregisterBroker: UnregisterBrokerRequest
         ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest ConsumerGroupDescribe: ConsumerGroupDescribeRequest
     }
 }

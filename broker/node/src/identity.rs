@@ -14,7 +14,8 @@ use crate::ballast;
 pub use error::IdentityError;
 use file::Facts;
 use parking_lot::Mutex;
-use raftline_proto::ids::{BootId, ClusterId, Incarnation, NodeId};
+use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId};
+use raftline_shard::config::Joined;
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use rustix::fs::{FlockOperation, flock};
 pub use start::{Outdated, Recorded, Start};
@@ -308,8 +309,11 @@ impl Identity {
     /// # Errors
     /// [`IdentityError::OtherMembers`].
     pub fn configure_members(&self, configured: BTreeSet<NodeId>) -> Result<(), IdentityError> {
-        let known = self.facts.lock().members.clone();
-        if !known.is_subset(&configured) {
+        let (known, gone) = {
+            let facts = self.facts.lock();
+            (facts.members.clone(), facts.gone.clone())
+        };
+        if known.difference(&configured).any(|node| !gone.contains(node)) {
             let directory = self.directory.clone();
             return Err(IdentityError::OtherMembers { directory, known, configured });
         }
@@ -323,7 +327,90 @@ impl Identity {
         !known.is_empty() && *self.members.get_or_init(|| known.clone()) == known
     }
 
-    /// The brokers that the cluster began with: the coordinator group's voters.
+    /// This broker joins a cluster that began with these, and was there then if its node was part of it before. On stable storage when this returns: whatever the directory
+    /// is started for next, it knows that its node may have been part of the cluster before.
+    ///
+    /// # Errors
+    /// An I/O error if it could not be written.
+    pub(crate) fn join(
+        &self,
+        founders: BTreeSet<NodeId>,
+        joined: Option<Joined>,
+    ) -> Result<(), IdentityError> {
+        if joined.is_some() {
+            self.replace(&self.lock.lock(), |facts| facts.joined = joined)?;
+        }
+        self.members.get_or_init(|| founders);
+        Ok(())
+    }
+
+    /// Where the cluster was then.
+    pub(crate) fn joined(&self) -> Option<Joined> {
+        self.facts.lock().joined
+    }
+
+    /// The cluster knows a node by this disk from now on, whichever it had; `None`: the node is no part of it any more. So the metadata say as
+    /// they were after the entry `through`; what is known by later ones stays. Blocks on the disk if that is news. Says whether it is, of a
+    /// node that was known otherwise.
+    ///
+    /// # Errors
+    /// An I/O error if it could not be written.
+    pub(crate) fn replace_peer(
+        &self,
+        node: NodeId,
+        disk: Option<Incarnation>,
+        through: Index,
+    ) -> Result<bool, IdentityError> {
+        let lock = self.lock.lock();
+        let (known, is_gone, disks_through) = {
+            let facts = self.facts.lock();
+            (facts.peers.get(&node).copied(), facts.gone.contains(&node), facts.disks_through)
+        };
+        // One that is met for the first time is known from then on.
+        let is_news = if disk.is_some() { is_gone || known.is_some() && known != disk } else { !is_gone };
+        if !is_news || through < disks_through {
+            return Ok(false);
+        }
+        self.heard.lock().remove(&node);
+        self.replace(&lock, |facts| {
+            facts.disks_through = through;
+            facts.peer_starts.remove(&node);
+            match disk {
+                Some(disk) => {
+                    facts.peers.insert(node, disk);
+                    facts.gone.remove(&node);
+                }
+                None => {
+                    facts.gone.insert(node);
+                }
+            }
+        })?;
+        Ok(true)
+    }
+
+    /// Where brokers are that are not configured: for a start that cannot ask who there is.
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
+        self.facts.lock().addresses.clone()
+    }
+
+    /// Keeps them, on stable storage when this returns. Blocks on the disk if there is news.
+    ///
+    /// # Errors
+    /// An I/O error if it could not be written.
+    pub(crate) fn keep_addresses(&self, addresses: BTreeMap<NodeId, String>) -> Result<(), IdentityError> {
+        let lock = self.lock.lock();
+        if self.addresses() == addresses {
+            return Ok(());
+        }
+        self.replace(&lock, |facts| facts.addresses = addresses)
+    }
+
+    /// Whether the node was part of the cluster and is not any more.
+    pub(crate) fn is_gone(&self, node: NodeId) -> bool {
+        self.facts.lock().gone.contains(&node)
+    }
+
+    /// The brokers that the cluster began with: the coordinator group's first voters.
     pub(crate) fn members(&self) -> Vec<NodeId> {
         self.members.get().into_iter().flatten().copied().collect()
     }
@@ -380,13 +467,17 @@ impl Identity {
                 facts.peer_starts.insert(peer, start);
             })?;
         }
-        self.heard(peer, start.recorded);
+        self.heard(peer, incarnation, start.recorded);
         Ok(if known.is_none() { Meeting::First } else { Meeting::Known })
     }
 
     /// A peer that was let in says how much its directory has put on record. Kept in memory: see
     /// [`Identity::keep_heard`].
-    pub fn heard(&self, peer: NodeId, recorded: u64) {
+    pub fn heard(&self, peer: NodeId, incarnation: Incarnation, recorded: u64) {
+        if self.peer(peer) != Some(incarnation) {
+            // It has another disk by now: this was on its way.
+            return;
+        }
         let mut heard = self.heard.lock();
         let known = heard.entry(peer).or_default();
         *known = recorded.max(*known);

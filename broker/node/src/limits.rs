@@ -123,6 +123,9 @@ pub const PEER_BULK_PING_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often a quiet connection is pinged.
 pub const PEER_PING_INTERVAL: Duration = Duration::from_secs(2);
 
+/// A node that hears of one that it does not know asks the others no more often who there is, and none of them for longer.
+pub const PEER_ASK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// A node that was refused for what it is, and let in by nobody for this long, stops.
 pub const PEER_REFUSED_GRACE: Duration = Duration::from_secs(2);
 

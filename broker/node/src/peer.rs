@@ -27,13 +27,16 @@ use crate::engine::view::NodeView;
 use crate::identity::{Identity, IdentityError};
 use crate::limits;
 use dial::Dialler;
-use handshake::Local;
+use forwarding::OtherBroker;
+use handshake::{Local, removed_disk};
 use known::KnownPeers;
 use raftline_proto::ids::{BootId, NodeId};
+use raftline_shard::coordinator::snapshots;
+use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -54,6 +57,8 @@ struct SharedPeers {
     let_in: AtomicBool,
     /// Why the last peer refused this node for what it is.
     refused: watch::Sender<Option<Unwanted>>,
+    /// Rung when a node calls that is not known here: it may have joined since this one has read the metadata.
+    stranger: Notify,
 }
 
 /// A peer refused this node for what it is.
@@ -80,9 +85,21 @@ impl Peers {
     #[must_use]
     pub fn new(identity: Arc<Identity>, boot: BootId, addresses: &BTreeMap<NodeId, String>) -> Self {
         let known = KnownPeers::new(identity.node(), addresses);
+        for node in addresses.keys().filter(|node| identity.is_gone(**node)) {
+            known.remove(*node);
+        }
+        for (node, address) in identity.addresses() {
+            known.remove(node);
+            known.add(node, &address);
+        }
         let local = Local { identity, boot, members: Arc::clone(&known) };
-        let shared =
-            SharedPeers { local, known, let_in: AtomicBool::new(false), refused: watch::Sender::new(None) };
+        let shared = SharedPeers {
+            local,
+            known,
+            let_in: AtomicBool::new(false),
+            refused: watch::Sender::new(None),
+            stranger: Notify::new(),
+        };
         Self { shared: Arc::new(shared) }
     }
 
@@ -199,25 +216,98 @@ impl SharedPeers {
             dialling.spawn(dialler(*peer).run());
         }
         let mut changes = view.changes();
-        let mut followed = None;
+        let (mut followed, mut told) = (None::<Arc<MetadataImage>>, None);
+        let mut asked = clock.monotonic();
         loop {
             changes.borrow_and_update();
-            let brokers = Arc::clone(&view.image().brokers);
-            if followed.as_ref().is_none_or(|known| !Arc::ptr_eq(known, &brokers)) {
-                for broker in brokers.values() {
-                    if self.known.add(broker.node, &broker.grpc_address).is_some() {
+            let image = told.take().unwrap_or_else(|| view.image());
+            let is_news = |known: &Arc<MetadataImage>| {
+                !Arc::ptr_eq(&known.brokers, &image.brokers) || !Arc::ptr_eq(&known.removed, &image.removed)
+            };
+            let is_older = followed.as_ref().is_some_and(|known| image.applied < known.applied);
+            if !is_older && followed.as_ref().is_none_or(is_news) && self.follow_disks(&image).await {
+                for broker in image.brokers.values() {
+                    if self.known.add(broker.node, &broker.grpc_address) {
                         tracing::info!(peer = %broker.node, address = broker.grpc_address, "another broker of the cluster");
                         pulse.tell(PulseEvent::Joined { peer: broker.node });
                         dialling.spawn(dialler(broker.node).run());
                     }
                 }
-                followed = Some(brokers);
+                followed = Some(image);
             }
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
                 Some(Err(ended)) = dialling.join_next() => std::panic::resume_unwind(ended.into_panic()),
+                () = self.stranger.notified() => if clock.monotonic() >= asked + limits::PEER_ASK_INTERVAL {
+                    told = self.ask_who_there_is(&view.image()).await;
+                    asked = clock.monotonic();
+                },
             }
         }
+    }
+
+    /// The metadata as the first other broker tells them that knows later ones. Whoever leads may be unknown here, and so be refused: then
+    /// this node's own copy never hears of it.
+    async fn ask_who_there_is(&self, known: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
+        for peer in self.known.all().values() {
+            let asked = async {
+                let broker =
+                    OtherBroker::connect(&peer.address(), self.local.identity.cluster_name()).await.ok()?;
+                let (applied, parts) = broker.read_metadata().await.ok()?;
+                let told = snapshots::restored(known, &parts).ok()?;
+                (applied > known.applied).then(|| Arc::new(MetadataImage { applied, ..told }))
+            };
+            if let Ok(Some(told)) = tokio::time::timeout(limits::PEER_ASK_INTERVAL, asked).await {
+                return Some(told);
+            }
+        }
+        None
+    }
+
+    /// Knows the brokers by the disks that they have now: on stable storage before any of these counts. Says whether that is done.
+    async fn follow_disks(self: &Arc<Self>, image: &Arc<MetadataImage>) -> bool {
+        let own = (self.local.identity.node(), self.local.identity.incarnation());
+        self.known.set_removed(&image.removed);
+        if image.removed.contains(&own) {
+            self.refuse_directory(removed_disk(own.0, own.1));
+        }
+        let disks = image.brokers.values().map(|broker| (broker.node, Some(broker.incarnation)));
+        let gone =
+            image.removed.iter().map(|(node, _)| *node).filter(|node| !image.brokers.contains_key(node));
+        for (node, disk) in disks.chain(gone.map(|node| (node, None))).filter(|(node, _)| *node != own.0) {
+            let shared = Arc::clone(self);
+            let through = image.applied;
+            let noted =
+                tokio::task::spawn_blocking(move || shared.local.identity.replace_peer(node, disk, through));
+            match noted.await {
+                Ok(Ok(true)) => self.known.remove(node),
+                Ok(Ok(false)) => {}
+                // The process stops.
+                Ok(Err(IdentityError::Released)) | Err(_) => return false,
+                Ok(Err(error)) => {
+                    tracing::warn!(%error, peer = %node, "that the node has another disk now could not be noted: tried again");
+                    return false;
+                }
+            }
+        }
+        let is_elsewhere = |node: NodeId| node != own.0 && !self.known.is_configured(node);
+        let addresses = image.brokers.values().filter(|broker| is_elsewhere(broker.node));
+        let addresses = addresses.map(|broker| (broker.node, broker.grpc_address.clone())).collect();
+        let shared = Arc::clone(self);
+        let kept = tokio::task::spawn_blocking(move || shared.local.identity.keep_addresses(addresses)).await;
+        matches!(kept, Ok(Ok(())))
+    }
+
+    /// No process starts on this node's directory any more, and this one ends.
+    fn refuse_directory(self: &Arc<Self>, message: String) {
+        let shared = Arc::clone(self);
+        // On the disk: not for this thread. The process ends only once it is noted.
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = shared.local.identity.note_refused(&message) {
+                tracing::error!(%error, "that this directory is not to be used any more could not be noted in it");
+            }
+            shared.refused.send_replace(Some(Unwanted { message, is_old_copy: true }));
+        });
     }
 
     /// Notes on the disk what was heard of the peers' directories.

@@ -117,17 +117,15 @@ pub async fn serve_behind(
     let identity = Arc::new(claim(&config)?);
     let boot = BootId(rand::random());
     let peers = Peers::new(Arc::clone(&identity), boot, &config.peers);
-    if !config.join.is_empty() {
-        tokio::select! {
-            learnt = joining::learn_members(&config, &identity, &peers) => learnt?,
-            () = asked.in_order.cancelled() => return Ok(()),
-        }
-    }
+    let joins = tokio::select! {
+        joins = joining::learn_members(&config, &identity, &peers) => joins?,
+        () = asked.in_order.cancelled() => return Ok(()),
+    };
     // Whoever reads it finds this process's address or none.
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     remove_addresses(&config);
 
-    let own = Own { identity: &identity, boot, clock };
+    let own = Own { identity: &identity, boot, clock, joins };
     let clock_note = ClockNote::read(&config.data_dir);
     let mut engine = start_engine(&config, own, &clock_note, &peers)?;
     // Before anybody hears of this node.
@@ -152,19 +150,14 @@ pub async fn serve_behind(
 }
 
 /// Takes the data directory, which no other process may have.
-fn claim(config: &Config) -> Result<Identity, ServeError> {
+fn claim(config: &Config) -> Result<Identity, IdentityError> {
     let drawn = Incarnation(rand::random());
-    let identity =
-        Identity::claim_even(&config.data_dir, config.node, &config.cluster_name, drawn, config.copies)?;
-    if config.join.is_empty() {
-        identity.configure_members(config.peers.keys().copied().collect())?;
-    }
-    Ok(identity)
+    Identity::claim_even(&config.data_dir, config.node, &config.cluster_name, drawn, config.copies)
 }
 
 fn start_engine(
     config: &Config,
-    Own { identity, boot, clock }: Own<'_>,
+    Own { identity, boot, clock, .. }: Own<'_>,
     clock_note: &ClockNote,
     peers: &Peers,
 ) -> Result<Engine, ServeError> {
@@ -225,6 +218,8 @@ struct Own<'a> {
     identity: &'a Arc<Identity>,
     boot: BootId,
     clock: Clock,
+    /// Whether the cluster began without this broker, or with another disk of it.
+    joins: bool,
 }
 
 /// Serves until asked to stop, then hands over and closes what was opened here; the engine is the caller's to stop.
@@ -251,9 +246,9 @@ async fn run(
     let listeners = listen(config).await?;
     let told = listeners.told();
     let addresses = Addresses { grpc: told.grpc.clone(), kafka: told.kafka.iter().cloned().collect() };
-    if !config.join.is_empty() && !engine.view().image().brokers.contains_key(&config.node) {
+    if own.joins && !engine.view().image().brokers.contains_key(&config.node) {
         tokio::select! {
-            registered = joining::register(config, own, peers, &addresses, engine.view()) => registered?,
+            registered = joining::register(config, own.identity, peers, &addresses, engine.view()) => registered?,
             () = asked.in_order.cancelled() => return Ok(()),
         }
     }
@@ -411,6 +406,7 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
         incarnation: identity.incarnation(),
         boot,
         peers: identity.members(),
+        joined: identity.joined(),
         cluster_name: config.cluster_name.clone(),
         cluster_id_seed,
         seed: rand::random(),

@@ -10,7 +10,8 @@ use raftline_broker::free_addresses::free_addresses;
 use raftline_broker::server;
 use raftline_broker::shutdown::Stop;
 use raftline_proto::api::fetch_request::From;
-use raftline_proto::api::{FetchRequest, MetadataRequest, MovePartitionRequest};
+use raftline_proto::api::{FetchRequest, MetadataRequest, MovePartitionRequest, NodeStatusRequest};
+use raftline_proto::ids::NodeId;
 use std::path::Path;
 
 /// A broker that joins by others at these addresses.
@@ -91,6 +92,54 @@ async fn a_lone_broker_gets_company() {
     let found = second.client.clone().metadata(MetadataRequest::default()).await.unwrap().into_inner();
     assert!(found.topics[0].partitions.iter().all(|partition| partition.replicas.len() == 3), "{found:?}");
     for broker in [second, third, first] {
+        broker.stop().await.unwrap();
+    }
+}
+
+/// Those that decide about the metadata by now are strangers to it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_was_away_hears_of_those_that_joined_meanwhile() {
+    let directory = tempfile::tempdir().unwrap();
+    let addresses = free_addresses(4).unwrap();
+    let config = |node: u32| match node {
+        1 => {
+            let data_dir = directory.path().join("n1");
+            configured(&[
+                "--dev",
+                "--data-dir",
+                data_dir.to_str().unwrap(),
+                "--grpc",
+                &addresses[0],
+                "--kafka",
+                ANY,
+            ])
+        }
+        _ => joining(directory.path(), node, &addresses[node as usize - 1], "dev", &[&addresses[0]]),
+    };
+    let first = Running::start(config(1)).await;
+    Running::start(config(2)).await.stop().await.unwrap();
+    let (third, fourth) = (Running::start(config(3)).await, Running::start(config(4)).await);
+    create(&mut fourth.client.clone(), "t", 1, &[]).await;
+    let decide = async {
+        loop {
+            let status =
+                first.client.clone().node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
+            if status.replicas.iter().any(|replica| replica.group == 0 && replica.voters == [1, 3, 4]) {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, decide).await.expect("three decide about the metadata");
+    // Now one of the others leads.
+    first.stop().await.unwrap();
+    create(&mut fourth.client.clone(), "u", 1, &[]).await;
+    let first = Running::start(config(1)).await;
+    // With --join it would ask who there is at its start.
+    let peers = [1, 2].map(|node| (NodeId(node), addresses[node as usize - 1].clone())).into();
+    let second = Running::start(Config { peers, join: Vec::new(), ..config(2) }).await;
+    leaders(&mut second.client.clone(), "u").await;
+    for broker in [second, first, third, fourth] {
         broker.stop().await.unwrap();
     }
 }

@@ -3,7 +3,7 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
-use raftline_proto::ids::{BootId, Incarnation, NodeId};
+use raftline_proto::ids::{BootId, Incarnation, Index, NodeId, Term};
 
 /// What a shard is told at its start.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,6 +19,8 @@ pub struct ShardConfig {
     pub boot: BootId,
     /// The brokers that the cluster began with, the same on every node: the coordinator group's voters.
     pub peers: Vec<NodeId>,
+    /// If this node came later, or with another disk.
+    pub joined: Option<Joined>,
     /// The cluster's configured name, for its first record.
     pub cluster_name: String,
     /// Drawn at the edge; becomes the cluster's id if this node is the coordinator's first leader.
@@ -36,11 +38,10 @@ pub struct ShardConfig {
 }
 
 impl ShardConfig {
-    /// The defaults as they apply to a cluster with so many brokers. Those that it begins with count though they have not registered yet: a topic
-    /// made while they start is refused for the moment, rather than left with too few replicas for good.
+    /// The defaults as they apply to a cluster with so many brokers.
     #[must_use]
-    pub fn topic_defaults(&self, registered: usize) -> TopicDefaults {
-        let nodes = u32::try_from(self.peers.len().max(registered)).unwrap_or(u32::MAX).max(1);
+    pub fn topic_defaults(&self, brokers: usize) -> TopicDefaults {
+        let nodes = u32::try_from(brokers).unwrap_or(u32::MAX).max(1);
         TopicDefaults { replication: self.defaults.replication.min(nodes), ..self.defaults }
     }
 
@@ -54,6 +55,7 @@ impl ShardConfig {
             incarnation: Incarnation(1),
             boot: BootId(1),
             peers: alloc::vec![node],
+            joined: None,
             cluster_name: String::from("test"),
             cluster_id_seed: 1,
             seed: 1,
@@ -63,6 +65,16 @@ impl ShardConfig {
             defaults: TopicDefaults::default(),
         }
     }
+}
+
+/// Where a cluster was when this node, which knew nothing, became part of it: it may have been before, with a disk that is lost, and the
+/// metadata of before that moment still tell so.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Joined {
+    /// The coordinator group's term.
+    pub term: Term,
+    /// The metadata as they were: no older ones count here.
+    pub applied: Index,
 }
 
 /// Every span of time that a shard decides by.

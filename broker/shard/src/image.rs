@@ -7,11 +7,11 @@ pub use schemas::Schemas;
 pub use topics::Topics;
 
 use crate::group_ranges::GroupRanges;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use raftline_proto::ids::{ClusterId, GroupId, Index, NodeId, ProducerId, Term, TopicId};
+use raftline_proto::ids::{ClusterId, GroupId, Incarnation, Index, NodeId, ProducerId, Term, TopicId};
 use raftline_proto::metadata::{BrokerRecord, PartitionRecord};
 
 /// The cluster after applying every metadata record through `applied`.
@@ -24,8 +24,12 @@ pub struct MetadataImage {
     pub cluster: Option<(ClusterId, String)>,
     /// What may be written.
     pub feature_level: u32,
-    /// Every broker that ever registered.
+    /// Every broker that has registered and is part of the cluster still.
     pub brokers: Arc<BTreeMap<NodeId, BrokerRecord>>,
+    /// The disks of those that are not any more.
+    pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
+    /// Who is to vote in the coordinator group, if that is not those that the cluster began with.
+    pub coordinators: Option<CoordinatorVoters>,
     /// Every topic.
     pub topics: Topics,
     /// The next group id to give out. Invariant: above every group ever used.
@@ -36,6 +40,33 @@ pub struct MetadataImage {
     pub next_producer: ProducerId,
     /// Every schema, and the subjects whose versions they are.
     pub schemas: Schemas,
+}
+
+/// Who is to vote in the coordinator group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CoordinatorVoters {
+    /// Ascending.
+    pub voters: Vec<NodeId>,
+    /// How many there shall be; zero if that was never said.
+    pub wanted: u32,
+}
+
+impl MetadataImage {
+    /// How many brokers there are. Those that the cluster begins with count though they have not registered yet: a topic made while they start is
+    /// refused for the moment, rather than left with too few replicas for good.
+    #[must_use]
+    pub fn brokers_expected(&self, founders: &[NodeId]) -> usize {
+        let is_expected = |node: &&NodeId| !self.brokers.contains_key(node) && !self.was_removed(**node);
+        self.brokers.len() + founders.iter().filter(is_expected).count()
+    }
+
+    /// Whether the node was a broker and is none now.
+    #[must_use]
+    pub fn was_removed(&self, node: NodeId) -> bool {
+        let first = (node, Incarnation::default());
+        !self.brokers.contains_key(&node)
+            && self.removed.range(first..).next().is_some_and(|(removed, _)| *removed == node)
+    }
 }
 
 /// A topic as the coordinator group has decided it.

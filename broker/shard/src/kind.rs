@@ -204,7 +204,10 @@ impl Kind {
     pub fn end_turn<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.compact_if_ready(context),
-            Self::Coordinator(coordinator) => coordinator.snapshot_if_due(context),
+            Self::Coordinator(coordinator) => {
+                coordinator.fill_quorum(context);
+                coordinator.snapshot_if_due(context);
+            }
         }
     }
 

@@ -69,6 +69,9 @@ pub const SCHEMAS_LEVEL: u32 = 5;
 /// From this level on the replicas of partitions can be moved.
 pub const MOVES_LEVEL: u32 = 6;
 
+/// So many brokers vote in the coordinator group, where there are as many and nobody wanted it otherwise.
+pub const COORDINATOR_VOTERS: usize = 3;
+
 /// Versions of one subject, those that are marked as deleted among them.
 pub const SUBJECT_VERSIONS_MAX: usize = 10_000;
 

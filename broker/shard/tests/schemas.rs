@@ -6,6 +6,7 @@ use raftline_proto::ids::{ClusterId, SchemaId};
 use raftline_proto::metadata::{MetadataRecord, Schema, SchemaReference};
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::coordinator::apply::apply;
+use raftline_shard::coordinator::brokers::Quorum;
 use raftline_shard::coordinator::plan::{Situation, plan};
 use raftline_shard::coordinator::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
@@ -52,7 +53,8 @@ impl World {
         let defaults = TopicDefaults::default();
         // Whoever copies schemas from another registry says which ids they have.
         let is_copied = matches!(change, SchemaChange::Register { id: Some(_), .. });
-        let situation = Situation { image: &self.image, alive: &alive, conditions: &conditions, defaults };
+        let (image, quorum) = (&self.image, Quorum::default());
+        let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
         let (records, reply) = plan(situation, &CoordinatorCommand::ChangeSchemas { judged, change })?;
         for record in &records {
             apply(&mut self.image, record).unwrap_or_else(|error| panic!("{record:?}: {error}"));

@@ -179,6 +179,14 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn remove_broker(&self, _: Request<api::RemoveBrokerRequest>) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn count_voters(&self, _: Request<api::CountVotersRequest>) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn describe_topic(&self, _: Request<DescribeTopicRequest>) -> Answer<DescribeTopicReply> {
         Err(Status::unimplemented("not in the mock"))
     }

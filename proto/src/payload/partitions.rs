@@ -43,8 +43,8 @@ pub(super) fn put_placed(writer: &mut Writer, partition: &PartitionRecord) -> Re
     writer.u64(partition.group.0);
     writer.u64(changes.settled.0);
     writer.u64(changes.wish);
-    let ReplicaChanges { first, before, leaving, former, settled: _, wish: _ } = changes;
-    for nodes in [&partition.replicas, first, before, leaving, former] {
+    let ReplicaChanges { first, before, leaving, lost, returning, former, settled: _, wish: _ } = changes;
+    for nodes in [&partition.replicas, first, before, leaving, lost, returning, former] {
         at_most("brokers of a partition", nodes.len(), limits::BROKERS_MAX)?;
         put_count(writer, nodes.len());
         nodes.iter().for_each(|node| writer.u32(node.0));
@@ -59,8 +59,10 @@ pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, Pay
         (0..count).map(|_| Ok(NodeId(reader.u32()?))).collect()
     };
     let replicas = nodes()?;
-    let (first, before, leaving, former) = (nodes()?, nodes()?, nodes()?, nodes()?);
-    let changes = Some(ReplicaChanges { first, before, leaving, former, settled, wish }.into());
+    let (first, before, leaving) = (nodes()?, nodes()?, nodes()?);
+    let (lost, returning, former) = (nodes()?, nodes()?, nodes()?);
+    let changes = ReplicaChanges { first, before, leaving, lost, returning, former, settled, wish };
+    let changes = Some(changes.into());
     Ok(PartitionRecord { group, replicas, changes })
 }
 

@@ -99,8 +99,9 @@ pub fn batch() -> impl Strategy<Value = bytes::Bytes> {
 
 pub fn membership() -> impl Strategy<Value = Membership> {
     let outgoing = prop_oneof![Just(BTreeSet::new()), btree_set(any::<u32>(), 1..10)];
-    let parts = (btree_set(any::<u32>(), 1..10), btree_set(any::<u32>(), 0..7), outgoing);
-    parts.prop_map(|(voters, learners, outgoing)| Membership {
+    let parts = (btree_set(any::<u32>(), 1..10), btree_set(any::<u32>(), 0..7), outgoing, 0..3_u64);
+    parts.prop_map(|(voters, learners, outgoing, wish)| Membership {
+        wish,
         learners: learners.difference(&voters).map(|node| NodeId(*node)).collect(),
         voters: voters.into_iter().map(NodeId).collect(),
         outgoing: outgoing.into_iter().map(NodeId).collect(),
@@ -160,10 +161,12 @@ fn partitions() -> impl Strategy<Value = Vec<PartitionRecord>> {
 /// One whose replicas were moved.
 fn placed() -> impl Strategy<Value = PartitionRecord> {
     let nodes = || vec(any::<u32>().prop_map(NodeId), 0..16);
-    let lists = (nodes(), nodes(), nodes(), nodes(), nodes());
-    (any::<(u64, u64)>(), lists).prop_map(|((group, settled), (replicas, first, before, leaving, former))| {
+    let lists = (nodes(), nodes(), nodes(), nodes(), nodes(), nodes(), nodes());
+    (any::<(u64, u64)>(), lists).prop_map(|((group, settled), lists)| {
+        let (replicas, first, before, leaving, lost, returning, former) = lists;
+        let settled = Term(settled);
         let changes =
-            ReplicaChanges { first, before, leaving, former, settled: Term(settled), wish: settled };
+            ReplicaChanges { first, before, leaving, lost, returning, former, settled, wish: settled.0 };
         PartitionRecord { group: GroupId(group), replicas, changes: Some(changes.into()) }
     })
 }
@@ -199,6 +202,13 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         (id(), partitions()).prop_map(|(id, partitions)| MetadataRecord::PartitionsAdded { id, partitions }),
         (id(), any::<u32>(), placed()).prop_map(|(id, index, partition)| {
             MetadataRecord::PartitionPlaced { id, index: PartitionIndex(index), partition }
+        }),
+        any::<(u32, u64)>().prop_map(|(node, incarnation)| MetadataRecord::BrokerRemoved {
+            node: NodeId(node),
+            incarnation: Incarnation(incarnation),
+        }),
+        (btree_set(any::<u32>().prop_map(NodeId), 1..9), any::<u32>()).prop_map(|(voters, wanted)| {
+            MetadataRecord::CoordinatorVoters { voters: voters.into_iter().collect(), wanted }
         }),
         any::<u64>().prop_map(|next| MetadataRecord::ProducerIds { next: ProducerId(next) }),
         any::<u32>().prop_map(|level| MetadataRecord::FeatureLevel { level }),

@@ -20,6 +20,8 @@ pub struct Placement {
     /// Those that ever went, and the term in which the group was settled last.
     pub former: BTreeSet<NodeId>,
     pub settled: Term,
+    /// Everything that was ever wanted, by the number of the wish. Nodes may know of an earlier one only.
+    pub wishes: Vec<BTreeSet<NodeId>>,
 }
 
 impl Placement {
@@ -55,7 +57,8 @@ impl World {
             self.checker.marks.changes += 1;
             let joining = before.joining.iter().chain(&coming).copied().collect();
             let leaving = held.difference(&wanted).copied().collect();
-            self.placement = Placement { leaving, joining, replicas: wanted, ..before };
+            let wishes = before.wishes.iter().cloned().chain([wanted.clone()]).collect();
+            self.placement = Placement { leaving, joining, replicas: wanted, wishes, ..before };
             for node in coming {
                 self.open(place(node));
             }
@@ -85,8 +88,14 @@ impl World {
         if self.faults.move_every_us.is_none() {
             return;
         }
-        let voters: Vec<NodeId> = self.placement.replicas.iter().copied().collect();
-        let target = Membership::of_voters(voters.clone());
+        let last = self.placement.wishes.len();
+        if self.calm || self.random.chance(300) {
+            self.nodes[node].wish = last;
+        }
+        let wish = self.nodes[node].wish;
+        let wanted = wish.checked_sub(1).map(|nth| &self.placement.wishes[nth]);
+        let Some(voters) = wanted.map(|wanted| wanted.iter().copied().collect::<Vec<_>>()) else { return };
+        let target = Membership { wish: wish as u64, ..Membership::of_voters(voters.clone()) };
         let (pursuit, done) = self.nodes[node].replica.pursue(Monotonic(self.now), &target);
         if !done.outputs.is_empty() {
             self.carry_on(node, done, 0);
@@ -94,13 +103,13 @@ impl World {
         if pursuit == Pursuit::Settled && !self.placement.is_settled() {
             let delay = self.random.below(5_000);
             let term = self.nodes[node].replica.raft.term();
-            self.after(delay, Happening::Settled { voters, term });
+            self.after(delay, Happening::Settled { wish, term });
         }
     }
 
-    /// The coordinator hears that these alone hold the group.
-    pub fn settled(&mut self, voters: &[NodeId], term: Term) {
-        if !self.placement.replicas.iter().eq(voters) {
+    /// The coordinator hears that this is done, and that nobody else holds the group.
+    pub fn settled(&mut self, wish: usize, term: Term) {
+        if wish != self.placement.wishes.len() {
             return;
         }
         self.placement.settled = self.placement.settled.max(term);

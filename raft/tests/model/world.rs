@@ -36,7 +36,7 @@ pub enum Happening {
     Transfer,
     Change,
     Move,
-    Settled { voters: Vec<NodeId>, term: Term },
+    Settled { wish: usize, term: Term },
 }
 
 pub struct Node {
@@ -46,6 +46,8 @@ pub struct Node {
     syncing: bool,
     /// Per peer: when it was last heard, its boot, whether it counts as up.
     pub heard: BTreeMap<usize, (u64, u64, bool)>,
+    /// How many wishes for the replicas it knows of.
+    pub wish: usize,
     /// The deadline that a wake-up is scheduled for.
     wake_at: Option<u64>,
 }
@@ -63,7 +65,7 @@ pub struct World {
     pub cut: BTreeSet<(usize, usize)>,
     /// When the last message of a link arrives, where they keep their order.
     arrivals: BTreeMap<(usize, usize), u64>,
-    calm: bool,
+    pub calm: bool,
     value: u64,
     verbose: bool,
     pub checker: Checker,
@@ -120,6 +122,7 @@ impl World {
                     boot: 0,
                     syncing: false,
                     heard: BTreeMap::new(),
+                    wish: 0,
                     wake_at: None,
                 }
             })
@@ -265,7 +268,7 @@ impl World {
             Happening::Transfer => self.transfer_one(),
             Happening::Change => self.change_members(),
             Happening::Move => self.move_replicas(),
-            Happening::Settled { voters, term } => self.settled(&voters, term),
+            Happening::Settled { wish, term } => self.settled(wish, term),
         }
     }
 

@@ -11,3 +11,4 @@ mod receivers;
 mod returning;
 mod roles;
 mod tested;
+mod wishes;

@@ -187,6 +187,7 @@ impl Stage {
             voters: (1..=voters).map(NodeId).collect(),
             learners: (voters + 1..=voters + learners).map(NodeId).collect(),
             outgoing: Vec::new(),
+            ..Membership::default()
         };
         for node in membership.all() {
             let mut config = Config::new(node, membership.clone(), u64::from(node.get()));

@@ -318,7 +318,8 @@ fn compaction_makes_a_log_smaller_and_merges_segments() {
     let mut rng = random(4);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 1500);
-    let (disk, mut log) = fresh(8000);
+    // Large beside their headers, which say who votes.
+    let (disk, mut log) = fresh(16_000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
     let (bytes, segments) = (log.bytes(), log.segment_count());

@@ -1,9 +1,7 @@
 //! Many seeds: run, counted, and judged together.
 
 use std::fmt;
-use std::ops::Range;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::marks::{Mark, Marks};
@@ -149,27 +147,24 @@ pub enum OnBad {
 /// Runs seeds on so many threads, each seed on one. `progress` sees every outcome as it comes.
 #[must_use]
 pub fn campaign(
-    seeds: Range<u64>,
+    seeds: impl Iterator<Item = u64> + Send,
     threads: usize,
     on_bad: OnBad,
     progress: impl Fn(&Outcome, &Summary) + Sync,
 ) -> Summary {
-    let next = AtomicU64::new(seeds.start);
+    let seeds = Mutex::new(seeds);
+    let next = || seeds.lock().expect("no holder of this lock panics").next();
     let summary = Mutex::new(Summary::default());
     std::thread::scope(|scope| {
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
-                        return;
-                    }
+                while let Some(seed) = next() {
                     let outcome = run_guarded(seed);
                     let mut summary = summary.lock().expect("no holder of this lock panics");
                     summary.add(&outcome);
                     progress(&outcome, &summary);
                     if on_bad == OnBad::Stop && !summary.bad.is_empty() {
-                        next.store(seeds.end, Ordering::Relaxed);
+                        return;
                     }
                 }
             });

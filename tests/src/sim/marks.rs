@@ -111,10 +111,12 @@ pub enum Mark {
     GroupCommitted,
     /// A node that joined later heard of the metadata.
     Joined,
+    /// A node came back with an empty disk, since its own was lost.
+    DiskReplaced,
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 53] = [
+pub const ALL: [Mark; 54] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -168,6 +170,7 @@ pub const ALL: [Mark; 53] = [
     Mark::GroupsRefused,
     Mark::GroupCommitted,
     Mark::Joined,
+    Mark::DiskReplaced,
 ];
 
 /// How often each mark was hit.

@@ -12,7 +12,7 @@ use raftline_broker::identity::{Copies, Start};
 use raftline_proto::ids::{BootId, GroupId, Incarnation, NodeId};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_shard::Shard;
-use raftline_shard::config::{ShardConfig, TopicDefaults};
+use raftline_shard::config::{Joined, ShardConfig, TopicDefaults};
 use raftline_shard::pulse::{Pulse, ShardVitals};
 use raftline_shard::types::{Effect, Event};
 use raftline_storage::{Disk, SimDisk, SyncPart};
@@ -59,6 +59,10 @@ pub struct Node {
     pub wrong: Option<WrongDisk>,
     /// What was durable on the right disk then.
     pub right_image: Option<SimDisk>,
+    /// What was durable on the disk that it had before, if that was lost.
+    pub former_image: Option<SimDisk>,
+    /// Where the cluster was when the node came back with an empty disk, if it did.
+    pub joined: Option<Joined>,
     /// No process starts until the right disk is there.
     pub is_barred: bool,
 }
@@ -201,6 +205,8 @@ impl Node {
             is_due_a_wrong_disk: false,
             wrong: None,
             right_image: None,
+            former_image: None,
+            joined: None,
             is_barred: false,
         }
     }
@@ -246,6 +252,7 @@ impl Node {
                 incarnation: self.incarnation,
                 boot,
                 peers: (1..=plan.founders).map(NodeId).collect(),
+                joined: self.joined,
                 cluster_name: "sim".to_owned(),
                 cluster_id_seed: u128::from(seed),
                 seed: seed ^ u64::from(number),

@@ -80,7 +80,7 @@ pub struct Disks {
 }
 
 /// Something that goes wrong.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Fault {
     /// A process dies; what it had written stays in the page cache.
     Kill,
@@ -116,6 +116,8 @@ pub enum Fault {
     Rot,
     /// A node comes back with a disk that was set back to an earlier moment, or lacks a part. Later it has the right one.
     WrongDisk,
+    /// A node's disk is lost, and it comes back with an empty one.
+    LostDisk,
     /// A process can open few files more for a while, or none.
     FewDescriptors,
 }
@@ -248,6 +250,7 @@ impl Plan {
         plan.draw_moving(&mut Random::from_seed(seed ^ 0x304e));
         plan.draw_preference(&mut Random::from_seed(seed ^ 0x9efe));
         plan.draw_joining(&mut Random::from_seed(seed ^ 0x7014));
+        plan.draw_lost_disks(&mut Random::from_seed(seed ^ 0x1057));
         plan
     }
 
@@ -573,7 +576,9 @@ mod tests {
     #[test]
     fn seeds_reach_every_fault_and_both_families() {
         let plans: Vec<Plan> = (0..200).map(Plan::draw).collect();
-        for fault in FAULTS.into_iter().chain([Fault::Rot, Fault::WrongDisk, Fault::FewDescriptors]) {
+        for fault in
+            FAULTS.into_iter().chain([Fault::Rot, Fault::WrongDisk, Fault::LostDisk, Fault::FewDescriptors])
+        {
             assert!(
                 plans.iter().any(|plan| plan.faults.iter().any(|(drawn, _)| *drawn == fault)),
                 "{fault:?}"

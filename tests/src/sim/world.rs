@@ -2,7 +2,7 @@
 //!
 //! In reading order: this file (what there is, what can happen), `turn` (a shard's turn and what comes out of it),
 //! `watch` and `report` (what the checkers are shown), `compacting`, `retaining`, `disks`, `rotting`, `swapping`,
-//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `users`, `requests`, `growing`, `ending`.
+//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `replacing`, `users`, `requests`, `growing`, `ending`.
 
 mod compacting;
 mod coordinating;
@@ -14,6 +14,7 @@ mod inquiries;
 mod links;
 mod port;
 mod pulse;
+mod replacing;
 mod report;
 mod requests;
 mod retaining;
@@ -64,6 +65,10 @@ pub struct World {
     torn: BTreeSet<(NodeId, GroupId)>,
     /// The node on which bytes of a group's log have gone bad. One for each group: its other replicas are sound.
     rotten: BTreeMap<GroupId, NodeId>,
+    /// When a node lost power last.
+    power_lost: Option<Monotonic>,
+    /// The node whose disk is lost, until it is back with another.
+    replacing: Option<NodeId>,
     /// Pairs that are trying to connect.
     dialling: BTreeSet<(NodeId, NodeId)>,
     /// When the faults ended; `None` before.
@@ -161,6 +166,8 @@ pub(super) enum Step {
     Growth,
     /// An operator puts a node's right disk in place.
     RightDisk(NodeId),
+    /// An operator looks how far the replacement of a lost disk is.
+    Replace,
     /// A process starts.
     Start(NodeId),
 }
@@ -192,6 +199,8 @@ impl World {
             durable: DurableLogs::default(),
             torn: BTreeSet::new(),
             rotten: BTreeMap::new(),
+            power_lost: None,
+            replacing: None,
             dialling: BTreeSet::new(),
             calm_since: None,
             rng,
@@ -268,6 +277,7 @@ impl World {
             Step::Descriptors(node, shortages) => self.lift_bound(node, shortages),
             Step::Growth => self.look_at_growth(),
             Step::RightDisk(node) => self.right_disk(node),
+            Step::Replace => self.replace(),
             Step::Start(node) => self.start(node),
         }
     }

@@ -224,8 +224,14 @@ fn out_of_sync(sight: &Sight) -> Vec<String> {
             lacking.entry(*node).or_default().push(place.clone());
         }
     }
-    let line =
-        |(node, places): (u32, Vec<String>)| format!("node {node} is not in sync in {}", named(&places));
+    let is_there = |node: u32| sight.nodes.contains_key(&node);
+    let line = |(node, places): (u32, Vec<String>)| match (is_there(node), named(&places)) {
+        (true, places) => format!("node {node} is not in sync in {places}"),
+        (false, places) => format!(
+            "{places} lack the replica that was lost with node {node}: start node {node} with an empty data directory, or give them to \
+             another (raftline partition move)"
+        ),
+    };
     lacking.into_iter().map(line).collect()
 }
 

@@ -7,7 +7,7 @@ use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::is_moving;
 use anyhow::{Context as _, bail};
 use raftline_client::Admin;
-use raftline_client::proto::api::{MetadataReply, PartitionInfo};
+use raftline_client::proto::api::{BrokerInfo, MetadataReply, PartitionInfo};
 use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
@@ -33,32 +33,49 @@ pub async fn run(common: &Common, shift: Shift, node: u32, no_wait: bool) -> any
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     formed(&metadata)?;
-    let Some(broker) = metadata.brokers.iter().find(|broker| broker.node == node) else {
-        let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
-        bail!("the cluster has no node {node}: its nodes are {}", output::nodes(&known));
-    };
+    let broker = find_broker(&metadata, node)?;
     let layout = Layout::of(&metadata);
     let (moves, said) = match shift {
         Shift::Add if !broker.alive => {
             bail!("node {node} does not answer: start it first, with --join if it is new")
         }
         Shift::Add => (layout.with_share(node), format!("node {node} has its share")),
-        Shift::Drain => {
-            let moves = layout.without(node).map_err(|stuck| {
-                let named = stuck.iter().take(NAMED).cloned().collect::<Vec<_>>().join(", ");
-                let more = stuck.len().saturating_sub(NAMED);
-                let more = if more == 0 { String::new() } else { format!(" and {more} more") };
-                anyhow::anyhow!(
-                    "nothing is moved: no other broker that answers can take the replicas of {named}{more}. Add a broker \
-                     (raftlined --join), or have fewer copies (raftline topic alter TOPIC --replication N)"
-                )
-            })?;
-            (moves, format!("node {node} has no replicas of partitions"))
-        }
+        Shift::Drain => (drained(&layout, node)?, format!("node {node} has no replicas of partitions")),
         Shift::Cancel => return cancel(common, &admin, &metadata, node).await,
     };
     let moved = carry_out(&admin, moves, no_wait).await?;
     tell(common, json!({ "node": node }), &moved, no_wait, &said)
+}
+
+/// The broker of this number.
+///
+/// # Errors
+/// There is none; names those that there are.
+pub fn find_broker(metadata: &MetadataReply, node: u32) -> anyhow::Result<&BrokerInfo> {
+    metadata.brokers.iter().find(|broker| broker.node == node).ok_or_else(|| {
+        let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
+        anyhow::anyhow!("the cluster has no node {node}: its nodes are {}", output::nodes(&known))
+    })
+}
+
+/// Moves all replicas from a broker, and says how many partitions that were.
+///
+/// # Errors
+/// What the cluster says; or the partitions that nobody else can take.
+pub async fn drain(admin: &Admin, metadata: &MetadataReply, node: u32) -> anyhow::Result<usize> {
+    Ok(carry_out(admin, drained(&Layout::of(metadata), node)?, false).await?.len())
+}
+
+fn drained(layout: &Layout, node: u32) -> anyhow::Result<Vec<Placed>> {
+    layout.clone().without(node).map_err(|stuck| {
+        let named = stuck.iter().take(NAMED).cloned().collect::<Vec<_>>().join(", ");
+        let more = stuck.len().saturating_sub(NAMED);
+        let more = if more == 0 { String::new() } else { format!(" and {more} more") };
+        anyhow::anyhow!(
+            "nothing is moved: no other broker that answers can take the replicas of {named}{more}. Add a broker \
+             (raftlined --join), or have fewer copies (raftline topic alter TOPIC --replication N)"
+        )
+    })
 }
 
 /// Has each partition of a topic copied to so many brokers.

@@ -3,6 +3,7 @@
 use raftline_broker::free_addresses::free_addresses;
 use raftline_tools::clock::monotonic;
 use serde_json::Value;
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -82,6 +83,21 @@ impl Three {
             .output()
             .expect("the binary runs");
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
+    }
+
+    /// Starts a command, with pipes for all that it reads and writes.
+    pub fn spawn(&self, arguments: &[&str]) -> Child {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
+        command.args(["--brokers", &self.addresses.join(",")]).args(arguments);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.spawn().expect("the binary runs")
+    }
+
+    /// Writes lines to a topic.
+    pub fn write(&self, topic: &str, lines: &str) {
+        let mut child = self.spawn(&["produce", topic]);
+        child.stdin.take().expect("piped").write_all(lines.as_bytes()).expect("it reads them");
+        assert!(child.wait().expect("ended").success());
     }
 
     /// What is wrong, once all of `named` is among it; and nothing else is, but for what names one of `beside`.

@@ -44,6 +44,7 @@ pub const EVERYTHING: Served = Served::new(&[
     Api::ListPartitionReassignments.advised(),
     Api::OffsetDelete.advised(),
     Api::DescribeCluster.advised(),
+    Api::UnregisterBroker.advised(),
     Api::ConsumerGroupHeartbeat.advised(),
     Api::ConsumerGroupDescribe.advised(),
 ]);

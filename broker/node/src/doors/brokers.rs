@@ -15,6 +15,7 @@ use raftline_proto::peer::{
 };
 use raftline_shard::coordinator::{levels, snapshots};
 use raftline_shard::limits::MOVES_LEVEL;
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
 use std::sync::Arc;
 use tokio_stream::Iter;
 use tonic::{Request, Response, Status};
@@ -92,7 +93,8 @@ impl Forwarding for ForwardingService {
         &self,
         request: Request<DescribeMembersRequest>,
     ) -> Result<Response<DescribeMembersReply>, Status> {
-        self.check(&request.into_inner().cluster_name)?;
+        let DescribeMembersRequest { cluster_name, node } = request.into_inner();
+        self.check(&cluster_name)?;
         let image = self.0.view.image();
         if image.cluster.is_none() {
             return Err(Status::unavailable(
@@ -103,9 +105,25 @@ impl Forwarding for ForwardingService {
             let why = levels::raise_first(MOVES_LEVEL, image.feature_level);
             return Err(Status::failed_precondition(format!("brokers cannot join yet: {why}")));
         }
+        let admit = CoordinatorCommand::AdmitBroker { node: NodeId(node) };
+        let joined = match self.0.cluster.execute(admit, None).await {
+            Ok(CoordinatorReply::Admitted(joined)) => joined,
+            Ok(_) => return Err(Status::internal("an answer to something else")),
+            Err(refused) => return Err(Status::unavailable(refused.text)),
+        };
+        let mut changes = self.0.view.changes();
+        while joined.is_some_and(|joined| self.0.view.image().applied < joined.applied) {
+            changes.changed().await.map_err(|_| Status::unavailable("the broker stops"))?;
+        }
+        let image = self.0.view.image();
         let founders = self.0.identity.members().iter().map(|node| node.0).collect();
         let brokers = image.brokers.values().map(|broker| coordinate::registration(broker.clone())).collect();
-        Ok(Response::new(DescribeMembersReply { founders, brokers }))
+        Ok(Response::new(DescribeMembersReply {
+            founders,
+            brokers,
+            feature_level: image.feature_level,
+            joined: joined.map(coordinate::put_joined),
+        }))
     }
 
     async fn read_metadata(

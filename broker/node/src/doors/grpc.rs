@@ -180,6 +180,22 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(Response::new(admin::finalize_upgrade(&self.0, request.into_inner(), deadline).await))
     }
 
+    async fn remove_broker(
+        &self,
+        request: Request<pb::RemoveBrokerRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        let deadline = context(&request)?.deadline;
+        Ok(Response::new(admin::remove_broker(&self.0, request.into_inner(), deadline).await))
+    }
+
+    async fn count_voters(
+        &self,
+        request: Request<pb::CountVotersRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        let deadline = context(&request)?.deadline;
+        Ok(Response::new(admin::count_voters(&self.0, request.into_inner(), deadline).await))
+    }
+
     async fn trust_clock(
         &self,
         _: Request<pb::TrustClockRequest>,

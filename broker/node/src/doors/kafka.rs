@@ -27,6 +27,7 @@ mod metadata;
 mod offsets;
 mod produce;
 mod reassignments;
+mod registrations;
 mod sessions;
 mod topics;
 

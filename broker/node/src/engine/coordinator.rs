@@ -71,6 +71,7 @@ impl Coordinator {
             command,
             CoordinatorCommand::AllocateProducerIds
                 | CoordinatorCommand::RegisterBroker(_)
+                | CoordinatorCommand::AdmitBroker { .. }
                 | CoordinatorCommand::SettlePartition { .. }
                 | CoordinatorCommand::ChangeSchemas { .. }
                 | CoordinatorCommand::ConfirmMetadata
@@ -106,12 +107,6 @@ impl Coordinator {
 }
 
 impl Refused {
-    /// Whether nothing was done, and whoever leads by now is to be asked.
-    #[must_use]
-    pub fn is_elsewhere(&self) -> bool {
-        self.reason == Reason::NotLeader
-    }
-
     /// Whether the same may be done if it is asked for again.
     #[must_use]
     pub const fn may_pass(&self) -> bool {
@@ -137,6 +132,9 @@ impl From<CoordinatorError> for Refused {
             CoordinatorError::NothingMoves { .. } => Reason::NothingMoves,
             CoordinatorError::InvalidAssignment { .. }
             | CoordinatorError::InvalidFeatureLevel { .. }
+            | CoordinatorError::InvalidRemoval { .. }
+            | CoordinatorError::InvalidVoters { .. }
+            | CoordinatorError::DiskRemoved { .. }
             | CoordinatorError::IncarnationMismatch { .. } => Reason::InvalidRequest,
             CoordinatorError::SchemasChanged => Reason::SchemasChanged,
             CoordinatorError::SchemaReferenced { .. } => Reason::SchemaReferenced,

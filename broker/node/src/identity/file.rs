@@ -24,14 +24,16 @@
 //! peer let its node in. `witnessed` says that a file `recorded` belongs to the directory. Format 1 had no `starts` and
 //! nothing of what follows it, format 2 not the last number of `peer-starts`, format 3 no `witnessed`. `feature-level` is what
 //! the cluster may write, `members` are its brokers; from level 2 on they are there, and the format is 5: a version that may not know
-//! the level refuses the directory.
+//! the level refuses the directory. `joined` says where the cluster was when this broker joined it, `gone` which of the members are no part
+//! of it any more, `addresses` where the brokers are that joined later; with one of them the format is 6.
 //!
 //! The checksum is the CRC-32 of the format (four bytes, little-endian; not in the formats before 3) and of everything after
 //! the first line. The file is replaced whole: temporary file, sync,
 //! rename, directory sync.
 
 use super::{IdentityError, Start, io_error};
-use raftline_proto::ids::{BootId, ClusterId, Incarnation, NodeId};
+use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
+use raftline_shard::config::Joined;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -52,6 +54,14 @@ pub(super) struct Facts {
     pub(super) feature_level: u32,
     /// The cluster's brokers; empty if they are not known.
     pub(super) members: BTreeSet<NodeId>,
+    /// Those of them that are no part of it any more.
+    pub(super) gone: BTreeSet<NodeId>,
+    /// The metadata by which a node was known to have another disk last, or none: no older ones say so.
+    pub(super) disks_through: Index,
+    /// Where brokers were registered last that were not configured.
+    pub(super) addresses: BTreeMap<NodeId, String>,
+    /// Where the cluster was when this node joined it.
+    pub(super) joined: Option<Joined>,
     pub(super) starts: u64,
     /// What a peer said when it refused this directory as an old copy.
     pub(super) refused: Option<String>,
@@ -105,6 +115,10 @@ impl Facts {
             cluster_id: None,
             feature_level: 1,
             members: BTreeSet::new(),
+            gone: BTreeSet::new(),
+            disks_through: Index::ZERO,
+            addresses: BTreeMap::new(),
+            joined: None,
             starts: 0,
             refused: None,
             shards: Vec::new(),
@@ -178,6 +192,11 @@ struct Layout {
     feature_level: Option<u32>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     members: Vec<u32>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    gone: Vec<u32>,
+    /// Term and index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    joined: Option<[u64; 2]>,
     #[serde(default)]
     starts: u64,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -192,6 +211,10 @@ struct Layout {
     inode: Option<String>,
     #[serde(default)]
     born: String,
+    #[serde(default, skip_serializing_if = "is_zero")]
+    disks_through: u64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    addresses: BTreeMap<String, String>,
     #[serde(default)]
     peers: BTreeMap<String, String>,
     #[serde(default)]
@@ -208,6 +231,7 @@ fn encode(facts: &Facts, birth: &Birth) -> Vec<u8> {
         (node.to_string(), format!("{number} {:016x} {recorded}", boot.0))
     });
     let peers = facts.peers.iter().map(|(node, incarnation)| (node.to_string(), incarnation.to_string()));
+    let addresses = facts.addresses.iter().map(|(node, address)| (node.to_string(), address.clone()));
     let layout = Layout {
         node: facts.node.0,
         incarnation: facts.incarnation.to_string(),
@@ -215,6 +239,9 @@ fn encode(facts: &Facts, birth: &Birth) -> Vec<u8> {
         cluster_id: facts.cluster_id.map(|id| id.to_string()),
         feature_level: (facts.feature_level > 1).then_some(facts.feature_level),
         members: facts.members.iter().map(|node| node.0).collect(),
+        gone: facts.gone.iter().map(|node| node.0).collect(),
+        disks_through: facts.disks_through.0,
+        joined: facts.joined.map(|joined| [joined.term.0, joined.applied.0]),
         starts: facts.starts,
         refused: facts.refused.clone(),
         shards: facts.shards.clone(),
@@ -222,12 +249,23 @@ fn encode(facts: &Facts, birth: &Birth) -> Vec<u8> {
         witnessed: facts.is_witnessed,
         inode: Some(birth.inode.clone()),
         born: birth.born.clone(),
+        addresses: addresses.collect(),
         peers: peers.collect(),
         peer_starts: peer_starts.collect(),
     };
     let body = toml::to_string(&layout).expect("texts and numbers are always TOML");
-    let format = if facts.feature_level > 1 { FORMAT } else { FORMAT_OF_LEVEL_1 };
+    let format = match facts {
+        Facts { joined: Some(_), .. } => FORMAT,
+        Facts { disks_through, addresses, .. } if disks_through.0 > 0 || !addresses.is_empty() => FORMAT,
+        Facts { feature_level: 0..=1, .. } => FORMAT_OF_LEVEL_1,
+        _ => FORMAT_OF_FOUNDERS,
+    };
     format!("{MAGIC}{format}, crc {:08x}\n{body}", checksum(format, &body)).into_bytes()
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "as serde calls it")]
+const fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 fn checksum(format: u32, body: &str) -> u32 {
@@ -259,6 +297,10 @@ fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
         let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is no number"))?;
         Ok((NodeId(node), hexadecimal(incarnation)?))
     });
+    let addresses = layout.addresses.into_iter().map(|(node, address)| {
+        let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is no number"))?;
+        Ok((NodeId(node), address))
+    });
     let peer_starts = layout.peer_starts.iter().map(|(node, last)| {
         let node: u32 = node.parse().map_err(|_| damaged("a peer's node id is no number"))?;
         let mut parts = last.split(' ');
@@ -284,6 +326,10 @@ fn decode(bytes: &[u8]) -> Result<(Facts, Option<Birth>), Flaw> {
         cluster_id,
         feature_level: layout.feature_level.unwrap_or(1),
         members: layout.members.into_iter().map(NodeId).collect(),
+        gone: layout.gone.into_iter().map(NodeId).collect(),
+        addresses: addresses.collect::<Result<_, Flaw>>()?,
+        disks_through: Index(layout.disks_through),
+        joined: layout.joined.map(|[term, applied]| Joined { term: Term(term), applied: Index(applied) }),
         starts: layout.starts,
         refused: layout.refused,
         shards: layout.shards,
@@ -309,7 +355,10 @@ pub(super) const NAME: &str = "identity";
 const MAGIC: &str = "raftline identity, format ";
 
 /// The newest format. Those before it are read.
-const FORMAT: u32 = 5;
+const FORMAT: u32 = 6;
+
+/// That of a broker that was there when the cluster began, as long as all others of those are.
+const FORMAT_OF_FOUNDERS: u32 = 5;
 
 /// What is written until the cluster's upgrade is finalized: the version before reads it.
 const FORMAT_OF_LEVEL_1: u32 = 4;

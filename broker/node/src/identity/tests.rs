@@ -1,5 +1,5 @@
 use super::*;
-use raftline_proto::ids::BootId;
+use raftline_proto::ids::{BootId, Term};
 
 const DISK: Incarnation = Incarnation(0xd15c);
 const START: Start = Start { number: 3, boot: BootId(0xb0), recorded: 40 };
@@ -160,14 +160,14 @@ fn a_peer_that_comes_with_less_than_it_told_is_known_as_an_older_one() {
     };
     let older = |known, found| Meeting::Older(Outdated::Recorded { known, found });
     assert_eq!(meet(&identity, 1, 40), Meeting::First);
-    identity.heard(NodeId(2), 90);
-    identity.heard(NodeId(2), 70);
+    identity.heard(NodeId(2), Incarnation(7), 90);
+    identity.heard(NodeId(2), Incarnation(7), 70);
     assert_eq!(meet(&identity, 2, 89), older(90, 89));
     // It is remembered over starts of this node, too: since the handshake at least, and all once it was kept.
     drop(identity);
     let identity = claim(directory.path()).unwrap();
     assert_eq!(meet(&identity, 2, 39), older(40, 39));
-    identity.heard(NodeId(2), 90);
+    identity.heard(NodeId(2), Incarnation(7), 90);
     identity.keep_heard().unwrap();
     drop(identity);
     let identity = claim(directory.path()).unwrap();
@@ -290,4 +290,26 @@ fn once_it_is_part_of_a_cluster_a_directory_keeps_to_its_brokers() {
     drop(again);
     let refused = claim().configure_members(brokers(2)).unwrap_err().to_string();
     assert!(refused.contains("the brokers 1, 2, 3, and --peer names 1, 2:"), "{refused}");
+}
+
+#[test]
+fn a_replaced_disk_stays_replaced_whatever_older_metadata_say() {
+    let directory = tempfile::tempdir().unwrap();
+    let (old, new, peer) = (Incarnation(7), Incarnation(8), NodeId(2));
+    let identity = claim(directory.path()).unwrap();
+    identity.meet(peer, old, START).unwrap();
+    assert!(!identity.replace_peer(peer, Some(old), Index(3)).unwrap(), "that is known");
+    assert!(identity.replace_peer(peer, None, Index(5)).unwrap() && identity.is_gone(peer));
+    assert!(identity.replace_peer(peer, Some(new), Index(9)).unwrap() && !identity.is_gone(peer));
+    let addresses = BTreeMap::from([(peer, "b:2".to_owned())]);
+    identity.keep_addresses(addresses.clone()).unwrap();
+    let joined = Joined { term: Term(4), applied: Index(9) };
+    identity.join([NodeId(1)].into(), Some(joined)).unwrap();
+    drop(identity);
+
+    let identity = claim(directory.path()).unwrap();
+    assert_eq!((identity.addresses(), identity.joined()), (addresses, Some(joined)));
+    assert!(!identity.replace_peer(peer, Some(old), Index(3)).unwrap());
+    assert_eq!(identity.meet(peer, new, START).unwrap(), Meeting::Known);
+    assert_eq!(identity.meet(peer, old, START).unwrap(), Meeting::Other { known: new });
 }

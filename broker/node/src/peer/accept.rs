@@ -90,6 +90,9 @@ impl PeerService {
                 tokio::spawn(stream.run(ends));
             }
             Err(refusal) => {
+                if refusal.reason() == RefusalReason::UnknownNode {
+                    self.shared.stranger.notify_one();
+                }
                 self.log_refusal(address, &refusal);
                 drop(sender.try_send(Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) })));
             }
@@ -165,8 +168,11 @@ struct Inflow {
 impl Inflow {
     async fn run(mut self, ends: CancellationToken) {
         let peer = self.remote.node;
+        // Whoever came in may have been removed since.
+        let gone = self.service.shared.known.get(peer).map(|peer| peer.gone.clone());
         let outcome = tokio::select! {
             () = ends.cancelled() => Ok(()),
+            () = ended(gone) => Ok(()),
             () = self.verdicts.closed() => Ok(()),
             outcome = receive(&self.service, self.remote, &mut self.frames) => outcome,
         };
@@ -184,6 +190,13 @@ impl Inflow {
             let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
             drop(self.verdicts.try_send(Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) })));
         }
+    }
+}
+
+/// Waits until the peer is none any more.
+async fn ended(gone: Option<CancellationToken>) {
+    if let Some(gone) = gone {
+        gone.cancelled().await;
     }
 }
 
@@ -250,7 +263,7 @@ async fn receive(
                 }
                 Inbound::Alive { boot, sign } => {
                     let at = service.clock.now();
-                    service.shared.local.identity.heard(remote.node, sign.recorded);
+                    service.shared.local.identity.heard(remote.node, remote.incarnation, sign.recorded);
                     service.pulse.tell(PulseEvent::Sign { from: remote.node, boot, sign, at });
                     continue;
                 }

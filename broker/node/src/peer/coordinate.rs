@@ -8,6 +8,7 @@ use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::coordinate_reply::Outcome;
 use raftline_proto::peer::coordinate_request::Command;
+use raftline_shard::config::Joined;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
 use std::collections::BTreeMap;
 
@@ -33,6 +34,11 @@ pub(super) fn registered(broker: pb::RegisterBroker) -> BrokerRecord {
 pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::CoordinateRequest {
     let command = match command {
         CoordinatorCommand::RegisterBroker(broker) => Command::RegisterBroker(registration(broker)),
+        CoordinatorCommand::AdmitBroker { node } => Command::AdmitBroker(pb::AdmitBroker { node: node.0 }),
+        CoordinatorCommand::RemoveBroker { node, incarnation, is_lost } => {
+            Command::RemoveBroker(pb::RemoveBroker { node: node.0, incarnation: incarnation.0, is_lost })
+        }
+        CoordinatorCommand::CountVoters { wanted } => Command::CountVoters(pb::CountVoters { wanted }),
         CoordinatorCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
             Command::CreateTopic(pb::CreateTopic {
                 id: id_bytes(id),
@@ -91,6 +97,12 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
 pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand> {
     Some(match asked.command? {
         Command::RegisterBroker(broker) => CoordinatorCommand::RegisterBroker(registered(broker)),
+        Command::AdmitBroker(admit) => CoordinatorCommand::AdmitBroker { node: NodeId(admit.node) },
+        Command::RemoveBroker(pb::RemoveBroker { node, incarnation, is_lost }) => {
+            let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
+            CoordinatorCommand::RemoveBroker { node, incarnation, is_lost }
+        }
+        Command::CountVoters(pb::CountVoters { wanted }) => CoordinatorCommand::CountVoters { wanted },
         Command::CreateTopic(topic) => CoordinatorCommand::CreateTopic {
             id: topic_id(&topic.id)?,
             name: topic.name,
@@ -135,6 +147,9 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
 pub(super) fn reply(decided: Result<CoordinatorReply, Refused>) -> pb::CoordinateReply {
     let outcome = match decided {
         Ok(CoordinatorReply::Done) => Outcome::Done(pb::Done {}),
+        Ok(CoordinatorReply::Admitted(joined)) => {
+            Outcome::Admitted(pb::Admitted { joined: joined.map(put_joined) })
+        }
         Ok(CoordinatorReply::TopicCreated { id, partitions }) => {
             Outcome::TopicCreated(pb::TopicCreated { id: id_bytes(id), partitions })
         }
@@ -158,6 +173,7 @@ pub(super) fn reply(decided: Result<CoordinatorReply, Refused>) -> pb::Coordinat
 pub(super) fn decided(reply: pb::CoordinateReply) -> Option<Result<CoordinatorReply, Refused>> {
     Some(Ok(match reply.outcome? {
         Outcome::Done(_) => CoordinatorReply::Done,
+        Outcome::Admitted(admitted) => CoordinatorReply::Admitted(admitted.joined.map(get_joined)),
         Outcome::TopicCreated(topic) => {
             CoordinatorReply::TopicCreated { id: topic_id(&topic.id)?, partitions: topic.partitions }
         }
@@ -171,6 +187,14 @@ pub(super) fn decided(reply: pb::CoordinateReply) -> Option<Result<CoordinatorRe
             return Some(Err(Refused { reason, text: refused.text, leader }));
         }
     }))
+}
+
+pub(crate) fn put_joined(joined: Joined) -> pb::Joined {
+    pb::Joined { term: joined.term.0, applied: joined.applied.0 }
+}
+
+pub(super) fn get_joined(joined: pb::Joined) -> Joined {
+    Joined { term: Term(joined.term), applied: Index(joined.applied) }
 }
 
 const REASONS: [(Reason, pb::RefusedReason); 17] = [
@@ -238,6 +262,9 @@ mod tests {
                 configs,
                 assignment: assignment.clone(),
             },
+            CoordinatorCommand::AdmitBroker { node: NodeId(4) },
+            CoordinatorCommand::RemoveBroker { node: NodeId(4), incarnation: Incarnation(7), is_lost: true },
+            CoordinatorCommand::CountVoters { wanted: 5 },
             CoordinatorCommand::DeleteTopic { name: name(), id: None },
             CoordinatorCommand::DeleteTopic { name: name(), id: Some(TopicId(0)) },
             CoordinatorCommand::AlterTopic {
@@ -277,6 +304,8 @@ mod tests {
         ];
         let answers = [
             CoordinatorReply::Done,
+            CoordinatorReply::Admitted(None),
+            CoordinatorReply::Admitted(Some(Joined { term: Term(3), applied: Index(77) })),
             CoordinatorReply::TopicCreated { id: TopicId(5), partitions: 6 },
             CoordinatorReply::ProducerId(ProducerId(4000)),
             CoordinatorReply::FeatureLevel(2),

@@ -1,6 +1,7 @@
 //! The outgoing connections to one peer: kept up, made anew when they break, and reported to the pulse.
 
 use super::handshake::Remote;
+use super::known::KnownPeer;
 use super::outbox::{ConnectionClass, PeerQueue};
 use super::{SharedPeers, Unwanted, convert};
 use crate::clock::Clock;
@@ -93,9 +94,16 @@ impl Dialler {
         }
     }
 
+    /// Until the peer is none any more.
     pub(super) async fn run(mut self) {
-        let mut backoff = Duration::ZERO;
         let Some(known) = self.shared.known.get(self.peer) else { return };
+        if known.gone.run_until_cancelled(self.keep_connected(&known)).await.is_none() {
+            self.tell(ReportedLink::ProcessGone);
+        }
+    }
+
+    async fn keep_connected(&mut self, known: &KnownPeer) {
+        let mut backoff = Duration::ZERO;
         loop {
             tokio::select! {
                 () = tokio::time::sleep(backoff) => {}
@@ -254,14 +262,7 @@ impl Dialler {
                 _ => false,
             };
             if refusal.reason() == RefusalReason::OldCopy {
-                let (shared, message) = (Arc::clone(&self.shared), refusal.message.clone());
-                // On the disk: not for this thread. The process ends only once it is noted.
-                tokio::task::spawn_blocking(move || {
-                    if let Err(error) = shared.local.identity.note_refused(&message) {
-                        tracing::error!(%error, "that this directory is an old copy could not be noted in it");
-                    }
-                    shared.refused.send_replace(Some(Unwanted { message, is_old_copy: true }));
-                });
+                self.shared.refuse_directory(refusal.message.clone());
             } else if own_fault && !self.shared.let_in.load(Ordering::Acquire) {
                 let message = refusal.message.clone();
                 self.shared.refused.send_replace(Some(Unwanted { message, is_old_copy: false }));

@@ -17,6 +17,7 @@ use raftline_proto::peer::forwarding_client::ForwardingClient;
 use raftline_proto::peer::peer_client::PeerClient;
 use raftline_proto::peer::transfer_leadership_reply::Outcome;
 use raftline_proto::snapshot::SnapshotPart;
+use raftline_shard::config::Joined;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -58,6 +59,19 @@ pub(crate) struct CoordinatedGroups {
     pub(crate) groups: Vec<GroupListing>,
     /// The partitions of the internal topic that they belong to.
     pub(crate) partitions: Vec<u32>,
+}
+
+/// What a broker has to know that is about to join.
+#[derive(Debug)]
+pub(crate) struct Members {
+    /// The brokers that the cluster began with.
+    pub(crate) founders: BTreeSet<NodeId>,
+    /// Those that there are.
+    pub(crate) brokers: Vec<BrokerRecord>,
+    /// What the cluster may write.
+    pub(crate) feature_level: u32,
+    /// If the node was part of the cluster before.
+    pub(crate) joined: Option<Joined>,
 }
 
 /// How a hand-over of a leadership began.
@@ -172,15 +186,19 @@ impl OtherBroker {
         Ok(reply.ends.into_iter().map(|end| (GroupId(end.group), Offset(end.high_watermark))).collect())
     }
 
-    /// Asks it for what a broker has to know that is about to join: those that the cluster began with, and all that have registered.
+    /// Asks it for what this node has to know that is about to join.
     ///
     /// # Errors
     /// It did not answer, or nobody can join yet (FAILED_PRECONDITION).
-    pub(crate) async fn describe_members(self) -> Result<(BTreeSet<NodeId>, Vec<BrokerRecord>), Status> {
-        let request = pb::DescribeMembersRequest { cluster_name: self.cluster_name };
+    pub(crate) async fn describe_members(self, node: NodeId) -> Result<Members, Status> {
+        let request = pb::DescribeMembersRequest { cluster_name: self.cluster_name, node: node.0 };
         let reply = client(self.channel).describe_members(timed(request)).await?.into_inner();
-        let brokers = reply.brokers.into_iter().map(coordinate::registered).collect();
-        Ok((reply.founders.into_iter().map(NodeId).collect(), brokers))
+        Ok(Members {
+            founders: reply.founders.into_iter().map(NodeId).collect(),
+            brokers: reply.brokers.into_iter().map(coordinate::registered).collect(),
+            feature_level: reply.feature_level,
+            joined: reply.joined.map(coordinate::get_joined),
+        })
     }
 
     /// Reads the cluster's metadata as it knows it: all parts of a snapshot, and the last entry that is in it.

@@ -162,11 +162,15 @@ impl Local {
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
+        if self.members.was_removed(from, found) {
+            let text = removed_disk(from, found);
+            return Err(self.refusal(RefusalReason::OldCopy, hello, text));
+        }
         if self.members.get(from).is_none() {
             let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
             let text = format!(
                 "node {from} is not among this cluster's brokers ({}): correct --node-id, or have it join with --join instead \
-                 of --peer",
+                 of --peer. If it has only just joined, this passes by itself",
                 members.join(", ")
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
@@ -260,10 +264,19 @@ fn shown(versions: &RangeInclusive<u32>) -> String {
     if oldest == newest { newest.to_string() } else { format!("{oldest} to {newest}") }
 }
 
+/// What a broker is told whose disk is no part of the cluster any more.
+pub(super) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
+    format!(
+        "node {node} was removed from the cluster with its disk {disk}, and the others have gone on without what is on it: nothing of it is \
+         needed any more. To have the node join again, start it with an empty data directory and --join"
+    )
+}
+
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
     format!(
         "node {node} is known by the disk {known}, but comes with the disk {found}: its data directory was emptied or \
-         swapped; put the right one back (a node with an empty disk may not speak as its former self)"
+         swapped; put the right one back (a node with an empty disk may not speak as its former self). If that is lost, run `raftline \
+         cluster replace {node}` against any other broker, and start node {node} again"
     )
 }
 
@@ -454,7 +467,7 @@ mod tests {
         two.identity.recorded().raise(377);
         one.judge(&two.hello(NodeId(1))).unwrap();
         // Start 1 goes on, and says so; its disk is set back to what it was at the handshake, and started once more.
-        one.identity.heard(NodeId(2), 812);
+        one.identity.heard(NodeId(2), Incarnation(0xa2), 812);
         drop(two);
         let claim = || Identity::claim(directory.path(), NodeId(2), "c", Incarnation(1)).unwrap();
         // Nobody is in reach at first, and it puts more on record.

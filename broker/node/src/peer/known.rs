@@ -4,10 +4,11 @@ use super::PeerState;
 use super::outbox::PeerQueues;
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
-use raftline_proto::ids::NodeId;
-use std::collections::BTreeMap;
+use raftline_proto::ids::{Incarnation, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
 
 type Map = BTreeMap<NodeId, Arc<KnownPeer>>;
 
@@ -16,6 +17,8 @@ type Map = BTreeMap<NodeId, Arc<KnownPeer>>;
 pub(super) struct KnownPeers {
     own: NodeId,
     peers: ArcSwap<Map>,
+    /// Disks that were part of the cluster and are not any more.
+    removed: ArcSwap<BTreeSet<(NodeId, Incarnation)>>,
 }
 
 /// One, and what waits to leave for it.
@@ -28,6 +31,8 @@ pub(super) struct KnownPeer {
     pub(super) state: Mutex<PeerState>,
     /// Rung when it dials in: whoever waits to dial it again need not wait any longer.
     pub(super) bell: Notify,
+    /// It is no peer any more: its connections end.
+    pub(super) gone: CancellationToken,
 }
 
 impl KnownPeer {
@@ -38,6 +43,7 @@ impl KnownPeer {
             queues: PeerQueues::new(),
             state: Mutex::default(),
             bell: Notify::new(),
+            gone: CancellationToken::new(),
         })
     }
 
@@ -51,26 +57,49 @@ impl KnownPeers {
     pub(super) fn new(own: NodeId, addresses: &BTreeMap<NodeId, String>) -> Arc<Self> {
         let others = addresses.iter().filter(|(node, _)| **node != own);
         let peers: Map = others.map(|(node, address)| (*node, KnownPeer::new(address, true))).collect();
-        Arc::new(Self { own, peers: ArcSwap::from_pointee(peers) })
+        Arc::new(Self { own, peers: ArcSwap::from_pointee(peers), removed: ArcSwap::default() })
     }
 
-    /// A broker has registered at this address. Gives it if it was not known.
-    pub(super) fn add(&self, node: NodeId, address: &str) -> Option<Arc<KnownPeer>> {
+    /// Whether it is dialled where the configuration says.
+    pub(super) fn is_configured(&self, node: NodeId) -> bool {
+        self.peers.load().get(&node).is_some_and(|peer| peer.is_configured)
+    }
+
+    /// A broker has registered at this address. Says whether it was not known.
+    pub(super) fn add(&self, node: NodeId, address: &str) -> bool {
         if node == self.own {
-            return None;
+            return false;
         }
         if let Some(known) = self.get(node) {
             if !known.is_configured && *known.address.lock() != address {
                 address.clone_into(&mut known.address.lock());
                 known.bell.notify_one();
             }
-            return None;
+            return false;
         }
-        let peer = KnownPeer::new(address, false);
         let mut peers = Map::clone(&self.peers.load());
-        peers.insert(node, Arc::clone(&peer));
+        peers.insert(node, KnownPeer::new(address, false));
         self.peers.store(Arc::new(peers));
-        Some(peer)
+        true
+    }
+
+    /// A broker is no peer any more, or comes back with another disk.
+    pub(super) fn remove(&self, node: NodeId) {
+        let mut peers = Map::clone(&self.peers.load());
+        if let Some(peer) = peers.remove(&node) {
+            self.peers.store(Arc::new(peers));
+            peer.gone.cancel();
+        }
+    }
+
+    /// Takes in which disks were removed from the cluster.
+    pub(super) fn set_removed(&self, removed: &Arc<BTreeSet<(NodeId, Incarnation)>>) {
+        self.removed.store(Arc::clone(removed));
+    }
+
+    /// Whether this disk of the node was.
+    pub(super) fn was_removed(&self, node: NodeId, disk: Incarnation) -> bool {
+        self.removed.load().contains(&(node, disk))
     }
 
     pub(super) fn get(&self, node: NodeId) -> Option<Arc<KnownPeer>> {
@@ -102,10 +131,15 @@ mod tests {
     fn who_registers_is_known_and_who_is_configured_stays_where_it_is() {
         let addresses = BTreeMap::from([(NodeId(1), "a:1".to_owned()), (NodeId(2), "b:1".to_owned())]);
         let known = KnownPeers::new(NodeId(1), &addresses);
-        assert!(known.add(NodeId(1), "x:1").is_none() && known.add(NodeId(2), "x:1").is_none());
-        assert!(known.add(NodeId(4), "d:1").is_some() && known.add(NodeId(4), "d:2").is_none());
+        assert!(!known.add(NodeId(1), "x:1") && !known.add(NodeId(2), "x:1"));
+        assert!(known.add(NodeId(4), "d:1") && !known.add(NodeId(4), "d:2"));
         assert_eq!(known.members(), [1, 2, 4].map(NodeId));
         let at = |node| known.get(NodeId(node)).map(|peer| peer.address());
         assert_eq!((at(2).as_deref(), at(4).as_deref()), (Some("b:1"), Some("d:2")));
+        let before = known.get(NodeId(2)).expect("known");
+        known.remove(NodeId(2));
+        assert!(before.gone.is_cancelled() && known.get(NodeId(2)).is_none());
+        assert!(known.add(NodeId(2), "c:1"), "it may come back elsewhere");
+        assert_eq!(at(2).as_deref(), Some("c:1"));
     }
 }

@@ -1,24 +1,26 @@
 //! A broker that joins a cluster which began without it. It asks any of its brokers who the others are, and has itself registered
 //! before it speaks to them: they let in whom the metadata name.
 
-use super::{Own, ServeError};
+use super::ServeError;
 use crate::config::Config;
 use crate::engine::view::NodeView;
 use crate::identity::Identity;
 use crate::peer::Peers;
-use crate::peer::forwarding::OtherBroker;
+use crate::peer::forwarding::{Members, OtherBroker};
 use crate::services::registration::Addresses;
-use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::BrokerRecord;
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
+use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_shard::types::CoordinatorCommand;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
-/// Learns which brokers the cluster began with: from the data directory, if it is part of the cluster, else from any broker that is.
+/// Learns which brokers the cluster began with: from the data directory, if it is part of the cluster, else as configured, or from any
+/// broker that is. Says whether this one joins them.
 ///
 /// # Errors
 /// This one does not belong there.
@@ -26,12 +28,47 @@ pub(super) async fn learn_members(
     config: &Config,
     identity: &Identity,
     peers: &Peers,
-) -> Result<(), ServeError> {
-    if identity.recall_members() {
-        return Ok(());
+) -> Result<bool, ServeError> {
+    let is_part = identity.recall_members();
+    let known = match config.join.is_empty() {
+        _ if is_part => None,
+        true => find_former_cluster(config, identity).await?,
+        false => Some(ask(config, identity, peers).await?),
+    };
+    match known {
+        Some(known) => {
+            identity.join(known.founders, known.joined)?;
+            Ok(true)
+        }
+        None if config.join.is_empty() => {
+            identity.configure_members(config.peers.keys().copied().collect())?;
+            Ok(false)
+        }
+        None => Ok(true),
     }
-    let founders = ask(config, identity, peers).await?;
-    Ok(identity.configure_members(founders)?)
+}
+
+/// Whether the cluster that this broker is configured to begin with others knows it already, by a disk that is lost. Whoever does not answer
+/// within a moment has not begun either, as far as this goes: it refuses this one later.
+async fn find_former_cluster(config: &Config, identity: &Identity) -> Result<Option<Members>, ServeError> {
+    let mut asking = JoinSet::new();
+    for (_, address) in config.peers.iter().filter(|(node, _)| **node != config.node) {
+        let (address, cluster_name, node) = (address.clone(), config.cluster_name.clone(), config.node);
+        let members = async move {
+            OtherBroker::connect(&address, cluster_name).await.ok()?.describe_members(node).await.ok()
+        };
+        asking.spawn(tokio::time::timeout(FORMER_WAIT, members));
+    }
+    while let Some(asked) = asking.join_next().await {
+        if let Ok(Ok(Some(members))) = asked {
+            check_own(identity, &members.brokers)?;
+            if members.joined.is_some() {
+                tracing::info!("the cluster has gone on without this node's last disk: joining it again");
+                return Ok(Some(members));
+            }
+        }
+    }
+    Ok(None)
 }
 
 /// Has the cluster know this broker, and learns what its clients may ask for. Does not return before that.
@@ -40,7 +77,7 @@ pub(super) async fn learn_members(
 /// The cluster does not want it.
 pub(super) async fn register(
     config: &Config,
-    Own { identity, .. }: Own<'_>,
+    identity: &Identity,
     peers: &Peers,
     addresses: &Addresses,
     view: &NodeView,
@@ -69,6 +106,14 @@ pub(super) async fn register(
                 },
                 Ok(Err(refused)) if refused.may_pass() => {
                     leader = refused.leader;
+                    if leader.is_some_and(|leader| !known.contains_key(&leader))
+                        && let Ok(members) = broker.describe_members(identity.node()).await
+                    {
+                        members
+                            .brokers
+                            .iter()
+                            .for_each(|broker| peers.meet(broker.node, &broker.grpc_address));
+                    }
                     if leader.is_some() {
                         break;
                     }
@@ -89,21 +134,29 @@ async fn read_metadata(broker: OtherBroker, view: &NodeView) -> Result<(), Statu
     Ok(())
 }
 
-/// Asks the brokers that are configured, until one answers, where all are; gives those that the cluster began with.
-async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<BTreeSet<NodeId>, ServeError> {
+/// Asks the brokers that are configured, until one answers, where all are.
+async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Members, ServeError> {
     let mut told = BTreeMap::new();
     loop {
         for address in &config.join {
             let asked = match OtherBroker::connect(address, config.cluster_name.clone()).await {
-                Ok(broker) => broker.describe_members().await,
+                Ok(broker) => broker.describe_members(config.node).await,
                 Err(error) => Err(Status::unavailable(error.to_string())),
             };
             let why = match asked {
-                Ok((founders, brokers)) => {
-                    check_own(identity, &brokers)?;
-                    tracing::info!(address, brokers = brokers.len(), "joining the cluster");
-                    brokers.iter().for_each(|broker| peers.meet(broker.node, &broker.grpc_address));
-                    return Ok(founders);
+                Ok(members) => {
+                    check_own(identity, &members.brokers)?;
+                    if members.feature_level > FEATURE_LEVEL_MAX {
+                        let text = format!(
+                            "the cluster is at feature level {}, and this version knows none above {FEATURE_LEVEL_MAX}: run a newer \
+                             raftlined",
+                            members.feature_level
+                        );
+                        return Err(ServeError::Unwanted(text));
+                    }
+                    tracing::info!(address, brokers = members.brokers.len(), "joining the cluster");
+                    members.brokers.iter().for_each(|broker| peers.meet(broker.node, &broker.grpc_address));
+                    return Ok(members);
                 }
                 Err(status) if status.code() == Code::Unimplemented => {
                     let text = format!(
@@ -131,10 +184,14 @@ fn check_own(identity: &Identity, brokers: &[BrokerRecord]) -> Result<(), ServeE
     match brokers.iter().find(|broker| broker.node == node && broker.incarnation != disk) {
         None => Ok(()),
         Some(other) => Err(ServeError::Unwanted(format!(
-            "the cluster has a node {node} already, at {} with the disk {}: give this one another --node-id",
+            "the cluster has a node {node} already, at {} with the disk {}: give this one another --node-id. If that disk is lost, run \
+             `raftline cluster replace {node}` against another broker, and start this one again",
             other.grpc_address, other.incarnation
         ))),
     }
 }
 
 const AGAIN: Duration = Duration::from_millis(300);
+
+/// Brokers that are there answer within a few milliseconds.
+const FORMER_WAIT: Duration = Duration::from_secs(1);

@@ -16,6 +16,7 @@ use crate::peer::Peers;
 use raftline_proto::ids::{GroupId, NodeId, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::config::TopicDefaults;
+use raftline_shard::coordinator::brokers::Quorum;
 use raftline_shard::coordinator::internal::InternalTopic;
 use raftline_shard::coordinator::placement::check_assignment;
 use raftline_shard::coordinator::plan::{Situation, plan};
@@ -120,8 +121,7 @@ impl Cluster {
 
     /// How many replicas a new topic has that does not say.
     pub(crate) fn default_replication(&self) -> u32 {
-        // Of those that the cluster begins with some may not be registered yet.
-        let brokers = || self.view.image().brokers.len().max(self.identity.members().len());
+        let brokers = || self.view.image().brokers_expected(&self.identity.members());
         self.new_topics.replication.unwrap_or_else(|| u32::try_from(brokers().clamp(1, 3)).unwrap_or(1))
     }
 
@@ -225,8 +225,8 @@ impl Cluster {
         let (partitions, replication) = (self.new_topics.partitions, self.default_replication());
         let defaults = TopicDefaults { partitions, replication };
         let conditions = self.view.conditions();
-        let situation =
-            Situation { image: &self.view.image(), alive: &alive, conditions: &conditions, defaults };
+        let (image, quorum) = (&self.view.image(), Quorum::default());
+        let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
         plan(situation, command).map(drop).map_err(Refused::from)
     }
 
@@ -368,6 +368,7 @@ impl Cluster {
         match self.execute(CoordinatorCommand::AllocateProducerIds, None).await? {
             CoordinatorReply::ProducerId(first) => Ok(first.0..first.0 + PRODUCER_IDS_BLOCK),
             CoordinatorReply::Done
+            | CoordinatorReply::Admitted(_)
             | CoordinatorReply::TopicCreated { .. }
             | CoordinatorReply::FeatureLevel(_)
             | CoordinatorReply::SchemaRegistered(_)

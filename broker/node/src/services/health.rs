@@ -101,8 +101,9 @@ impl Broker {
                 _ => {}
             }
         };
-        let coordinator =
-            PartitionRecord { group: GroupId::COORDINATOR, replicas: self.identity.members(), changes: None };
+        let voters = image.coordinators.as_ref().map(|now| now.voters.clone());
+        let voters = voters.unwrap_or_else(|| self.identity.members());
+        let coordinator = PartitionRecord { group: GroupId::COORDINATOR, replicas: voters, changes: None };
         judge(&coordinator, &|| "the coordinator's log".into());
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {

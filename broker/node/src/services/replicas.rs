@@ -13,7 +13,7 @@ use std::collections::BTreeSet;
 pub(crate) struct Replicas {
     /// Open on brokers that answer, and caught up as the last leader saw them.
     pub(crate) in_sync: Vec<NodeId>,
-    /// Closed, or on brokers that do not answer.
+    /// Closed, on brokers that do not answer, or lost.
     pub(crate) offline: Vec<NodeId>,
 }
 
@@ -69,8 +69,9 @@ pub(crate) fn replicas(
         false => alive.contains(node) && !view.is_closed_on(*node, record.group),
     };
     let leads = |node: &NodeId| Some(*node) == leader;
-    let (mut in_sync, offline): (Vec<NodeId>, Vec<NodeId>) =
+    let (mut in_sync, mut offline): (Vec<NodeId>, Vec<NodeId>) =
         record.replicas.iter().partition(|node| leads(node) || is_open(node));
+    offline.extend(record.awaited());
     // Before its first leader has said who is in sync, all that are up are as good.
     if let Some(caught_up) = view.in_sync(record.group) {
         in_sync.retain(|node| leads(node) || caught_up.contains(node));

@@ -1,6 +1,7 @@
 //! Three brokers in one process, over real sockets.
 
 use super::{Client, Running, configured};
+use raftline_broker::config::Config;
 use raftline_broker::free_addresses::free_addresses;
 use std::path::{Path, PathBuf};
 
@@ -29,6 +30,11 @@ impl Cluster {
     }
 
     pub async fn start_node(&mut self, node: usize) {
+        self.nodes[node - 1] = Some(Running::start(self.config(node)).await);
+    }
+
+    /// How a node is configured.
+    pub fn config(&self, node: usize) -> Config {
         let peers: Vec<String> = self
             .addresses
             .iter()
@@ -40,7 +46,7 @@ impl Cluster {
         args.extend(self.more);
         args.extend(["--data-dir", self.directories[node - 1].to_str().unwrap()]);
         args.extend(peers.iter().map(String::as_str));
-        self.nodes[node - 1] = Some(Running::start(configured(&args)).await);
+        configured(&args)
     }
 
     pub fn client(&self, node: usize) -> Client {

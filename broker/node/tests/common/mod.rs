@@ -89,6 +89,11 @@ impl Running {
         Self { address, client, http, stop, serving }
     }
 
+    /// Waits until it ends by itself.
+    pub async fn ended(self) -> Result<(), ServeError> {
+        tokio::time::timeout(PATIENCE, self.serving).await.expect("the broker ends").unwrap()
+    }
+
     /// Stops it in good order.
     pub async fn stop(self) -> Result<(), ServeError> {
         self.stop.in_order.cancel();

@@ -153,6 +153,7 @@ async fn every_api_of_kafkas_protocol_passes_the_gate() {
     .await;
     check(connection, |_| DescribeLogDirsRequest::default()).await;
     check(connection, |_| DescribeClusterRequest::default()).await;
+    check(connection, |_| UnregisterBrokerRequest::default()).await;
     check(connection, |_| {
         let topic = TopicPartitions::default().with_topic(topic()).with_partitions(vec![0]);
         ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]))

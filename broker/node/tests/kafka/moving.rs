@@ -11,9 +11,24 @@ use kafka_protocol::messages::alter_partition_reassignments_request::{
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, ApiKey, BrokerId, ElectLeadersRequest, FindCoordinatorRequest,
-    ListPartitionReassignmentsRequest, elect_leaders_request, elect_leaders_response,
+    ListPartitionReassignmentsRequest, UnregisterBrokerRequest, elect_leaders_request,
+    elect_leaders_response,
 };
 use tokio::time::timeout;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unregister_broker() {
+    let lone = Lone::with_topic("t", 2).await;
+    let mut connection = lone.connect().await;
+    for version in served(&mut connection, ApiKey::UnregisterBroker).await {
+        for (broker, error, told) in [(9, 102, "no broker 9"), (1, 42, "drain 1")] {
+            let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
+            let answer = connection.ask(version, &request).await;
+            let why = answer.error_message.unwrap_or_default();
+            assert!(answer.error_code == error && why.contains(told), "{}: {why}", answer.error_code);
+        }
+    }
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn elect_leaders() {

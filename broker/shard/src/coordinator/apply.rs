@@ -3,8 +3,9 @@
 //! A record that cannot apply (`plan` would never have made it) changes nothing, on every replica alike, and is
 //! reported: a poison entry stops nobody.
 
+use super::losses::{changed, returned, without};
 use crate::image::schemas::SubjectVersion;
-use crate::image::{MetadataImage, TopicImage};
+use crate::image::{CoordinatorVoters, MetadataImage, TopicImage};
 use crate::limits::FEATURE_LEVEL_MAX;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -34,7 +35,27 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             if known.is_some_and(|known| known.incarnation != broker.incarnation) {
                 return Err("the broker is registered with another disk");
             }
+            if image.removed.contains(&(broker.node, broker.incarnation)) {
+                return Err("the broker's disk is no part of the cluster any more");
+            }
+            let comes = known.is_none();
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
+            if comes {
+                let brokers = Arc::clone(&image.brokers);
+                change_partitions(image, |partition| returned(partition, &brokers));
+            }
+        }
+        MetadataRecord::BrokerRemoved { node, incarnation } => {
+            if !Arc::make_mut(&mut image.removed).insert((*node, *incarnation)) {
+                return Err("the broker's disk is no part of the cluster any more");
+            }
+            if image.brokers.get(node).is_some_and(|known| known.incarnation == *incarnation) {
+                Arc::make_mut(&mut image.brokers).remove(node);
+                change_partitions(image, |partition| without(partition, *node));
+            }
+        }
+        MetadataRecord::CoordinatorVoters { voters, wanted } => {
+            image.coordinators = Some(CoordinatorVoters { voters: voters.clone(), wanted: *wanted });
         }
         MetadataRecord::TopicCreated { id, name, partitions, configs } => {
             if image.topics.get(*id).is_some() || image.topics.named(name).is_some() {
@@ -101,6 +122,16 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::SchemaIds { .. } => return Err("it belongs into a snapshot"),
     }
     Ok(())
+}
+
+/// Changes each partition that `change` has something for.
+fn change_partitions(
+    image: &mut MetadataImage,
+    change: impl Fn(&PartitionRecord) -> Option<PartitionRecord>,
+) {
+    let topics: Vec<Arc<TopicImage>> =
+        image.topics.iter().filter_map(|topic| changed(topic, &change)).collect();
+    topics.into_iter().for_each(|topic| image.topics.insert(topic));
 }
 
 /// Puts a partition whose replicas were changed in the place of the same one before.

@@ -1,11 +1,13 @@
 //! What clients, tools and brokers want of the coordinator: planned against the image as it will be, proposed, and answered once
 //! that is committed.
 
+use super::brokers::{Quorum, more_voters};
 use super::levels;
 use super::plan::{Plan, Situation, plan};
 use super::{Coordinator, answer, at_round};
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
+use crate::image::MetadataImage;
 use crate::limits::{PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX};
 use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, RequestId};
 use alloc::vec;
@@ -78,13 +80,7 @@ impl Coordinator {
         if waiting >= PARKED_COMMANDS_MAX || context.tail().pending().len() >= PENDING_ENTRIES_MAX {
             return Err(CoordinatorError::Busy);
         }
-        let situation = Situation {
-            image,
-            alive: context.peers().alive(),
-            conditions: context.peers().conditions(),
-            defaults: context.config().topic_defaults(image.brokers.len()),
-        };
-        let (records, reply) = plan(situation, command)?;
+        let (records, reply) = plan(situation(image, context), command)?;
         // What cannot be written down is refused before it is proposed: an entry that no replica could read again
         // would stop them all.
         encode_metadata(&records).map_err(|_| CoordinatorError::LimitExceeded {
@@ -93,6 +89,15 @@ impl Coordinator {
             max: METADATA_RECORDS_MAX as u64,
         })?;
         Ok((records, reply))
+    }
+
+    /// Has others vote in this group, if too few do and there are some.
+    pub fn fill_quorum<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let Some(image) = self.planned() else { return };
+        if let Some(record) = more_voters(situation(image, context)) {
+            // If it is refused as busy, it is tried again at the end of the next turn.
+            let _proposed = self.propose_records(vec![record], context);
+        }
     }
 
     /// The first leader of a new cluster gives it its id.
@@ -121,6 +126,22 @@ impl Coordinator {
         })?;
         self.proposed(entry, &records);
         Ok(entry)
+    }
+}
+
+/// All that the leader of the coordinator group decides by.
+fn situation<'a, P>(image: &'a MetadataImage, context: &'a Context<'_, '_, P>) -> Situation<'a> {
+    let config = context.config();
+    Situation {
+        image,
+        alive: context.peers().alive(),
+        conditions: context.peers().conditions(),
+        defaults: config.topic_defaults(image.brokers_expected(&config.peers)),
+        quorum: Quorum {
+            term: context.term(),
+            founders: &config.peers,
+            settled: context.status().and_then(|status| status.settled_members()),
+        },
     }
 }
 

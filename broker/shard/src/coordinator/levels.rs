@@ -83,6 +83,7 @@ mod tests {
     use super::*;
     use crate::config::TopicDefaults;
     use crate::coordinator::apply::apply;
+    use crate::coordinator::brokers::Quorum;
     use crate::image::MetadataImage;
     use raftline_proto::ids::{ClusterId, Incarnation};
     use raftline_proto::metadata::BrokerRecord;
@@ -107,7 +108,8 @@ mod tests {
             }
         }
         let defaults = TopicDefaults::default();
-        let situation = Situation { image: &image, alive: &alive, conditions: &conditions, defaults };
+        let quorum = Quorum::default();
+        let situation = Situation { image: &image, alive: &alive, conditions: &conditions, defaults, quorum };
         match raise(situation, level) {
             Ok((records, CoordinatorReply::FeatureLevel(level))) => {
                 for record in &records {

@@ -5,10 +5,12 @@
 //! other.
 
 pub mod apply;
+pub mod brokers;
 mod commands;
 pub mod configs;
 pub mod internal;
 pub mod levels;
+mod losses;
 mod moves;
 pub mod names;
 pub mod placement;

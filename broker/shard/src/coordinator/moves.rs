@@ -2,6 +2,7 @@
 //! the partition's group has settled: who leads the group sees to that, by changes of its membership, and reports.
 
 use super::levels::raise_first;
+use super::losses::returned;
 use super::placement::check_assignment;
 use super::plan::{Plan, Situation, check_held, find_topic};
 use crate::image::TopicImage;
@@ -34,9 +35,19 @@ pub(super) fn place(situation: Situation<'_>, name: &str, index: PartitionIndex,
         wanted => wanted.to_vec(),
     };
     let is_there = |node| image.brokers.contains_key(&node);
-    check_assignment(slice::from_ref(&wanted), is_there)
-        .map_err(|why| CoordinatorError::InvalidAssignment { why })?;
+    let refused = |why| CoordinatorError::InvalidAssignment { why };
+    check_assignment(slice::from_ref(&wanted), is_there).map_err(refused)?;
+    let changes = changes_of(partition);
+    if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
+        let why = format!(
+            "broker {node} has lost its replica, and the others have yet to go on without it: try again in a moment"
+        );
+        return Err(refused(why));
+    }
     let mut placed = placed(partition, &wanted);
+    if let Some(changes) = &mut placed.changes {
+        changes.returning.clear();
+    }
     if placed != *partition
         && let Some(changes) = &mut placed.changes
     {
@@ -67,21 +78,22 @@ pub(super) fn settle(
     if changes.wish != wish || !wanted.iter().eq(voters) {
         return done(Vec::new());
     }
-    let former: BTreeSet<NodeId> = changes.former.iter().chain(&changes.leaving).copied().collect();
+    let former = changes.former.iter().chain(&changes.leaving).chain(&changes.lost);
+    let former: BTreeSet<NodeId> = former.copied().collect();
     let changes = ReplicaChanges {
         first: changes.first.clone(),
         before: Vec::new(),
         leaving: Vec::new(),
+        lost: Vec::new(),
+        returning: changes.returning.clone(),
         former: former.into_iter().collect(),
         settled: changes.settled.max(term),
         wish,
     };
     let replicas = partition.wanted().collect();
-    done(change(
-        topic,
-        index,
-        PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) },
-    ))
+    let settled = PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) };
+    let returned = returned(&settled, &situation.image.brokers);
+    done(change(topic, index, returned.unwrap_or(settled)))
 }
 
 fn find_partition(topic: &TopicImage, index: PartitionIndex) -> Result<&PartitionRecord, CoordinatorError> {
@@ -102,13 +114,9 @@ fn change(topic: &TopicImage, index: PartitionIndex, partition: PartitionRecord)
 }
 
 /// The same partition with its replicas on their way to where they are wanted. Whoever has a copy keeps it until the group has settled.
-fn placed(partition: &PartitionRecord, wanted: &[NodeId]) -> PartitionRecord {
+pub(super) fn placed(partition: &PartitionRecord, wanted: &[NodeId]) -> PartitionRecord {
     let held = &partition.replicas;
-    let mut changes = partition
-        .changes
-        .as_deref()
-        .cloned()
-        .unwrap_or_else(|| ReplicaChanges { first: held.clone(), ..ReplicaChanges::default() });
+    let mut changes = changes_of(partition);
     changes.leaving = held.iter().copied().filter(|node| !wanted.contains(node)).collect();
     let only_another_order = changes.leaving.is_empty() && wanted.len() == held.len();
     if !partition.is_moving() && !only_another_order {
@@ -118,11 +126,18 @@ fn placed(partition: &PartitionRecord, wanted: &[NodeId]) -> PartitionRecord {
     PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) }
 }
 
+/// What there is to know of how its replicas came to be where they are.
+pub(super) fn changes_of(partition: &PartitionRecord) -> ReplicaChanges {
+    let none = || ReplicaChanges { first: partition.replicas.clone(), ..ReplicaChanges::default() };
+    partition.changes.as_deref().cloned().unwrap_or_else(none)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::config::TopicDefaults;
     use crate::coordinator::apply::apply;
+    use crate::coordinator::brokers::Quorum;
     use crate::image::MetadataImage;
     use crate::limits::FEATURE_LEVEL_MAX;
     use alloc::collections::BTreeMap;
@@ -168,7 +183,8 @@ mod tests {
     ) -> Result<usize, CoordinatorError> {
         let (alive, conditions) = (BTreeSet::new(), BTreeMap::new());
         let defaults = TopicDefaults::default();
-        let planned = plan(Situation { image, alive: &alive, conditions: &conditions, defaults });
+        let quorum = Quorum::default();
+        let planned = plan(Situation { image, alive: &alive, conditions: &conditions, defaults, quorum });
         let (records, _) = planned?;
         records.iter().for_each(|record| apply(image, record).expect("applies"));
         Ok(records.len())

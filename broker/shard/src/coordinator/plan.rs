@@ -1,6 +1,7 @@
 //! What a command to the coordinator would change: pure, and may refuse. Runs on the leader against the image as it
 //! will be once everything proposed is committed.
 
+use super::brokers::{self, Quorum};
 use super::configs::{check_config, check_config_level, check_config_name, check_together};
 use super::internal;
 use super::levels;
@@ -21,7 +22,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, ProducerId, TopicId};
 use raftline_proto::limits;
-use raftline_proto::metadata::{BrokerRecord, MetadataRecord, PartitionRecord};
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
 /// What a plan may look at.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +35,7 @@ pub struct Situation<'a> {
     pub conditions: &'a BTreeMap<NodeId, Condition>,
     /// What a topic gets where its creator does not say.
     pub defaults: TopicDefaults,
+    pub quorum: Quorum<'a>,
 }
 
 impl Situation<'_> {
@@ -57,7 +59,12 @@ pub type Plan = Result<(Vec<MetadataRecord>, CoordinatorReply), CoordinatorError
 pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
     let image = situation.image;
     match command {
-        CoordinatorCommand::RegisterBroker(broker) => register_broker(image, broker),
+        CoordinatorCommand::RegisterBroker(broker) => brokers::register(situation, broker),
+        CoordinatorCommand::AdmitBroker { node } => brokers::admit(situation, *node),
+        CoordinatorCommand::RemoveBroker { node, incarnation, is_lost } => {
+            brokers::remove(situation, (*node, *incarnation), *is_lost)
+        }
+        CoordinatorCommand::CountVoters { wanted } => brokers::count_voters(situation, *wanted),
         CoordinatorCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
             let counts = (*partitions, *replication);
             create_topic(situation, *id, name, (counts, assignment), configs)
@@ -88,26 +95,6 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         CoordinatorCommand::RaiseFeatureLevel { level } => levels::raise(situation, *level),
         CoordinatorCommand::ChangeSchemas { judged, change } => schemas::plan(image, judged, change),
         CoordinatorCommand::ConfirmMetadata => Ok((Vec::new(), CoordinatorReply::Through(image.applied))),
-    }
-}
-
-fn register_broker(image: &MetadataImage, broker: &BrokerRecord) -> Plan {
-    let listeners = broker.kafka.iter().flat_map(|(name, address)| [name, address]);
-    for text in core::iter::once(&broker.grpc_address).chain(listeners) {
-        at_most("bytes of a broker's address", text.len(), limits::TEXT_BYTES_MAX)?;
-    }
-    at_most("Kafka listeners of a broker", broker.kafka.len(), limits::KAFKA_LISTENERS_MAX)?;
-    let BrokerRecord { node, incarnation, .. } = *broker;
-    match image.brokers.get(&node) {
-        Some(known) if known.incarnation != incarnation => {
-            Err(CoordinatorError::IncarnationMismatch { node, known: known.incarnation, found: incarnation })
-        }
-        Some(known) if known == broker => Ok((Vec::new(), CoordinatorReply::Done)),
-        Some(_) => Ok((vec![MetadataRecord::Broker(broker.clone())], CoordinatorReply::Done)),
-        None => {
-            at_most("brokers of the cluster", image.brokers.len() + 1, limits::BROKERS_MAX)?;
-            Ok((vec![MetadataRecord::Broker(broker.clone())], CoordinatorReply::Done))
-        }
     }
 }
 

@@ -141,6 +141,8 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::PartitionsAdded { partitions, .. } => 1 + partitions.len(),
         MetadataRecord::Cluster { .. }
         | MetadataRecord::Broker(_)
+        | MetadataRecord::BrokerRemoved { .. }
+        | MetadataRecord::CoordinatorVoters { .. }
         | MetadataRecord::TopicDeleted { .. }
         | MetadataRecord::TopicConfigured { .. }
         | MetadataRecord::PartitionPlaced { .. }
@@ -173,7 +175,14 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let groups =
         MetadataRecord::Groups { next: image.next_group, deleted: image.deleted_groups.iter().collect() };
     let ids = MetadataRecord::ProducerIds { next: image.next_producer };
-    let brokers = image.brokers.values().cloned().map(MetadataRecord::Broker);
+    let removed = image.removed.iter();
+    let removed = removed
+        .map(|(node, incarnation)| MetadataRecord::BrokerRemoved { node: *node, incarnation: *incarnation });
+    let voters = image
+        .coordinators
+        .iter()
+        .map(|now| MetadataRecord::CoordinatorVoters { voters: now.voters.clone(), wanted: now.wanted });
+    let brokers = removed.chain(voters).chain(image.brokers.values().cloned().map(MetadataRecord::Broker));
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
     let (mut parts, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -280,6 +289,10 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             MetadataRecord::Broker(broker) => {
                 Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
             }
+            // There are no topics yet that it would change.
+            MetadataRecord::BrokerRemoved { .. } | MetadataRecord::CoordinatorVoters { .. } => {
+                apply(&mut image, record)?;
+            }
             MetadataRecord::TopicCreated { id, name, partitions, configs } => {
                 topics.push(Arc::new(TopicImage {
                     id: *id,
@@ -359,6 +372,8 @@ mod tests {
             changes: None,
         }];
         let changes = ReplicaChanges {
+            lost: vec![NodeId(3)],
+            returning: vec![NodeId(3), NodeId(1)],
             first: vec![NodeId(1), NodeId(2)],
             before: vec![NodeId(1), NodeId(2)],
             leaving: vec![NodeId(1)],
@@ -384,6 +399,9 @@ mod tests {
             MetadataRecord::PartitionsAdded { id: id(2), partitions: added },
             MetadataRecord::PartitionPlaced { id: id(2), index: PartitionIndex(0), partition: moving },
             MetadataRecord::ProducerIds { next: ProducerId(5000) },
+            broker(3),
+            MetadataRecord::BrokerRemoved { node: NodeId(3), incarnation: Incarnation(7) },
+            MetadataRecord::CoordinatorVoters { voters: vec![NodeId(1)], wanted: 1 },
             MetadataRecord::FeatureLevel { level: 3 },
         ]);
         records

@@ -50,7 +50,7 @@ pub(crate) struct Group {
     /// Who is to lead, if it can.
     preferred: Option<NodeId>,
     /// If this node had a replica before and let it go: the term in which the group was settled last.
-    left: Option<Term>,
+    pub left: Option<Term>,
     /// Who alone is to vote or to have a copy, if that was ever said. A leader that knows of the last wish but one may have begun to go elsewhere.
     wanted: Option<Membership>,
     /// The wish that the coordinator waits to hear of: see [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
@@ -153,7 +153,10 @@ impl Group {
     pub fn place(&mut self, partition: &PartitionRecord) -> bool {
         self.preferred = partition.wanted().next();
         let changes = partition.changes.as_deref();
-        let wanted = changes.map(|_| Membership::of_voters(partition.wanted().collect()));
+        let wanted = changes.map(|changes| Membership {
+            wish: changes.wish,
+            ..Membership::of_voters(partition.wanted().collect())
+        });
         let wish = changes.filter(|_| partition.is_moving()).map(|changes| changes.wish);
         let is_news = (&self.wanted, self.wish) != (&wanted, wish);
         if is_news {
@@ -254,11 +257,11 @@ impl Group {
         }
     }
 
-    /// Takes in which brokers there are: those that do not vote follow. Says whether that is news.
-    pub fn copy_to(&mut self, brokers: impl Iterator<Item = NodeId>) -> bool {
-        let voters = self.bootstrap().voters;
+    /// Takes in which brokers there are, and who of them is to vote if that was ever said: the others follow. Says whether that is news.
+    pub fn copy_to(&mut self, brokers: impl Iterator<Item = NodeId>, voters: Option<&[NodeId]>) -> bool {
+        let voters = voters.map_or_else(|| self.bootstrap().voters, <[NodeId]>::to_vec);
         let learners = brokers.filter(|node| !voters.contains(node)).collect();
-        let wanted = Some(Membership { voters, learners, outgoing: Vec::new() });
+        let wanted = Some(Membership { voters, learners, ..Membership::default() });
         let is_news = self.wanted != wanted;
         self.wanted = wanted;
         is_news

@@ -2,7 +2,7 @@
 
 use crate::types::{FetchError, FollowerDescription, ProduceError};
 use alloc::vec::Vec;
-use raftline_proto::ids::{Index, NodeId, Term};
+use raftline_proto::ids::{Index, Membership, NodeId, Term};
 use raftline_raft::Raft;
 
 /// An open group, as this replica knows it.
@@ -88,6 +88,11 @@ impl<'a> RaftStatus<'a> {
     /// Who votes, ascending, and whether all the others answer.
     pub fn voters(&self) -> (&[NodeId], bool) {
         (&self.raft.membership().voters, self.raft.peers().all(|peer| peer.alive))
+    }
+
+    /// The group's members, if this replica leads, they are committed, and nothing changes them.
+    pub fn settled_members(&self) -> Option<&'a Membership> {
+        self.raft.settled_membership()
     }
 
     /// The last entry of this replica's log.

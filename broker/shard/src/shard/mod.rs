@@ -85,7 +85,7 @@ impl Shard {
             dirty: BTreeSet::new(),
             peers: Peers::new(config.node),
             found: BTreeSet::new(),
-            followed: Index::ZERO,
+            followed: config.joined.map_or(Index::ZERO, |joined| joined.applied),
             image: Arc::new(MetadataImage::default()),
             retaining: BTreeSet::new(),
             disk: DiskSpace::Enough,
@@ -103,7 +103,7 @@ impl Shard {
     /// [`Effect::Delete`] or [`Effect::Followed`] ever said here.
     pub fn found(&mut self, groups: impl IntoIterator<Item = GroupId>, followed: Index) {
         self.found.extend(groups.into_iter().filter(|group| *group != GroupId::COORDINATOR));
-        self.followed = followed;
+        self.followed = self.followed.max(followed);
     }
 
     /// What is to be done first: shard 0 opens the coordinator's log.
@@ -114,7 +114,9 @@ impl Shard {
         let log_config = Settings::of(&BTreeMap::new()).log_config();
         let group = GroupId::COORDINATOR;
         let peers = self.config.peers.clone();
-        self.add(Group::new(group, self.config.node, peers, log_config), Kind::Coordinator(Box::default()));
+        let mut coordinators = Group::new(group, self.config.node, peers, log_config);
+        coordinators.left = self.config.joined.map(|joined| joined.term);
+        self.add(coordinators, Kind::Coordinator(Box::default()));
         effects.push(Effect::Open { group, config: log_config });
     }
 

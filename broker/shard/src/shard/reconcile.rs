@@ -49,7 +49,10 @@ impl Shard {
             return;
         }
         let before = core::mem::replace(&mut self.image, image.clone());
-        if !Arc::ptr_eq(&before.brokers, &image.brokers) || before.feature_level != image.feature_level {
+        if !Arc::ptr_eq(&before.brokers, &image.brokers)
+            || before.coordinators != image.coordinators
+            || before.feature_level != image.feature_level
+        {
             self.follow_brokers(&image);
         }
         let changed = image.topics.changed_since(&before.topics);
@@ -71,10 +74,10 @@ impl Shard {
 
     /// Every broker has a copy of the metadata, so that it knows what to do whoever else is in reach.
     fn follow_brokers(&mut self, image: &MetadataImage) {
-        let group = GroupId::COORDINATOR;
+        let (group, voters) = (GroupId::COORDINATOR, image.coordinators.as_ref());
         if image.feature_level >= MOVES_LEVEL
             && let Some(replica) = self.groups.get_mut(&group)
-            && replica.group.copy_to(image.brokers.keys().copied())
+            && replica.group.copy_to(image.brokers.keys().copied(), voters.map(|now| &*now.voters))
         {
             self.dirty.insert(group);
         }

@@ -1,5 +1,6 @@
 //! What is asked of the coordinator, and what it answers.
 
+use crate::config::Joined;
 use crate::image::schemas::SubjectImage;
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -14,6 +15,21 @@ use raftline_proto::metadata::{BrokerRecord, Schema};
 pub enum CoordinatorCommand {
     /// A broker tells where it is. Refused if its incarnation is not the one known.
     RegisterBroker(BrokerRecord),
+    /// A broker is to be no part of the cluster any more.
+    RemoveBroker {
+        node: NodeId,
+        /// By this disk alone: it may be back with another one when this is heard a second time.
+        incarnation: Incarnation,
+        /// Its disk is: the replicas on it are given up, and it may come back with another one. Else it must have none.
+        is_lost: bool,
+    },
+    /// A broker that knows nothing of the cluster yet is about to register.
+    AdmitBroker { node: NodeId },
+    /// Others are to vote in the coordinator group.
+    CountVoters {
+        /// How many; odd.
+        wanted: u32,
+    },
     /// A new topic.
     CreateTopic {
         /// Its name for ever, drawn at the edge (the shard has no chance).
@@ -108,6 +124,8 @@ pub enum SchemaChange {
 pub enum CoordinatorReply {
     /// Committed.
     Done,
+    /// It may begin, after this if the node was part of the cluster before.
+    Admitted(Option<Joined>),
     /// A topic was made.
     TopicCreated {
         id: TopicId,
@@ -221,6 +239,20 @@ pub enum CoordinatorError {
         /// The disk that asked.
         found: Incarnation,
     },
+    /// The node had this disk and was removed with it.
+    DiskRemoved { node: NodeId, incarnation: Incarnation },
+    /// A broker cannot be removed.
+    InvalidRemoval {
+        node: NodeId,
+        /// Why not, and what to do.
+        why: String,
+    },
+    /// So many cannot vote in the coordinator group.
+    InvalidVoters {
+        asked: u32,
+        /// Why not, and what would do.
+        why: String,
+    },
     /// A text is too long or the cluster has too many of something.
     LimitExceeded {
         what: &'static str,
@@ -302,8 +334,17 @@ impl fmt::Display for CoordinatorError {
             Self::IncarnationMismatch { node, known, found } => write!(
                 formatter,
                 "node {node} is registered with the disk {known}, but comes with the disk {found}: its data directory was \
-                 emptied or swapped; put the right one back"
+                 emptied or swapped. Put the right one back; if that is lost, run `raftline cluster replace {node}` and start it again"
             ),
+            Self::DiskRemoved { node, incarnation } => write!(
+                formatter,
+                "node {node} was removed from the cluster, and its disk {incarnation} with it: give it an empty data directory, and have \
+                 it join anew"
+            ),
+            Self::InvalidRemoval { node, why } => write!(formatter, "broker {node} cannot be removed: {why}"),
+            Self::InvalidVoters { asked, why } => {
+                write!(formatter, "{asked} brokers cannot vote about the metadata: {why}")
+            }
             Self::BrokerFull { node, held, asked, kept, max } => {
                 write!(formatter, "broker {node} can hold {max} replicas, has {held}")?;
                 if *kept > 0 {

@@ -2,6 +2,7 @@
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
+use raftline_proto::limits::BROKERS_MAX;
 use raftline_shard::types::{CoordinatorCommand, Event, LivenessChange};
 use std::time::Duration;
 
@@ -51,6 +52,23 @@ fn who_only_copies_the_metadata_knows_their_leader_again_when_that_is_back() {
     world.run_for(Duration::from_secs(1));
     let known = world.node(N4).process.as_ref().expect("runs").leaders[&GroupId::COORDINATOR];
     assert_eq!(known.1, Some(leader));
+}
+
+#[test]
+fn every_broker_that_there_may_be_has_a_copy_of_the_metadata() {
+    let mut world = World::registered();
+    let most = u32::try_from(BROKERS_MAX).expect("few");
+    for node in 4..=most {
+        world.register(NodeId(node), Incarnation(node.into())).expect("registers");
+    }
+    world.register(NodeId(most + 1), Incarnation(1)).expect_err("one too many");
+    world.until("all of them", |world| {
+        let leader = world.leader(GroupId::COORDINATOR);
+        let membership = world.describe(leader, GroupId::COORDINATOR)?.membership;
+        (membership.all().count() == BROKERS_MAX).then_some(())
+    });
+    world.create_topic("t", 1);
+    world.assert_no_alarms();
 }
 
 /// Whether the metadata's log has all since the beginning, or begins with a snapshot.

@@ -19,3 +19,4 @@ mod leading;
 mod moving;
 mod producing;
 mod remembering;
+mod removing;

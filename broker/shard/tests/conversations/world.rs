@@ -9,7 +9,7 @@ use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_raft::types::{Message, Role};
 use raftline_shard::ShardConfig;
-use raftline_shard::config::{Timings, TopicDefaults};
+use raftline_shard::config::{Joined, Timings, TopicDefaults};
 use raftline_shard::pulse::Sign;
 use raftline_shard::types::{
     CoordinatorCommand, CoordinatorError, CoordinatorReply, Durability, Event, FetchError, FetchRequest,
@@ -48,6 +48,8 @@ pub struct World {
     requests: u64,
     boots: u64,
     topics: u128,
+    /// What nodes knew of the cluster when they came to it later.
+    pub joined: BTreeMap<NodeId, Joined>,
 }
 
 /// How a node ends.
@@ -81,6 +83,7 @@ impl World {
             requests: 0,
             boots: 0,
             topics: 0,
+            joined: BTreeMap::new(),
         };
         for id in [N1, N2, N3] {
             world.start(id);
@@ -121,7 +124,7 @@ impl World {
     pub fn start(&mut self, id: NodeId) {
         self.boots += 1;
         let boot = BootId(self.boots);
-        let now = self.clock();
+        let (now, joined) = (self.clock(), self.joined.get(&id).copied());
         let config = |shard| ShardConfig {
             shard,
             shards: SHARDS,
@@ -129,6 +132,7 @@ impl World {
             incarnation: Incarnation(u64::from(id.get())),
             boot,
             peers: vec![N1, N2, N3],
+            joined,
             cluster_name: "test".to_owned(),
             cluster_id_seed: 0xc1,
             seed: u64::from(id.get()) * 1_000_003,
@@ -258,7 +262,7 @@ impl World {
 
     fn deliver(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
         let muted = matches!(&message, PeerMessage::Raft { group, .. } if self.muted.contains(group));
-        if muted || self.cut.contains(&(from, to)) {
+        if muted || self.cut.contains(&(from, to)) || !self.nodes.contains_key(&to) {
             return;
         }
         let event = match message {

@@ -82,6 +82,9 @@ impl Admin {
                 | CoordinatorError::InvalidFeatureLevel { .. }
                 | CoordinatorError::BrokerFull { .. }
                 | CoordinatorError::IncarnationMismatch { .. }
+                | CoordinatorError::DiskRemoved { .. }
+                | CoordinatorError::InvalidRemoval { .. }
+                | CoordinatorError::InvalidVoters { .. }
                 | CoordinatorError::SchemasChanged
                 | CoordinatorError::SchemaReferenced { .. }
                 | CoordinatorError::UnknownReference { .. }

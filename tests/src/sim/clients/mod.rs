@@ -10,6 +10,7 @@ pub mod member;
 pub mod mover;
 pub mod producer;
 pub mod registrar;
+pub mod replacer;
 
 use std::time::Duration;
 
@@ -156,6 +157,8 @@ pub enum Client {
     Mover(mover::Mover),
     /// Registers schemas.
     Registrar(registrar::Registrar),
+    /// Has lost disks replaced.
+    Replacer(replacer::Replacer),
     /// Reads as one of a consumer group.
     Member(Box<member::Member>),
 }
@@ -172,6 +175,7 @@ impl Client {
             Self::Meddler(meddler) => meddler.wake(around, wishes),
             Self::Mover(mover) => mover.wake(around, wishes),
             Self::Registrar(registrar) => registrar.wake(around, wishes),
+            Self::Replacer(replacer) => replacer.wake(around, wishes),
             Self::Member(member) => member.wake(around, wishes),
         }
     }
@@ -199,6 +203,7 @@ impl Client {
             Self::Meddler(meddler) => meddler.answered(tag, reply, around, wishes),
             Self::Mover(mover) => mover.answered(reply),
             Self::Registrar(registrar) => registrar.answered(tag, reply, around, wishes),
+            Self::Replacer(replacer) => replacer.answered(tag, reply, around, wishes),
         }
     }
 }

@@ -4,6 +4,12 @@ use super::{Fault, Plan};
 use crate::sim::random::{Odds, Random};
 
 impl Plan {
+    /// Whether the fault comes in this run.
+    #[must_use]
+    pub fn has(&self, fault: Fault) -> bool {
+        self.faults.iter().any(|(drawn, _)| *drawn == fault)
+    }
+
     /// In half of the runs leaders go back to where they are preferred, so soon that it matters.
     pub(super) fn draw_preference(&mut self, rng: &mut Random) {
         let scale = self.timings.election_max;
@@ -19,6 +25,16 @@ impl Plan {
                 self.faults.retain(|(fault, _)| *fault != Fault::WrongDisk);
             }
         }
+    }
+
+    /// In some runs nodes lose their disks.
+    pub(super) fn draw_lost_disks(&mut self, rng: &mut Random) {
+        if self.nodes < 3 || self.is_watched || !rng.hit(Odds::percent(20)) {
+            return;
+        }
+        // One that is damaged beside would be one too many.
+        self.faults.retain(|(fault, _)| !matches!(fault, Fault::Rot | Fault::WrongDisk));
+        self.faults.push((Fault::LostDisk, rng.span(self.safety / 15, self.safety / 4)));
     }
 
     /// In some runs partitions move between the nodes.

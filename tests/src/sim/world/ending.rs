@@ -80,6 +80,7 @@ impl World {
                 return self.heap.now().since(begun);
             }
             if self.heap.now() >= end {
+                self.trace_standstill();
                 let what = format!("{limit:?} after the last fault: {what}");
                 self.judge.fact(&Fact::NotLive { what: &what });
                 return limit;
@@ -93,6 +94,20 @@ impl World {
         took
     }
 
+    /// Ends the story of a run that does not come to rest with where each replica stands, and where it is wanted.
+    fn trace_standstill(&mut self) {
+        for ((node, group), view) in self.views.clone() {
+            self.trace(Place::at(node, group), "stands", 0, || {
+                format!("at {}, leads: {}, {:?}", view.last(), view.leads, view.memberships[0])
+            });
+        }
+        let image = self.users.image().clone();
+        self.trace(Place::WORLD, "wanted", 0, || format!("{:?}", image.coordinators));
+        for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
+            self.trace(Place::WORLD, "wanted", 0, || format!("{partition:?}"));
+        }
+    }
+
     fn pass(&mut self, span: Duration) {
         let until = self.heap.now() + span;
         // The clock has to get there even if nothing happens until then.
@@ -104,6 +119,9 @@ impl World {
     fn complaint(&mut self) -> Option<String> {
         if let Some(node) = self.nodes.values().find(|node| node.process.is_none()) {
             return Some(format!("node {} is down", node.id));
+        }
+        if let Some(node) = self.replacing {
+            return Some(format!("node {node} has no new disk yet"));
         }
         let hangs = |unit: &crate::sim::node::Unit| {
             unit.round.as_ref().is_some_and(|round| Some(round.since) <= self.calm_since)
@@ -145,11 +163,15 @@ impl World {
                 | Client::Eraser(_)
                 | Client::Inquirer(_)
                 | Client::Mover(_)
+                | Client::Replacer(_)
                 | Client::Meddler(_) => {}
             }
         }
         let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
-        if let Some(partition) = partitions.into_iter().find(|partition| partition.is_moving()) {
+        if let Some(partition) = partitions
+            .into_iter()
+            .find(|partition| partition.is_moving() || partition.awaited().next().is_some())
+        {
             return Some(format!(
                 "the replicas of group {} are on their way: {partition:?}",
                 partition.group

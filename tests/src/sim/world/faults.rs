@@ -74,6 +74,7 @@ impl World {
             Fault::Rot => self.rot(victim),
             Fault::FewDescriptors => self.bound_descriptors(victim),
             Fault::WrongDisk => self.swap_disk_soon(victim),
+            Fault::LostDisk => self.lose_disk(victim),
         }
     }
 
@@ -111,6 +112,11 @@ impl World {
         let now = self.heap.now();
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let Some(process) = node.process.take() else { return };
+        // Two logs without their ends are one too many.
+        let death = if self.replacing.is_some() { Death::Kill } else { death };
+        if death == Death::PowerLoss {
+            self.power_lost = Some(now);
+        }
         let life = process.life;
         node.dies_after = None;
         node.descriptors_max = None;

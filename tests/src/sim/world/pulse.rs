@@ -36,6 +36,14 @@ impl World {
 
     pub(super) fn hear(&mut self, life: Life, news: News) {
         let now = self.heap.now();
+        // What a node says of a disk that it has lost since does not count for the next one.
+        let is_of_lost_disk = match &news {
+            News::Sign(from, boot, _) => self.nodes.get(from).is_some_and(|node| {
+                node.former_image.is_some()
+                    && node.process.as_ref().is_none_or(|process| process.boot != *boot)
+            }),
+            _ => false,
+        };
         let Some(node) = self.nodes.get_mut(&life.node).filter(|node| node.life() == Some(life)) else {
             return;
         };
@@ -52,7 +60,9 @@ impl World {
         match news {
             News::Sign(from, boot, sign) => {
                 let heard = process.heard.entry(from).or_default();
-                *heard = sign.recorded.max(*heard);
+                if !is_of_lost_disk {
+                    *heard = sign.recorded.max(*heard);
+                }
                 pulse.heard(from, boot, sign, clocks, &mut beats);
             }
             News::Connected(peer) => pulse.connected(peer, clock, &mut beats),

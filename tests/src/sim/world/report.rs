@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftline_broker::engine::payload::Payload;
-use raftline_proto::ids::{GroupId, Index, Membership, NodeId, Term};
+use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Term};
 use raftline_raft::types::Role;
 use raftline_shard::types::{Effect, Event, ReplicaDescription};
 
@@ -260,6 +260,9 @@ impl World {
             // What it has acknowledged is on the right disk, which it gets back.
             let right = node.right_image.as_ref().map(|image| DurableLog::of(image, group));
             let log = self.durable.log(node, group);
+            // What it acknowledged with the disk that it has lost counts until the group has settled without that: it gets no new replica before.
+            let former = node.former_image.as_ref().filter(|_| log.last() == EntryId::ZERO);
+            let right = right.or_else(|| former.map(|image| DurableLog::of(image, group)));
             for (entry, held_by) in entries.iter().zip(&mut holders) {
                 if log.holds(entry) || right.as_ref().is_some_and(|log| log.holds(entry)) {
                     held_by.push(voter);

@@ -76,13 +76,12 @@ impl World {
     /// had not, so they are cut, and the leaders send them again. Only what all others have: else it may be gone
     /// (docs/failures.md).
     pub(super) fn rot_tails(&mut self, victim: NodeId) {
-        let rots = self.plan.faults.iter().any(|(fault, _)| *fault == Fault::Rot);
-        if !rots || self.calm_since.is_some() {
+        if !self.plan.has(Fault::Rot) || self.calm_since.is_some() {
             return;
         }
         let of_victim = |((node, group), view): (&(NodeId, GroupId), &View)| {
             let voters: Vec<NodeId> = view.memberships[0].electors().collect();
-            (*node == victim && voters.len() > 1).then_some((*group, voters))
+            (*node == victim && voters.len() > 2).then_some((*group, voters))
         };
         let groups: Vec<(GroupId, Vec<NodeId>)> = self.views.iter().filter_map(of_victim).collect();
         for (group, voters) in groups {

@@ -183,6 +183,11 @@ impl World {
         let stands = self.meets(from, to).is_ok();
         if stands {
             self.with_node(from, |node| node.papers.alone_with = None);
+            // Whoever does not know a caller asks those that it knows who there is by now.
+            for (node, other) in [(from, to), (to, from)] {
+                let process = self.nodes.get_mut(&node).and_then(|node| node.process.as_mut());
+                process.into_iter().for_each(|process| process.pulse.learn([other]));
+            }
         }
         stands
     }

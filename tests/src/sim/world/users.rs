@@ -30,10 +30,11 @@ use crate::sim::clients::member::{Member, Protocol};
 use crate::sim::clients::mover::Mover;
 use crate::sim::clients::producer::{Habits, Producer};
 use crate::sim::clients::registrar::Registrar;
+use crate::sim::clients::replacer::Replacer;
 use crate::sim::clients::{Around, Ask, Call, Client, Response, Wishes};
 use crate::sim::facts::{Fact, Life};
 use crate::sim::marks::Mark;
-use crate::sim::plan::{Load, Plan};
+use crate::sim::plan::{Fault, Load, Plan};
 use crate::sim::random::Random;
 use crate::sim::trace::{Place, mix};
 
@@ -99,6 +100,10 @@ impl Users {
     #[must_use]
     pub fn clients(&self) -> &[Client] {
         &self.clients
+    }
+
+    pub(super) fn clients_mut(&mut self) -> &mut [Client] {
+        &mut self.clients
     }
 
     /// Whether every topic wanted has its clients.
@@ -223,9 +228,15 @@ impl World {
             }
         }
         self.add_members();
-        if let Some(pause) = self.plan.upkeep.moving {
+        let loses_disks = self.plan.has(Fault::LostDisk);
+        if loses_disks || self.plan.upkeep.moving.is_some() {
             self.users.reporter = Some(self.users.clients.len());
             self.add_client(Client::Admin(Admin::new([])));
+        }
+        if loses_disks {
+            self.add_client(Client::Replacer(Replacer::default()));
+        }
+        if let Some(pause) = self.plan.upkeep.moving {
             self.add_client(Client::Mover(Mover::new(self.plan.topics.clone(), pause)));
         }
     }
@@ -305,7 +316,7 @@ impl World {
     }
 
     /// Plans a client's wake-up, unless it wakes sooner anyway.
-    fn plan_wake(&mut self, client: usize, at: Monotonic) {
+    pub(super) fn plan_wake(&mut self, client: usize, at: Monotonic) {
         let Some(planned) = self.users.wakes.get_mut(client) else { return };
         if planned.is_none_or(|planned| at < planned) {
             *planned = Some(at);

@@ -2,11 +2,11 @@
 
 use super::{Broker, errors};
 use raftline_proto::api::{
-    AddPartitionsRequest, AdminReply, AlterTopicRequest, CreateTopicReply, CreateTopicRequest,
-    DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply, FinalizeUpgradeRequest, InitProducerReply,
-    MovePartitionRequest, Replicas,
+    AddPartitionsRequest, AdminReply, AlterTopicRequest, CountVotersRequest, CreateTopicReply,
+    CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply, FinalizeUpgradeRequest,
+    InitProducerReply, MovePartitionRequest, RemoveBrokerRequest, Replicas,
 };
-use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
+use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
 use std::collections::BTreeMap;
@@ -62,6 +62,33 @@ pub(super) async fn move_partition(
         replicas: request.replicas.into_iter().map(NodeId).collect(),
     };
     execute(broker, Ok(command), deadline).await
+}
+
+pub(super) async fn remove_broker(
+    broker: &Broker,
+    request: RemoveBrokerRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let RemoveBrokerRequest { node, is_lost, incarnation } = request;
+    let command = u64::from_str_radix(&incarnation, 16).map(|incarnation| CoordinatorCommand::RemoveBroker {
+        node: NodeId(node),
+        incarnation: Incarnation(incarnation),
+        is_lost,
+    });
+    let command = command.map_err(|_| {
+        let text =
+            format!("`{}` is no disk's name: they are 16 hexadecimal digits", errors::shown(&incarnation));
+        errors::error(ErrorCode::InvalidRequest, text)
+    });
+    execute(broker, command, deadline).await
+}
+
+pub(super) async fn count_voters(
+    broker: &Broker,
+    request: CountVotersRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    execute(broker, Ok(CoordinatorCommand::CountVoters { wanted: request.wanted }), deadline).await
 }
 
 pub(super) async fn alter_topic(

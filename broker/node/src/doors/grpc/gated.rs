@@ -125,7 +125,7 @@ fn patience(value: &str) -> Option<Duration> {
 const STREAMS: [&str; 5] = ["Produce", "Subscribe", "Watch", "Bulk", "Control"];
 
 /// The methods of `api.proto` and of gRPC's health service, and what work they make.
-const METHODS: [(&str, Work); 32] = [
+const METHODS: [(&str, Work); 34] = [
     ("Produce", Work::Produce),
     ("Fetch", Work::Fetch),
     ("Subscribe", Work::Fetch),
@@ -142,6 +142,8 @@ const METHODS: [(&str, Work); 32] = [
     ("Transfer", Work::Alter),
     ("TrustClock", Work::Alter),
     ("FinalizeUpgrade", Work::Alter),
+    ("RemoveBroker", Work::Alter),
+    ("CountVoters", Work::Alter),
     ("ListConsumerGroups", Work::Describe),
     ("DescribeConsumerGroup", Work::Describe),
     ("ConsumerGroupHeartbeat", Work::Groups),

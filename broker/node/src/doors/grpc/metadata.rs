@@ -97,7 +97,7 @@ fn topic_info(broker: &Broker, topic: &TopicImage) -> TopicInfo {
         PartitionInfo {
             partition,
             group: record.group.0,
-            replicas: record.replicas.iter().map(|node| node.0).collect(),
+            replicas: record.replicas.iter().copied().chain(record.awaited()).map(|node| node.0).collect(),
             leader_node: leader.map(|node| node.0),
             term: known.map_or(0, |group| group.term.0),
             in_sync: in_sync.into_iter().map(|node| node.0).collect(),

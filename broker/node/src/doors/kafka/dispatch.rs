@@ -4,7 +4,7 @@ use super::call::{Call, Close, Decision, Later, Written};
 use super::listener::ListenerState;
 use super::{
     acls, commits, configs, consumers, deletion, elections, fetch, groups, log_dirs, metadata, offsets,
-    produce, reassignments, topics,
+    produce, reassignments, registrations, topics,
 };
 use crate::services::gate::Work;
 use raftline_kafka::api::{Api, Served};
@@ -91,6 +91,7 @@ apis! {
     ListPartitionReassignments: reassignments::list, Describe, EndsWithClient;
     OffsetDelete: commits::delete, Alter, RunsOut;
     DescribeCluster: metadata::describe_cluster, Describe, EndsWithClient;
+    UnregisterBroker: registrations::unregister, Alter, RunsOut;
     ConsumerGroupHeartbeat: consumers::heartbeat, Groups, EndsWithClient;
     ConsumerGroupDescribe: consumers::describe, Describe, EndsWithClient;
 }

@@ -206,6 +206,7 @@ fn partition(
         // Those on this side follow nobody.
         in_sync.retain(leads);
     }
+    let all: Vec<NodeId> = record.replicas.iter().copied().chain(record.awaited()).collect();
     let ids = |nodes: &[NodeId]| nodes.iter().map(|node| BrokerId(node_id(*node))).collect::<Vec<_>>();
     let error = if leader.id < 0 { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
     MetadataResponsePartition::default()
@@ -213,7 +214,7 @@ fn partition(
         .with_partition_index(index)
         .with_leader_id(BrokerId(leader.id))
         .with_leader_epoch(leader.epoch)
-        .with_replica_nodes(ids(&record.replicas))
+        .with_replica_nodes(ids(&all))
         .with_isr_nodes(ids(&in_sync))
         .with_offline_replicas(ids(&offline))
 }

@@ -113,7 +113,10 @@ pub(super) async fn list(
 
 /// What of a topic is on its way, among the partitions that somebody asks for.
 fn under_way(topic: &TopicImage, is_asked: impl Fn(i32) -> bool) -> Option<OngoingTopicReassignment> {
-    let moving = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.is_moving());
+    // A group that goes on without a lost replica moves nothing.
+    let moves =
+        |partition: &PartitionRecord| partition.adding().next().is_some() || !partition.removing().is_empty();
+    let moving = (0..).zip(&topic.partitions).filter(|(_, partition)| moves(partition));
     let partitions: Vec<OngoingPartitionReassignment> = moving
         .filter(|(index, _)| is_asked(*index))
         .map(|(index, partition)| told(index, partition))

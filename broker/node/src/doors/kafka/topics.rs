@@ -118,6 +118,7 @@ async fn create_one(
     let partitions = match cluster.execute(creation, deadline).await.map_err(refused)? {
         CoordinatorReply::TopicCreated { partitions, .. } => partitions,
         CoordinatorReply::Done
+        | CoordinatorReply::Admitted(_)
         | CoordinatorReply::ProducerId(_)
         | CoordinatorReply::FeatureLevel(_)
         | CoordinatorReply::SchemaRegistered(_)

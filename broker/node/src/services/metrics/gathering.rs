@@ -89,7 +89,7 @@ impl Broker {
             if leader == Some(own) {
                 led += 1;
                 let in_sync = outlook.replicas(&self.view, record, leader).in_sync.len();
-                lacking += usize::from(in_sync < record.replicas.len());
+                lacking += usize::from(in_sync < record.replicas.len() + record.awaited().count());
             }
         }
         found.count("raftline_topics", image.topics.iter().count());

@@ -1,0 +1,111 @@
+//! Brokers that leave a cluster for good, and those that come back with an empty data directory.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+mod common;
+
+use common::cluster::Cluster;
+use common::{Client, PATIENCE, Producing, batch, create, leaders, values};
+use raftline_broker::server;
+use raftline_broker::shutdown::Stop;
+use raftline_proto::api::fetch_request::From;
+use raftline_proto::api::{FetchRequest, MetadataRequest, PartitionInfo, RemoveBrokerRequest};
+
+async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), String> {
+    let found = client.metadata(MetadataRequest::default()).await.unwrap().into_inner().brokers;
+    let incarnation = found.iter().find(|broker| broker.node == node).unwrap().incarnation.clone();
+    let request = RemoveBrokerRequest { node, is_lost, incarnation };
+    let reply = client.remove_broker(request).await.unwrap().into_inner();
+    reply.error.map_or(Ok(()), |error| Err(error.message))
+}
+
+/// The partition, once it is like that.
+async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) -> bool) {
+    let looking = async {
+        loop {
+            let request = MetadataRequest { topics: vec![topic.to_owned()], auto_create: false };
+            let found = client.metadata(request).await.unwrap().into_inner().topics.remove(0);
+            if is_so(&found.partitions[0]) {
+                return;
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, looking).await.expect("the replicas are there");
+}
+
+/// The brokers that there are, once they are so many.
+async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
+    let looking = async {
+        loop {
+            let found = client.metadata(MetadataRequest::default()).await.unwrap().into_inner().brokers;
+            if found.len() == count {
+                return found.iter().map(|broker| broker.node).collect();
+            }
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(PATIENCE, looking).await.expect("as many brokers")
+}
+
+/// How a start of the node ends that is not wanted.
+async fn ends(cluster: &Cluster, node: usize) -> String {
+    let serving = server::serve(cluster.config(node), Stop::default());
+    tokio::time::timeout(PATIENCE, serving).await.unwrap().unwrap_err().to_string()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_whose_data_directory_is_lost_comes_back_with_an_empty_one() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(directory.path()).await;
+    create(&mut cluster.client(1), "t", 1, &[]).await;
+    let led = leaders(&mut cluster.client(1), "t").await[0] as usize;
+    Producing::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["before"])).await;
+    let refused = remove(&mut cluster.client(1), 3, true).await.unwrap_err();
+    assert!(refused.contains("it answers"), "{refused}");
+    cluster.stop_node(3).await;
+    let lost = directory.path().join("lost");
+    std::fs::rename(&cluster.directories[2], &lost).unwrap();
+    let told = ends(&cluster, 3).await;
+    assert!(told.contains("cluster replace 3"), "{told}");
+
+    // Until it is known to be down.
+    let removed = async {
+        while let Err(why) = remove(&mut cluster.client(2), 3, true).await {
+            assert!(why.contains("it answers"), "{why}");
+        }
+    };
+    tokio::time::timeout(PATIENCE, removed).await.unwrap();
+    cluster.start_node(3).await;
+    until(&mut cluster.client(1), "t", |found| found.in_sync.len() == 3 && found.adding.is_empty()).await;
+    cluster.stop_node(1).await;
+    let led = leaders(&mut cluster.client(3), "t").await[0] as usize;
+    let offset = Producing::open(&mut cluster.client(led)).await.produce("t", 0, batch(0, &["after"])).await;
+    assert_eq!(offset, 1);
+    let request =
+        FetchRequest { topic: "t".to_owned(), from: Some(From::Start(true)), ..FetchRequest::default() };
+    assert_eq!(values(&cluster.client(led).fetch(request).await.unwrap().into_inner()), ["before", "after"]);
+    cluster.start_node(1).await;
+    // All know each other, and the node by its new disk alone.
+    cluster.stop_node(3).await;
+    std::fs::rename(&cluster.directories[2], directory.path().join("new")).unwrap();
+    std::fs::rename(&lost, &cluster.directories[2]).unwrap();
+    for _ in 0..2 {
+        let told = ends(&cluster, 3).await;
+        assert!(told.contains("removed from the cluster"), "{told}");
+    }
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_is_removed_ends_and_says_why() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(directory.path()).await;
+    assert_eq!(brokers(&mut cluster.client(1), 3).await, [1, 2, 3]);
+    remove(&mut cluster.client(1), 2, false).await.unwrap();
+    let removed = cluster.nodes[1].take().unwrap();
+    let why = removed.ended().await.unwrap_err().to_string();
+    assert!(why.contains("node 2 was removed from the cluster"), "{why}");
+    assert_eq!(brokers(&mut cluster.client(3), 2).await, [1, 3]);
+    create(&mut cluster.client(3), "t", 1, &[]).await;
+    cluster.stop().await;
+}

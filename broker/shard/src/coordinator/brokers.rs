@@ -1,0 +1,221 @@
+//! The cluster's brokers: they register, go for good, and come back with another disk (docs/decisions/0020). And which of them vote in
+//! the coordinator group.
+
+use super::levels::raise_first;
+use super::losses;
+use super::plan::{Plan, Situation, at_most};
+use crate::config::Joined;
+use crate::image::CoordinatorVoters;
+use crate::limits::{COORDINATOR_VOTERS, MOVES_LEVEL};
+use crate::types::{CoordinatorError, CoordinatorReply};
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec;
+use alloc::vec::Vec;
+use raftline_proto::ids::{Incarnation, Membership, NodeId, Term};
+use raftline_proto::limits;
+use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
+
+/// The coordinator group's own members, as whoever leads it knows them.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Quorum<'a> {
+    /// The term in which it leads.
+    pub term: Term,
+    /// Who voted when the cluster began.
+    pub founders: &'a [NodeId],
+    /// Who is a member, if that is committed and nothing changes.
+    pub settled: Option<&'a Membership>,
+}
+
+pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
+    let image = situation.image;
+    let listeners = broker.kafka.iter().flat_map(|(name, address)| [name, address]);
+    for text in core::iter::once(&broker.grpc_address).chain(listeners) {
+        at_most("bytes of a broker's address", text.len(), limits::TEXT_BYTES_MAX)?;
+    }
+    at_most("Kafka listeners of a broker", broker.kafka.len(), limits::KAFKA_LISTENERS_MAX)?;
+    let BrokerRecord { node, incarnation, .. } = *broker;
+    if image.removed.contains(&(node, incarnation)) {
+        return Err(CoordinatorError::DiskRemoved { node, incarnation });
+    }
+    let mut records = vec![MetadataRecord::Broker(broker.clone())];
+    match image.brokers.get(&node) {
+        Some(known) if known.incarnation != incarnation => {
+            return Err(CoordinatorError::IncarnationMismatch {
+                node,
+                known: known.incarnation,
+                found: incarnation,
+            });
+        }
+        Some(known) if known == broker => records.clear(),
+        Some(_) => {}
+        None => {
+            at_most("brokers of the cluster", image.brokers.len() + 1, limits::BROKERS_MAX)?;
+            check_forgotten(situation, node)?;
+        }
+    }
+    Ok((records, CoordinatorReply::Done))
+}
+
+/// A broker that knows nothing may begin, and from where.
+pub(super) fn admit(situation: Situation<'_>, node: NodeId) -> Plan {
+    check_forgotten(situation, node)?;
+    let Situation { image, quorum, .. } = situation;
+    let joined = image.was_removed(node).then_some(Joined { term: quorum.term, applied: image.applied });
+    Ok((Vec::new(), CoordinatorReply::Admitted(joined)))
+}
+
+/// Whether the coordinator group has settled without the node, if that was removed: what its last disk has acknowledged would count for
+/// the next one.
+fn check_forgotten(
+    Situation { image, quorum, .. }: Situation<'_>,
+    node: NodeId,
+) -> Result<(), CoordinatorError> {
+    match image.was_removed(node) && quorum.settled.is_none_or(|members| members.contains(node)) {
+        true => Err(CoordinatorError::Busy),
+        false => Ok(()),
+    }
+}
+
+/// A broker goes. If it is lost, its replicas are, and the groups go on without them; else it must have none.
+pub(super) fn remove(
+    situation: Situation<'_>,
+    (node, incarnation): (NodeId, Incarnation),
+    is_lost: bool,
+) -> Plan {
+    let Situation { image, alive, quorum, .. } = situation;
+    let refuse = |why: String| Err(CoordinatorError::InvalidRemoval { node, why });
+    if image.feature_level < MOVES_LEVEL {
+        return refuse(raise_first(MOVES_LEVEL, image.feature_level));
+    }
+    if image.removed.contains(&(node, incarnation)) {
+        return Ok((Vec::new(), CoordinatorReply::Done));
+    }
+    match image.brokers.get(&node) {
+        Some(broker) if broker.incarnation == incarnation => {}
+        Some(broker) => {
+            return refuse(format!("its disk is {}, and not {incarnation}: look again", broker.incarnation));
+        }
+        None => {
+            return refuse(
+                "there is no such broker: `raftline cluster nodes` lists those that there are".to_string(),
+            );
+        }
+    }
+    let held = image.topics.replicas_on(node);
+    if is_lost && alive.contains(&node) {
+        return refuse(format!(
+            "it answers, so its disk is not lost. To have it go, run `raftline cluster remove {node}`; if its data are to be given up all \
+             the same, stop it first"
+        ));
+    }
+    if !is_lost && held > 0 {
+        return refuse(format!("it has {held} replicas: run `raftline cluster drain {node}` first"));
+    }
+    let change = voters(situation, Change::Goes(node));
+    let voting = image.coordinators.as_ref().map_or(quorum.founders, |now| &now.voters);
+    let is_voter = voting.contains(&node);
+    if is_voter && voting.len() == 1 && change.is_none() {
+        return refuse(
+            "it alone has the cluster's metadata: there has to be another broker first".to_string(),
+        );
+    }
+    if is_lost {
+        if is_voter && voting.len() == 2 {
+            return refuse(
+                "only two brokers decide about the metadata, and without it there is no majority: put its data directory back"
+                    .to_string(),
+            );
+        }
+        let stuck = losses::stuck_without(image, node);
+        if !stuck.is_empty() {
+            return refuse(format!(
+                "less than a majority of their replicas would be left to {}: start it with its data directory, or delete these topics",
+                stuck.join(", ")
+            ));
+        }
+    }
+    let removed = MetadataRecord::BrokerRemoved { node, incarnation };
+    Ok((change.into_iter().chain([removed]).collect(), CoordinatorReply::Done))
+}
+
+/// So many brokers are to vote in the coordinator group.
+pub(super) fn count_voters(situation: Situation<'_>, wanted: u32) -> Plan {
+    let image = situation.image;
+    let max = image.brokers.len().min(limits::VOTERS_MAX);
+    let is_possible = usize::try_from(wanted).is_ok_and(|wanted| wanted % 2 == 1 && wanted <= max);
+    if image.feature_level < MOVES_LEVEL || !is_possible {
+        let why = match image.feature_level < MOVES_LEVEL {
+            true => raise_first(MOVES_LEVEL, image.feature_level),
+            false => format!(
+                "an odd number is needed, of the {} brokers that there are, and at most {max}",
+                image.brokers.len()
+            ),
+        };
+        return Err(CoordinatorError::InvalidVoters { asked: wanted, why });
+    }
+    Ok((voters(situation, Change::Counts(wanted)).into_iter().collect(), CoordinatorReply::Done))
+}
+
+/// Another broker has come, or come back: who is to vote from now on, if there are too few that do.
+pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
+    let Situation { image, quorum, .. } = situation;
+    let now = image.coordinators.as_ref().map_or(quorum.founders.len(), |now| now.voters.len());
+    let wanted = image.coordinators.as_ref().map_or(0, |now| now.wanted);
+    let wanted_now = image.coordinators.iter().flat_map(|now| &now.voters);
+    let has_too_few = now < voters_possible(quorum, wanted, image.brokers.len());
+    let is_due = has_too_few || wanted_now.copied().any(|node| comes_in_vain(situation, node));
+    if is_due { voters(situation, Change::None) } else { None }
+}
+
+/// Whether a broker is to vote, does not yet, and has gone meanwhile: the others would wait for it.
+fn comes_in_vain(Situation { alive, quorum, .. }: Situation<'_>, node: NodeId) -> bool {
+    !alive.contains(&node) && quorum.settled.is_some_and(|members| !members.is_voter(node))
+}
+
+/// How many can vote of so many brokers, if so many are wanted. Another one to an odd number makes decisions slower, and survives no more.
+fn voters_possible(quorum: Quorum<'_>, wanted: u32, brokers: usize) -> usize {
+    let most = match usize::try_from(wanted) {
+        Ok(0) | Err(_) => quorum.founders.len().max(COORDINATOR_VOTERS),
+        Ok(wanted) => wanted,
+    };
+    most.min(brokers).div_ceil(2).saturating_mul(2).saturating_sub(1)
+}
+
+/// Why others may have to vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Change {
+    None,
+    Goes(NodeId),
+    Counts(u32),
+}
+
+/// Who is to vote after this, if that is news. Whoever votes goes on, unless it goes; others that are up come in if there are too few.
+fn voters(situation: Situation<'_>, change: Change) -> Option<MetadataRecord> {
+    let Situation { image, alive, quorum, .. } = situation;
+    if image.feature_level < MOVES_LEVEL || (image.coordinators.is_none() && quorum.founders.is_empty()) {
+        return None;
+    }
+    let founders = || CoordinatorVoters { voters: quorum.founders.to_vec(), wanted: 0 };
+    let before = image.coordinators.clone().unwrap_or_else(founders);
+    let wanted = if let Change::Counts(wanted) = change { wanted } else { before.wanted };
+    let stays = |node: &NodeId| change != Change::Goes(*node);
+    let brokers: Vec<NodeId> = image.brokers.keys().copied().filter(stays).collect();
+    let count = voters_possible(quorum, wanted, brokers.len().max(1));
+    let votes_on = |node: &NodeId| stays(node) && !comes_in_vain(situation, *node);
+    let mut voters: Vec<NodeId> = before.voters.iter().copied().filter(votes_on).collect();
+    let others = brokers.iter().copied().filter(|node| !voters.contains(node) && alive.contains(node));
+    let mut others: Vec<NodeId> = others.take(count.saturating_sub(voters.len())).collect();
+    if (voters.len() + others.len()).is_multiple_of(2) {
+        others.pop();
+    }
+    voters.extend(others);
+    if matches!(change, Change::Counts(_)) {
+        voters.sort_by_key(|node| (!alive.contains(node), *node));
+        voters.truncate(count);
+    }
+    voters.sort_unstable();
+    let after = CoordinatorVoters { voters, wanted };
+    (after != before && !after.voters.is_empty())
+        .then_some(MetadataRecord::CoordinatorVoters { voters: after.voters, wanted })
+}

@@ -1,0 +1,116 @@
+//! Brokers that go for good, and those that come back with an empty disk.
+
+use crate::node::Node;
+use crate::world::{End, N1, N2, N3, World};
+use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
+
+const N4: NodeId = NodeId(4);
+
+impl World {
+    fn remove(&mut self, node: NodeId, is_lost: bool) -> Result<CoordinatorReply, CoordinatorError> {
+        let incarnation = Incarnation(u64::from(node.get()));
+        self.command(CoordinatorCommand::RemoveBroker { node, incarnation, is_lost })
+    }
+
+    /// The node comes to the cluster with an empty disk.
+    fn come(&mut self, id: NodeId, incarnation: Incarnation) {
+        let joined = loop {
+            match self.command(CoordinatorCommand::AdmitBroker { node: id }) {
+                Ok(CoordinatorReply::Admitted(joined)) => break joined,
+                refused => assert_eq!(refused, Err(CoordinatorError::Busy), "it may not come yet"),
+            }
+            self.run_for(std::time::Duration::from_millis(50));
+        };
+        self.joined.extend(joined.map(|joined| (id, joined)));
+        self.nodes.insert(id, Node::new(id));
+        self.start(id);
+        self.register(id, incarnation).expect("it may come");
+    }
+
+    fn replicas(&mut self, topic: &str) -> Option<Vec<NodeId>> {
+        let leader = self.leader(GroupId::COORDINATOR);
+        let image = self.node(leader).process.as_ref()?.shards[0].image().clone();
+        let partition = image.topics.named(topic)?.partitions[0].clone();
+        (!partition.is_moving()).then_some(partition.replicas)
+    }
+
+    fn coordinators(&mut self) -> Vec<NodeId> {
+        let leader = self.leader(GroupId::COORDINATOR);
+        let membership = self.describe(leader, GroupId::COORDINATOR).expect("it leads").membership;
+        membership.electors().collect()
+    }
+}
+
+#[test]
+fn a_broker_whose_disk_is_lost_comes_back_with_an_empty_one() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "before").expect("written");
+    let refused = world.remove(N3, true).expect_err("it is there");
+    assert!(refused.to_string().contains("it answers"), "{refused}");
+    let lost = world.replicas("orders").expect("settled");
+    world.end(N3, End::Killed);
+    world.until("that it is down", |world| world.remove(N3, true).ok());
+    let too_early = world.command(CoordinatorCommand::AdmitBroker { node: N3 });
+    assert_eq!(too_early, Err(CoordinatorError::Busy), "its group counts on the old disk");
+    world.until("the others alone", |world| {
+        (world.replicas("orders")?.len() == 2 && world.coordinators() == [N1, N2]).then_some(())
+    });
+    world.produce(group, "between").expect("written");
+
+    let old = world.register(N3, Incarnation(3));
+    assert_eq!(old, Err(CoordinatorError::DiskRemoved { node: N3, incarnation: Incarnation(3) }));
+    world.come(N3, Incarnation(33));
+    world.until("all its replicas", |world| (world.replicas("orders")? == lost).then_some(()));
+    // What is heard twice does not concern the new one.
+    assert_eq!(world.remove(N3, true), Ok(CoordinatorReply::Done));
+    world.until("its vote", |world| (world.coordinators() == [N1, N2, N3]).then_some(()));
+    // What it has again counts: with one of the others it is a majority.
+    world.end(N1, End::PowerCut);
+    world.produce(group, "after").expect("written");
+    assert_eq!(world.read_all(group), ["before", "between", "after"]);
+    world.create_topic("later", 1);
+    world.assert_no_alarms();
+}
+
+#[test]
+fn a_broker_without_replicas_goes_and_another_one_decides_in_its_place() {
+    let (mut world, group) = World::with_topic();
+    world.come(N4, Incarnation(4));
+    let refused = world.remove(N2, false).expect_err("it has replicas");
+    assert!(refused.to_string().contains("drain 2"), "{refused}");
+    let command = CoordinatorCommand::PlacePartition {
+        name: "orders".into(),
+        index: PartitionIndex(0),
+        replicas: vec![N1, N3, N4],
+    };
+    world.command(command).expect("possible");
+    world.until("its replicas elsewhere", |world| (world.replicas("orders")? == [N1, N3, N4]).then_some(()));
+    assert_eq!(world.remove(N2, false), Ok(CoordinatorReply::Done));
+    world.end(N2, End::Killed);
+    world.until("another one in its place", |world| (world.coordinators() == [N1, N3, N4]).then_some(()));
+    world.end(N1, End::Killed);
+    world.create_topic("later", 1);
+    world.produce(group, "after").expect("written");
+    world.assert_no_alarms();
+}
+
+#[test]
+fn what_would_leave_nobody_to_decide_is_refused() {
+    let mut world = World::registered();
+    let leader = world.leader(GroupId::COORDINATOR);
+    let mut topic = world.topic("two", None, &[]);
+    if let CoordinatorCommand::CreateTopic { assignment, .. } = &mut topic {
+        assignment.push(vec![N2, N3]);
+    }
+    world.coordinate(leader, topic).expect("made");
+    world.end(N3, End::Killed);
+    let refused = world.remove(N3, true).expect_err("one of two is no majority");
+    assert!(refused.to_string().contains("two/0"), "{refused}");
+    let unknown = world.remove(NodeId(9), false).expect_err("there is none");
+    assert!(unknown.to_string().contains("cluster nodes"), "{unknown}");
+    let even = world.command(CoordinatorCommand::CountVoters { wanted: 2 }).expect_err("even");
+    assert!(even.to_string().contains("odd"), "{even}");
+    assert_eq!(world.command(CoordinatorCommand::CountVoters { wanted: 1 }), Ok(CoordinatorReply::Done));
+    world.until("one that decides alone", |world| (world.coordinators().len() == 1).then_some(()));
+}

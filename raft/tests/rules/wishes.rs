@@ -1,0 +1,29 @@
+//! Leaders that are told where the group's replicas are to be, and may have been told of something newer before.
+
+use crate::tested::{A, NODE, Tested, membership};
+use raftline_proto::ids::Membership;
+use raftline_raft::Pursuit;
+use raftline_raft::types::Output;
+
+#[test]
+fn a_group_never_goes_back_to_an_earlier_wish() {
+    let mut tested = Tested::fresh();
+    tested.win();
+    tested.synced();
+    tested.matched(A, tested.raft.term().get(), tested.raft.last().index.get());
+    let pursue = |tested: &mut Tested, wish, voters: Membership| {
+        let (mut outputs, target) = (Vec::new(), Membership { wish, ..voters });
+        let pursuit = tested.raft.pursue(tested.now, &target, &mut outputs);
+        (pursuit, outputs)
+    };
+    // The same voters by another wish are an entry of their own: whoever leads next knows it.
+    let (pursuit, outputs) = pursue(&mut tested, 2, membership(3));
+    assert_eq!(pursuit, Pursuit::UnderWay);
+    assert!(outputs.iter().any(|output| matches!(output, Output::Append(_))), "{outputs:?}");
+    let last = tested.raft.last().index.get();
+    tested.synced();
+    tested.matched(A, tested.raft.term().get(), last);
+    assert_eq!(pursue(&mut tested, 2, membership(3)), (Pursuit::Settled, Vec::new()));
+    let earlier = Membership::of_voters(vec![NODE, A]);
+    assert_eq!(pursue(&mut tested, 1, earlier), (Pursuit::UnderWay, Vec::new()));
+}

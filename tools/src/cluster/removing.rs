@@ -1,0 +1,107 @@
+//! Brokers that go for good, and those whose data directory is lost.
+
+use super::formed;
+use super::shifting::{drain, find_broker};
+use crate::cli::Common;
+use crate::output::{OutputFormat, print, print_json};
+use raftline_client::proto::api::{MetadataReply, PartitionInfo};
+use serde_json::{Value, json};
+use std::io::{self, Write as _};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Takes a broker out of the cluster, once its replicas are on others.
+///
+/// # Errors
+/// What the cluster says; or the partitions that nobody else can take.
+pub async fn remove(common: &Common, node: u32) -> anyhow::Result<()> {
+    let admin = common.client().await?.admin();
+    let metadata = admin.overview(Vec::new()).await?;
+    formed(&metadata)?;
+    let broker = find_broker(&metadata, node)?;
+    let moved = drain(&admin, &metadata, node).await?;
+    admin.remove_broker(broker, false).await?;
+    let said = format!(
+        "node {node} is no part of the cluster any more: its process ends, and its data directory is not needed (moved before: {moved} \
+         partitions)"
+    );
+    tell(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
+}
+
+/// Gives a broker's data directory up, and waits until its replicas are made anew.
+///
+/// # Errors
+/// What the cluster says.
+pub async fn replace(common: &Common, node: u32, no_wait: bool) -> anyhow::Result<()> {
+    let admin = common.client().await?.admin();
+    let metadata = admin.overview(Vec::new()).await?;
+    formed(&metadata)?;
+    match find_broker(&metadata, node) {
+        // It was given up before, and is back: what is left is to wait.
+        Ok(broker) if broker.alive && partitions(&metadata).any(|found| found.adding.contains(&node)) => {}
+        Ok(broker) => admin.remove_broker(broker, true).await?,
+        // The same before it is back.
+        Err(_) if partitions(&metadata).any(|found| found.replicas.contains(&node)) => {}
+        Err(unknown) => return Err(unknown),
+    }
+    if no_wait {
+        let said = format!(
+            "node {node}'s data directory is given up: start node {node} with an empty one, and its replicas are made anew"
+        );
+        return tell(common, &json!({ "node": node, "done": false }), &said);
+    }
+    let (mut said, mut asked) = (Instant::now(), false);
+    loop {
+        let metadata = admin.overview(Vec::new()).await?;
+        let is_up = metadata.brokers.iter().any(|broker| broker.node == node && broker.alive);
+        let left = partitions(&metadata).filter(|found| lacks(found, node)).count();
+        if is_up && left == 0 {
+            break;
+        }
+        if !is_up && !asked {
+            asked = true;
+            let _ = writeln!(io::stderr(), "waiting for node {node}: start it with an empty data directory");
+        } else if is_up && said.elapsed() >= SAY_EVERY {
+            said = Instant::now();
+            let held = partitions(&metadata).filter(|found| found.replicas.contains(&node)).count();
+            let _ = writeln!(io::stderr(), "node {node} has {} of {held} replicas again", held - left);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+    tell(common, &json!({ "node": node, "done": true }), &format!("node {node} has all its replicas again"))
+}
+
+/// Has so many brokers decide about the metadata.
+///
+/// # Errors
+/// What the cluster says.
+pub async fn count_voters(common: &Common, count: u32) -> anyhow::Result<()> {
+    common.client().await?.admin().count_voters(count).await?;
+    tell(
+        common,
+        &json!({ "voters": count }),
+        &format!("{count} brokers decide about the metadata from now on"),
+    )
+}
+
+fn partitions(metadata: &MetadataReply) -> impl Iterator<Item = &PartitionInfo> {
+    metadata.topics.iter().flat_map(|topic| &topic.partitions)
+}
+
+/// Whether the node is to have a replica that is in sync and votes, and has none yet.
+fn lacks(partition: &PartitionInfo, node: u32) -> bool {
+    let counts = partition.in_sync.contains(&node) && !partition.adding.contains(&node);
+    partition.replicas.contains(&node) && !counts
+}
+
+fn tell(common: &Common, document: &Value, text: &str) -> anyhow::Result<()> {
+    match common.output {
+        OutputFormat::Json => print_json(document)?,
+        OutputFormat::Text => print(&format!("{text}\n"))?,
+    }
+    Ok(())
+}
+
+/// How often it is looked whether the replicas are there, and how often something is said.
+const POLL: Duration = Duration::from_millis(200);
+const SAY_EVERY: Duration = Duration::from_secs(2);
