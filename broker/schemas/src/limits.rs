@@ -3,6 +3,15 @@
 /// The longest text of a schema, in bytes. Those that it refers to have as much each.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
 
+/// The longest full name of a type or a field, in bytes: whatever is named within it repeats it. Protoc takes packages of 511.
+pub const NAME_BYTES_MAX: usize = 512;
+
+/// How many parts a full name of Protobuf may have, or an option's: each is a scope to search, or a level of the stack.
+pub const NAME_PARTS_MAX: usize = 64;
+
+/// The `$id` of a JSON schema together with those around it, in bytes: each reference within it is resolved against that.
+pub const BASE_URI_BYTES_MAX: usize = 2048;
+
 /// How many schemas one may refer to, with those that they refer to.
 pub const REFERENCES_MAX: usize = 256;
 

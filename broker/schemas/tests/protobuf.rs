@@ -270,3 +270,44 @@ fn hostile_schemas_are_refused() {
     let text = "syntax = \"proto3\"; import \"a.proto\";";
     assert!(matches!(parse(Language::Protobuf, text, &each_other), Err(SchemaError::Invalid(_))));
 }
+
+/// The first two overflowed the stack, which ends the process.
+#[test]
+fn depth_is_bounded_however_it_is_written() {
+    let head = "syntax = 'proto3'; import 'google/protobuf/descriptor.proto'; message A { A a = 1; } \
+                extend google.protobuf.FileOptions { A o = 50000; } extend google.protobuf.FieldOptions { A f = 50000; }";
+    let nested =
+        |level: &str, depth| format!("option (o) = {{{}{}}};", level.repeat(depth), "}".repeat(depth));
+    let read = |rest: &str| parse(Language::Protobuf, &format!("{head} {rest}"), &[]).map(drop);
+    for (rest, told) in [
+        (nested("a{/*}*/", 100_000), "nested more than"),
+        (format!("option (o){} = {{}};", ".a".repeat(200_000)), "more than 64 parts"),
+        (nested("a{#}\n", 100_000), "nested more than"),
+        (
+            format!("message B {{ int32 b = 1 [(f){} = {{}}]; }}", " . a".repeat(100_000)),
+            "more than 64 parts",
+        ),
+        ("message M {#}\n".repeat(70_000), ""),
+    ] {
+        let error = read(&rest).unwrap_err().to_string();
+        assert!(error.contains(told), "{rest:.40}: {error:.200}");
+    }
+    read(&nested("a{", 20)).unwrap();
+    let flat: String = (1..300).map(|nth| format!("int32 f{nth} = {nth}; // must be < 10\n")).collect();
+    read(&format!("message Flat {{ {flat} }}")).unwrap();
+}
+
+#[test]
+fn names_that_all_others_would_repeat_are_bounded_in_every_language() {
+    let long = "a".repeat(100_000);
+    for (language, text) in [
+        (Language::Protobuf, format!("package {long}; message A {{}}")),
+        (Language::Protobuf, format!("package a{}; message A {{}}", ".a".repeat(100))),
+        (Language::Protobuf, format!("message {long:.300} {{ message {long:.300} {{}} }}")),
+        (Language::Avro, format!(r#"{{"type":"fixed","size":1,"name":"F","namespace":"{long}"}}"#)),
+        (Language::Json, format!(r#"{{"$id":"http://x/{long:.1500}/","not":{{"$id":"{long:.1500}"}}}}"#)),
+    ] {
+        let error = parse(language, &text, &[]).unwrap_err().to_string();
+        assert!(error.contains("has more than") && error.len() < 300, "{text:.40}: {error:.300}");
+    }
+}

@@ -3,6 +3,7 @@
 use super::graph::{AvroGraph, RecordField, Type, TypeId, TypeName};
 use super::{PRIMITIVES, full_name, namespace_of};
 use crate::SchemaError;
+use crate::limits::NAME_BYTES_MAX;
 use serde_json::{Map, Value};
 use std::collections::{HashMap, HashSet};
 
@@ -272,6 +273,11 @@ fn texts<'a>(attributes: &'a Attributes, name: &str, of: &str) -> Result<Vec<&'a
 
 /// "A portion of a name": letters, digits and underscores, no digit first.
 fn check_name(full: &str) -> Result<(), SchemaError> {
+    if full.len() > NAME_BYTES_MAX {
+        return Err(invalid(format!(
+            "the name that begins with `{full:.40}` has more than {NAME_BYTES_MAX} bytes"
+        )));
+    }
     let is_sound = |part: &str| {
         part.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
             && part.chars().all(|one| one.is_ascii_alphanumeric() || one == '_')

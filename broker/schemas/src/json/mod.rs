@@ -11,6 +11,7 @@ mod reading;
 
 pub(crate) use difference::misfits;
 
+use crate::limits::BASE_URI_BYTES_MAX;
 use crate::{Reference, SchemaError, json_text};
 use graph::JsonGraph;
 pub use jsonschema::Validator;
@@ -35,6 +36,11 @@ pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<JsonSche
     let base = uri::from_str(&own).map_err(|error| SchemaError::Invalid(error.to_string()))?;
     let others = references.iter().map(|reference| Ok((reference.name, json_text::read(reference.text)?)));
     let others = others.collect::<Result<Vec<(&str, Value)>, SchemaError>>()?;
+    if base_uri_bytes(&schema) > BASE_URI_BYTES_MAX {
+        return Err(SchemaError::Invalid(format!(
+            "an `$id` has more than {BASE_URI_BYTES_MAX} bytes, with those around it"
+        )));
+    }
     let graph = || -> Result<JsonGraph, referencing::Error> {
         let mut registry = Registry::new().draft(draft);
         for (name, other) in &others {
@@ -49,6 +55,19 @@ pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<JsonSche
         other => SchemaError::Invalid(other.to_string()),
     })?;
     Ok(JsonSchema { normal_form: json_text::sorted(&schema), graph })
+}
+
+/// The most that ids within each other add up to: a relative one lengthens the one around it.
+fn base_uri_bytes(value: &Value) -> usize {
+    match value {
+        Value::Array(items) => items.iter().map(base_uri_bytes).max().unwrap_or(0),
+        Value::Object(members) => {
+            let ids = ["$id", "id"].into_iter().filter_map(|name| members.get(name)?.as_str());
+            let own: usize = ids.map(|id| id.find('#').unwrap_or(id.len())).sum();
+            own + members.values().map(base_uri_bytes).max().unwrap_or(0)
+        }
+        _ => 0,
+    }
 }
 
 /// What compares values with a schema. Nothing is fetched.

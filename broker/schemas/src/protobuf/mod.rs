@@ -1,8 +1,9 @@
 //! Protobuf's schemas: one `.proto` file each, with those that it imports.
 //!
-//! In reading order: [`graph`] (the messages of a file), `reading` (how a text becomes one), `difference` (what a reader of one cannot read
+//! In reading order: [`graph`] (the messages of a file), `reading` (how a text becomes one), `bounds` (what is too much), `difference` (what a reader of one cannot read
 //! that another wrote), `order` and `tokens` (when two texts are one schema), `printing` (a file whose text is not there).
 
+mod bounds;
 mod difference;
 pub mod graph;
 mod known;

@@ -1,5 +1,6 @@
 //! From a text to descriptors.
 
+use super::bounds::{SentAs, check_file, check_nesting};
 use super::known;
 use crate::limits::{SCHEMA_BYTES_MAX, STACK_BYTES};
 use crate::{Reference, SchemaError};
@@ -33,13 +34,7 @@ pub(super) fn read(text: &str, references: &[Reference<'_>]) -> Result<FileDescr
     }
     let sources = references.iter().map(|reference| (reference.name.to_owned(), reference.text.to_owned()));
     let sources: HashMap<String, String> = sources.chain([(name.clone(), text.to_owned())]).collect();
-    for (name, source) in &sources {
-        if nesting(source) > NESTING_MAX {
-            return Err(SchemaError::Invalid(format!(
-                "`{name}` is nested more than {NESTING_MAX} levels deep"
-            )));
-        }
-    }
+    sources.values().try_for_each(|source| check_nesting(source))?;
     stacker::grow(STACK_BYTES, || {
         let missing = Rc::new(RefCell::new(None));
         let (google, missing_there) = (GoogleFileResolver::new(), Rc::clone(&missing));
@@ -81,29 +76,15 @@ impl FileResolver for Sources {
             let found = self.google.open_file(name);
             return found.inspect_err(|_| drop(self.missing.replace(Some(name.to_owned()))));
         };
-        let Some(bytes) = described(source) else { return File::from_source(name, source) };
+        let Some(bytes) = described(source) else {
+            let file = File::from_source(name, source)?;
+            check_file(file.file_descriptor_proto(), SentAs::Text).map_err(protox::Error::new)?;
+            return Ok(file);
+        };
         let file = File::decode_file_descriptor_proto(bytes.as_slice()).map_err(protox::Error::new)?;
         let mut file = file.file_descriptor_proto().clone();
+        check_file(&file, SentAs::Descriptor).map_err(protox::Error::new)?;
         file.name = Some(name.to_owned());
         Ok(File::from_file_descriptor_proto(file))
     }
 }
-
-/// How many brackets are open at once at most, those in texts and comments among them.
-fn nesting(source: &str) -> usize {
-    let (mut depth, mut deepest) = (0_usize, 0);
-    for byte in source.bytes() {
-        match byte {
-            b'{' | b'[' | b'(' | b'<' => {
-                depth += 1;
-                deepest = deepest.max(depth);
-            }
-            b'}' | b']' | b')' | b'>' => depth = depth.saturating_sub(1),
-            _ => {}
-        }
-    }
-    deepest
-}
-
-/// The compiler takes some of the stack for each level.
-const NESTING_MAX: usize = 200;

@@ -1,0 +1,113 @@
+//! What is refused before the compiler resolves names and reads options: it takes stack for each level of an option, and memory for each
+//! full name.
+
+use super::tokens::Tokens;
+use crate::SchemaError;
+use crate::limits::{NAME_BYTES_MAX, NAME_PARTS_MAX};
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption,
+};
+
+/// How a file was sent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum SentAs {
+    Text,
+    /// A compiler made it, and has read all its options.
+    Descriptor,
+}
+
+/// The options of a part of a file that are still text. Each kind of part has a type of its own for them.
+macro_rules! unread {
+    ($parts:expr) => {
+        $parts.iter().flat_map(|part| &part.options).flat_map(|options| &options.uninterpreted_option)
+    };
+}
+
+pub(super) fn check_file(file: &FileDescriptorProto, sent_as: SentAs) -> Result<(), SchemaError> {
+    let (package, itself) = (NameSize::default().within(file.package())?, [file]);
+    let mut options: Vec<&UninterpretedOption> = unread!(itself).chain(unread!(file.service)).collect();
+    for service in &file.service {
+        package.within(service.name())?;
+        options.extend(unread!(service.method));
+    }
+    check_scope(package, (&file.message_type, &file.enum_type, &file.extension), &mut options)?;
+    for option in options {
+        if sent_as == SentAs::Descriptor {
+            return Err(SchemaError::Invalid(
+                "the descriptor has uninterpreted options: send the file's text".into(),
+            ));
+        }
+        if option.name.len() > NAME_PARTS_MAX {
+            return Err(SchemaError::Invalid(format!(
+                "an option's name has more than {NAME_PARTS_MAX} parts"
+            )));
+        }
+        check_nesting(option.aggregate_value())?;
+    }
+    Ok(())
+}
+
+/// Checks the names of messages, enums and extensions, and gathers the options of all that is in them.
+fn check_scope<'f>(
+    scope: NameSize,
+    (messages, enums, extensions): (
+        &'f [DescriptorProto],
+        &'f [EnumDescriptorProto],
+        &'f [FieldDescriptorProto],
+    ),
+    options: &mut Vec<&'f UninterpretedOption>,
+) -> Result<(), SchemaError> {
+    options.extend(unread!(messages).chain(unread!(enums)).chain(unread!(extensions)));
+    for of in enums {
+        scope.within(of.name())?;
+        options.extend(unread!(of.value));
+    }
+    for message in messages {
+        options.extend(unread!(message.field).chain(unread!(message.oneof_decl)));
+        options.extend(unread!(message.extension_range));
+        let inner = (&message.nested_type[..], &message.enum_type[..], &message.extension[..]);
+        check_scope(scope.within(message.name())?, inner, options)?;
+    }
+    Ok(())
+}
+
+/// Counts the brackets that are open at once. Those in texts and comments are none.
+pub(super) fn check_nesting(source: &str) -> Result<(), SchemaError> {
+    let mut awaited = Vec::new();
+    for token in Tokens(source) {
+        match token {
+            "{" => awaited.push("}"),
+            "[" => awaited.push("]"),
+            "<" => awaited.push(">"),
+            _ => drop(awaited.pop_if(|closing| *closing == token)),
+        }
+        if awaited.len() > NESTING_MAX {
+            return Err(SchemaError::Invalid(format!(
+                "the schema is nested more than {NESTING_MAX} levels deep"
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// What a full name takes.
+#[derive(Clone, Copy, Default)]
+struct NameSize {
+    bytes: usize,
+    parts: usize,
+}
+
+impl NameSize {
+    fn within(self, name: &str) -> Result<Self, SchemaError> {
+        let bytes = self.bytes + usize::from(self.bytes > 0) + name.len();
+        let parts = self.parts + name.split_terminator('.').count();
+        if bytes > NAME_BYTES_MAX || parts > NAME_PARTS_MAX {
+            return Err(SchemaError::Invalid(format!(
+                "the full name of `{name:.40}` has more than {NAME_BYTES_MAX} bytes or {NAME_PARTS_MAX} parts"
+            )));
+        }
+        Ok(Self { bytes, parts })
+    }
+}
+
+const NESTING_MAX: usize = 200;
