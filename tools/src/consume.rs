@@ -203,6 +203,13 @@ impl Printer {
     }
 }
 
+impl Drop for Printer {
+    /// What was read before an error is shown. That error is the one to tell, not one of this.
+    fn drop(&mut self) {
+        drop(self.flush());
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

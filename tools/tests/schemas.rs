@@ -103,3 +103,17 @@ fn records_go_through_their_schemas() {
         assert_eq!(broker.text(&read, b""), all);
     }
 }
+
+#[test]
+fn every_float_that_is_written_is_shown_though_a_later_record_is_unreadable() {
+    let broker = Broker::start();
+    broker.ok(&["topic", "create", "t", "--partitions", "1"], b"");
+    broker.ok(&["schema", "register", "t-value"], b"\"float\"");
+    let produce = ["produce", "t", "--schema", "t-value"];
+    assert!(broker.refused(&produce, b"1e300\n").contains("fits a float"));
+    let floats = "1.5\n\"-Infinity\"\n\"NaN\"\n";
+    broker.ok(&produce, floats.as_bytes());
+    broker.ok(&["produce", "t"], b"plain\n");
+    let read = broker.run(&["consume", "t", "--schema", "--until-end"], b"");
+    assert_eq!((read.status.code(), &*String::from_utf8_lossy(&read.stdout)), (Some(1), floats));
+}

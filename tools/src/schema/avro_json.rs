@@ -57,8 +57,13 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
         }
         Schema::Long => AvroValue::Long(value.as_i64().ok_or_else(|| wrong("a whole number of 64 bits"))?),
         #[allow(clippy::cast_possible_truncation, reason = "that is what a float has")]
-        Schema::Float => AvroValue::Float(value.as_f64().ok_or_else(|| wrong("a number"))? as f32),
-        Schema::Double => AvroValue::Double(value.as_f64().ok_or_else(|| wrong("a number"))?),
+        Schema::Float => match fraction(value).ok_or_else(|| wrong("a number"))? as f32 {
+            rounded if value.is_number() && rounded.is_infinite() => {
+                return Err(wrong("a number that fits a float"));
+            }
+            rounded => AvroValue::Float(rounded),
+        },
+        Schema::Double => AvroValue::Double(fraction(value).ok_or_else(|| wrong("a number"))?),
         Schema::String => AvroValue::String(value.as_str().ok_or_else(|| wrong("a text"))?.to_owned()),
         Schema::Bytes => AvroValue::Bytes(bytes(value)?),
         Schema::Fixed(fixed) => {
@@ -109,6 +114,19 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
         // Times and the like are written as the numbers and texts that they are.
         other => AvroValue::try_from(value.clone())?.resolve(other)?,
     })
+}
+
+/// A number, or the name of one that JSON has not.
+fn fraction(value: &Value) -> Option<f64> {
+    match value.as_str() {
+        Some(name @ ("NaN" | "Infinity" | "-Infinity")) => name.parse().ok(),
+        _ => value.as_f64(),
+    }
+}
+
+/// The other way round, as Avro's Java library writes them.
+fn name_of(not_finite: f64) -> Value {
+    json!(not_finite.to_string().replace("inf", "Infinity"))
 }
 
 /// A field's default: a decimal is written there as its bytes are, and a union's is of its first type.
@@ -197,11 +215,13 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
 /// The JSON of a value that was read by this schema.
 ///
 /// # Errors
-/// It has a number that JSON has not.
+/// It has a decimal of more than 38 digits.
 pub(super) fn written(value: AvroValue, schema: &Schema, types: &Types<'_>) -> anyhow::Result<Value> {
     let text = |bytes: Vec<u8>| json!(bytes.into_iter().map(char::from).collect::<String>());
     Ok(match (value, defined(schema, types)?) {
         (AvroValue::Bytes(bytes) | AvroValue::Fixed(_, bytes), _) => text(bytes),
+        (AvroValue::Float(number), _) if !number.is_finite() => name_of(number.into()),
+        (AvroValue::Double(number), _) if !number.is_finite() => name_of(number),
         (AvroValue::Decimal(value), Schema::Decimal(decimal)) => {
             json!(with_point(&Vec::try_from(value)?, decimal.scale)?)
         }

@@ -28,9 +28,12 @@ pub(crate) enum BatchRefusal {
 pub(crate) const SCHEMAS_UNDECIDED: &str = "the topic has confluent.key.schema.validation or confluent.value.schema.validation on, and this broker cannot find out now whether \
      the records' schemas are registered: nothing was appended, try again";
 
-/// What the types are called whose schemas have these ids, where somebody has asked: an id is one schema for ever.
+/// What types are called, where somebody has asked. By digest: an import may give a deleted schema's id to another one.
 #[derive(Debug, Default)]
-pub(super) struct RecordNames(Mutex<HashMap<WrittenBy, Option<Arc<str>>>>);
+pub(super) struct RecordNames(Mutex<HashMap<NamedType, Option<Arc<str>>>>);
+
+/// A schema's digest, and of Protobuf the place of a message in it.
+type NamedType = ([u8; 32], Vec<usize>);
 
 /// So many names are known before they are forgotten.
 const NAMES_MAX: usize = 10_000;
@@ -126,10 +129,11 @@ impl SchemaRegistry {
         image: &Arc<MetadataImage>,
         written: &WrittenBy,
     ) -> Result<Option<Arc<str>>, BatchRefusal> {
-        if let Some(known) = self.names.0.lock().get(written) {
+        let Some(schema) = image.schemas.schema("", written.0).cloned() else { return Ok(None) };
+        let named = (schema.digest, written.1.clone());
+        if let Some(known) = self.names.0.lock().get(&named) {
             return Ok(known.clone());
         }
-        let Some(schema) = image.schemas.schema("", written.0).cloned() else { return Ok(None) };
         let (image, (_, message)) = (Arc::clone(image), written.clone());
         let read = move |_: &CancellationToken| {
             let language = Language::named(&schema.language)?;
@@ -144,7 +148,7 @@ impl SchemaRegistry {
         if names.len() >= NAMES_MAX {
             names.clear();
         }
-        names.insert(written.clone(), name.clone());
+        names.insert(named, name.clone());
         Ok(name)
     }
 }
