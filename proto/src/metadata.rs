@@ -192,6 +192,12 @@ impl PartitionRecord {
         self.changes.as_ref().map_or(&[], |changes| &changes.leaving)
     }
 
+    /// The sets of brokers of which the group may need a majority each: where its replicas are wanted, and where they were while they move.
+    pub fn quorums(&self) -> impl Iterator<Item = Vec<NodeId>> + use<> {
+        let before = self.changes.as_ref().filter(|_| self.is_moving()).map(|changes| changes.before.clone());
+        core::iter::once(self.wanted().collect()).chain(before)
+    }
+
     /// Whether its replicas are on their way.
     #[must_use]
     pub fn is_moving(&self) -> bool {

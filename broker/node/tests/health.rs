@@ -8,7 +8,7 @@ use common::http::Door;
 use common::{ANY, PATIENCE, Running, configured, create, lone};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_broker::shutdown::Stop;
-use raftline_proto::api::NodeStatusRequest;
+use raftline_proto::api::{CreateTopicRequest, MovePartitionRequest, NodeStatusRequest};
 use serde_json::{Value, json};
 use std::sync::{Arc, OnceLock};
 use tokio::net::TcpStream;
@@ -19,11 +19,15 @@ use tonic_health::pb::health_client::HealthClient;
 
 /// What is said at a path, once it has that status.
 async fn until(door: &Door, path: &str, status: u16) -> Value {
+    until_it_says(door, path, status, "").await
+}
+
+async fn until_it_says(door: &Door, path: &str, status: u16, words: &str) -> Value {
     let mut last = None;
     let said = async {
         loop {
             let answer = door.get(path).await;
-            if answer.status == status {
+            if answer.status == status && answer.body.contains(words) {
                 return answer.json();
             }
             last = Some(answer);
@@ -31,7 +35,7 @@ async fn until(door: &Door, path: &str, status: u16) -> Value {
         }
     };
     let said = tokio::time::timeout(PATIENCE, said).await;
-    said.unwrap_or_else(|_| panic!("{path} never has status {status}: {last:?}"))
+    said.unwrap_or_else(|_| panic!("{path} never has status {status} with {words:?}: {last:?}"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -49,9 +53,8 @@ async fn a_broker_may_be_stopped_while_the_others_serve_on() {
     }
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
-    let told = until(&door, "/health/safe-to-stop", 503).await;
-    let reasons = told["reasons"][0].as_str().unwrap();
-    assert!(reasons.contains("the coordinator's log, t/0, t/1"), "{told}");
+    // One leader may tell of the missing replica before this broker misses the node.
+    let told = until_it_says(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1").await;
     assert_eq!(until(&door, "/health/ready", 200).await, well, "it serves all the same");
     // `raftline cluster health` is told the same.
     let status = client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
@@ -175,4 +178,25 @@ async fn connections_that_say_nothing_keep_nobody_from_asking() {
     assert_eq!(door.get("/health/live").await.status, 200, "and so does the next one");
     drop(silent);
     broker.stop().await.unwrap();
+}
+
+/// The partition is on two brokers, so that it moves only once the one that is to go is back.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replicas_that_come_and_go_keep_no_broker_from_being_ready() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
+    let mut client = cluster.client(1);
+    create(&mut client, "on-all", 1, &[]).await;
+    let assignment = vec![raftline_proto::api::Replicas { nodes: vec![1, 3] }];
+    let request = CreateTopicRequest { name: "t".into(), assignment, ..CreateTopicRequest::default() };
+    assert_eq!(client.create_topic(request).await.unwrap().into_inner().error, None);
+    cluster.stop_node(3).await;
+    let request = MovePartitionRequest { topic: "t".into(), partition: 0, replicas: vec![1, 2] };
+    assert_eq!(client.move_partition(request).await.unwrap().into_inner().error, None);
+    cluster.stop_node(2).await;
+    for node in [2, 3] {
+        cluster.start_node(node).await;
+        until(cluster.nodes[node - 1].as_ref().unwrap().http.as_ref().unwrap(), "/health/ready", 200).await;
+    }
+    cluster.stop().await;
 }

@@ -92,13 +92,12 @@ impl Broker {
             let leader = self.view.leader(record.group).and_then(|known| known.leader);
             let leader = leader.filter(|leader| outlook.hears(*leader));
             let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
-            let others = in_sync.iter().filter(|node| **node != own).count();
-            match others {
-                0 => last.push(name()),
-                others if others < record.replicas.len() / 2 + 1 && in_sync.contains(&own) => {
-                    majority.push(name())
-                }
-                _ => {}
+            let serves_on = |node: &NodeId| *node != own && in_sync.contains(node);
+            let needs_own = |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
+            if !in_sync.iter().any(serves_on) {
+                last.push(name());
+            } else if in_sync.contains(&own) && record.quorums().any(needs_own) {
+                majority.push(name());
             }
         };
         let voters = image.coordinators.as_ref().map(|now| now.voters.clone());
@@ -129,7 +128,7 @@ impl Broker {
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {
                 if record.replicas.contains(&own) {
-                    behind.insert(record.group, (topic.id, record.clone(), format!("{}/{at}", topic.name)));
+                    behind.insert(record.group, (topic.id, at, format!("{}/{at}", topic.name)));
                 }
             }
         }
@@ -137,14 +136,17 @@ impl Broker {
         loop {
             changes.borrow_and_update();
             let (mut left, mut names) = (BTreeMap::new(), BTreeMap::new());
-            for (group, (topic, record, name)) in behind {
-                let is_gone = self.view.image().topics.get(topic).is_none();
-                match if is_gone { Progress::CaughtUp } else { self.progress(&record).await } {
+            let image = self.view.image();
+            for (group, (topic, at, name)) in behind {
+                // The topic may be gone by now, or the replica have moved away.
+                let record = image.topics.get(topic).and_then(|topic| topic.partitions.get::<usize>(at));
+                let Some(record) = record.filter(|record| record.replicas.contains(&own)) else { continue };
+                match self.progress(record).await {
                     Progress::CaughtUp => continue,
                     Progress::Behind => drop(names.insert(group, name.clone())),
                     Progress::Leaderless => {}
                 }
-                left.insert(group, (topic, record, name));
+                left.insert(group, (topic, at, name));
             }
             behind = left;
             // Who has no leader gets one only with news of other brokers.
@@ -171,12 +173,10 @@ impl Broker {
             Some(_) if self.view.in_sync(group).is_some_and(|in_sync| in_sync.contains(&own)) => {
                 Progress::CaughtUp
             }
+            // It is not counted before the move is done, which may wait for other brokers.
+            Some(_) if record.adding().any(|node| node == own) => Progress::CaughtUp,
             Some(_) => Progress::Behind,
-            None if record.replicas.iter().filter(|node| is_open(node)).count()
-                > record.replicas.len() / 2 =>
-            {
-                Progress::Behind
-            }
+            None if record.quorums().all(|voters| is_majority(&voters, is_open)) => Progress::Behind,
             None => Progress::Leaderless,
         }
     }
@@ -188,6 +188,10 @@ enum Progress {
     Behind,
     /// There is nobody to catch up with, and cannot be: too few of the others are open. It keeps no client from this broker.
     Leaderless,
+}
+
+fn is_majority(voters: &[NodeId], counts: impl Fn(&NodeId) -> bool) -> bool {
+    voters.iter().filter(|node| counts(node)).count() > voters.len() / 2
 }
 
 fn named(places: &[impl AsRef<str>]) -> String {
