@@ -16,12 +16,12 @@ use crate::limits;
 use crate::services::broker::Broker;
 use crate::services::gate::{ANONYMOUS, HTTP, RequestContext, Work};
 use answers::HttpRefusal;
+use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::MethodRouter;
-use axum::{Extension, Router};
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -87,9 +87,10 @@ async fn connected(
         }
         return;
     }
-    let service = TowerToHyperService::new(router.layer(Extension(From(from))));
+    let service = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         paths::make_plain(request.uri_mut());
+        request.extensions_mut().insert(From(from));
         service.call(request)
     });
     let mut server = http1::Builder::new();
@@ -117,21 +118,18 @@ async fn connected(
 struct From(Option<SocketAddr>);
 
 fn router(broker: &Arc<Broker>) -> Router {
-    let mut paths = schemas::paths(Paths { broker: Arc::clone(broker), router: Router::new() });
-    // Of what is there by now.
-    paths.router = paths.router.layer(from_fn(answers::as_wanted));
-    let paths = metrics::paths(health::paths(paths));
+    let paths = Paths { broker: Arc::clone(broker), router: Router::new(), negotiates: false };
+    let paths = schemas::paths(Paths { negotiates: true, ..metrics::paths(health::paths(paths)) });
     let router = paths.router.with_state(Arc::clone(broker));
-    router
-        .method_not_allowed_fallback(answers::no_such_method)
-        .fallback(answers::no_such_path)
-        .layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
+    router.method_not_allowed_fallback(answers::no_such_method).fallback(answers::no_such_path)
 }
 
 /// What is served where. There is no way to serve anything that does not pass the gate.
 struct Paths {
     broker: Arc<Broker>,
     router: Router<Arc<Broker>>,
+    /// Whether what is added from here on answers in the one of the registry's media types that its client wants.
+    negotiates: bool,
 }
 
 impl Paths {
@@ -142,7 +140,7 @@ impl Paths {
         (api, work): (&'static str, Work),
         methods: MethodRouter<Arc<Broker>>,
     ) -> Self {
-        let asked = Endpoint { broker: Arc::clone(&self.broker), api, work };
+        let asked = Endpoint { broker: Arc::clone(&self.broker), api, work, negotiates: self.negotiates };
         self.router = self.router.route(path, methods.layer(from_fn_with_state(asked, admit)));
         self
     }
@@ -154,10 +152,12 @@ struct Endpoint {
     broker: Arc<Broker>,
     api: &'static str,
     work: Work,
+    negotiates: bool,
 }
 
+/// All that every request passes, in one layer: each layer copies all those below it for each request.
 async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) -> Response {
-    let Endpoint { broker, api, work } = asked;
+    let Endpoint { broker, api, work, negotiates } = asked;
     let from = request.extensions().get::<From>().and_then(|From(from)| *from);
     let mut context = Arc::new(RequestContext {
         principal: ANONYMOUS.into(),
@@ -175,7 +175,10 @@ async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) 
         return HttpRefusal::new(StatusCode::FORBIDDEN, 40301, text).into_response();
     };
     request.extensions_mut().insert(context);
-    match timeout(limits::HTTP_REQUEST_TIMEOUT, next.run(request)).await {
+    DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX).apply(&mut request);
+    let answer =
+        async { if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await } };
+    match timeout(limits::HTTP_REQUEST_TIMEOUT, answer).await {
         Ok(response) => response,
         Err(_) => {
             let text = "the request took too long to arrive or to be answered; whether it was done is unknown: look, then \

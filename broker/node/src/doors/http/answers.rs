@@ -17,6 +17,9 @@ use std::borrow::Cow;
 /// An answer in the registry's own kind of JSON.
 pub(super) struct Answer<T>(pub(super) T);
 
+/// Most schemas fit, so that an answer is not moved while it grows.
+const ANSWER_BYTES_HINT: usize = 8 << 10;
+
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 /// What requests may be sent as and answers be wanted as, the best one first.
@@ -44,8 +47,9 @@ pub(super) async fn as_wanted(request: Request, next: Next) -> Response {
 
 impl<T: Serialize> IntoResponse for Answer<T> {
     fn into_response(self) -> Response {
-        match serde_json::to_vec(&self.0) {
-            Ok(body) => ([(header::CONTENT_TYPE, MEDIA_TYPE)], body).into_response(),
+        let mut body = Vec::with_capacity(ANSWER_BYTES_HINT);
+        match serde_json::to_writer(&mut body, &self.0) {
+            Ok(()) => ([(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE))], body).into_response(),
             Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
         }
     }
