@@ -6,7 +6,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -33,18 +33,19 @@ pub mod coordinate_request {
         ChangeSchemas(super::ChangeSchemas),
         #[prost(message, tag = "10")]
         ConfirmMetadata(super::ConfirmMetadata),
-        /// Both since feature level 6.
+        /// Since feature level 6, as all that follow.
         #[prost(message, tag = "11")]
         PlacePartition(super::PlacePartition),
         #[prost(message, tag = "12")]
         SettlePartition(super::SettlePartition),
-        /// All three since feature level 6.
         #[prost(message, tag = "13")]
         AdmitBroker(super::AdmitBroker),
         #[prost(message, tag = "14")]
         RemoveBroker(super::RemoveBroker),
         #[prost(message, tag = "15")]
         CountVoters(super::CountVoters),
+        #[prost(message, tag = "16")]
+        ReportReplica(super::ReportReplica),
     }
 }
 /// Where a broker is.
@@ -148,6 +149,23 @@ pub struct SettlePartition {
     /// Which of the wishes for its replicas that answers, counted from 1.
     #[prost(uint64, tag = "5")]
     pub wish: u64,
+}
+/// A broker reports what has become of its own replica of a partition.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReportReplica {
+    /// 16 bytes.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub id: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint32, tag = "3")]
+    pub node: u32,
+    /// The last wish for the partition's replicas that it knows; 0 if there was none.
+    #[prost(uint64, tag = "4")]
+    pub wish: u64,
+    /// The group has settled without the replica, and the broker wants a new one. Else it is closed, with bytes of it lost.
+    #[prost(bool, tag = "5")]
+    pub is_gone: bool,
 }
 /// A broker that knows nothing of the cluster is about to register.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

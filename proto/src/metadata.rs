@@ -173,6 +173,12 @@ impl PartitionRecord {
         returning.iter().copied().filter(|node| !self.replicas.contains(node))
     }
 
+    /// Whether the group has settled without the replica that the broker has lost, so that it may have a new one.
+    #[must_use]
+    pub fn takes_back(&self, node: NodeId) -> bool {
+        !self.is_moving() && self.awaited().any(|awaited| awaited == node)
+    }
+
     /// Who voted when its group began.
     #[must_use]
     pub fn first(&self) -> &[NodeId] {

@@ -6,8 +6,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// What helps against damage of a log.
-pub const PUT_IT_BACK: &str = "Stop the broker, put the file back as it was, and start it; nothing builds a replica anew yet, and \
-                               the others go on as long as they are a majority";
+pub const PUT_IT_BACK: &str = "Look at the disk. A partition's replica is copied anew by itself while its other replicas are a \
+                               majority. If this one stays closed: stop the broker, put the file back as it was, and start it";
 
 /// Why a log was not opened. Nothing on the disk was changed.
 #[derive(Debug, thiserror::Error)]
@@ -21,7 +21,7 @@ pub enum OpenError {
         source: io::Error,
     },
     /// Bytes that were known to be durable are not there as they were written. They are not cut, because they may
-    /// have been acknowledged: the file has to be put back.
+    /// have been acknowledged.
     #[error(
         "{}: damaged at byte {at} (log position {position}, durable floor {floor}): {reason}. Nothing was cut. \
          {PUT_IT_BACK}",

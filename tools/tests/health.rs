@@ -53,14 +53,12 @@ fn a_death_is_a_few_lines_and_health_names_what_is_left() {
 #[test]
 fn what_is_wrong_with_one_broker_is_named() {
     let mut three = Three::start(PARTITIONS);
-    // Rot under a stopped broker: one replica is closed.
+    // Another group's file in a log: that replica is closed, and is not rebuilt as a damaged one would be.
     let (_, described) = three.run(&["topic", "describe", "t"]);
     let group = described["partitions"][4]["group"].as_u64().expect("a group");
     three.kill(2);
     let segment = three.data_dir(2).join(format!("groups/{group}/0000000000000001.segment"));
-    let mut bytes = std::fs::read(&segment).expect("there");
-    bytes[0] ^= 1;
-    std::fs::write(&segment, bytes).expect("writable");
+    std::fs::copy(three.data_dir(2).join("groups/0/0000000000000001.segment"), segment).expect("writable");
     three.start_one(2, &["--disk-reserve", "1024TiB"]);
     // A full disk hands over what it leads; whether that leaves the leaders uneven is a warning.
     three.until_named(&["node 2 has closed t/4", "it takes no records"], &[]);

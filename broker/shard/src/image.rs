@@ -86,6 +86,10 @@ impl TopicImage {
     /// How many replicas its partitions have.
     #[must_use]
     pub fn replication(&self) -> usize {
-        self.partitions.first().map_or(1, |partition| partition.wanted().count())
+        self.partitions.first().map_or(1, |partition| {
+            // Those that are being rebuilt count.
+            let returning = partition.changes.as_ref().map_or(0, |changes| changes.returning.len());
+            partition.wanted().count().max(returning)
+        })
     }
 }

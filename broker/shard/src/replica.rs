@@ -6,13 +6,17 @@ use crate::group::context::Context;
 use crate::group::outputs::{OutputNews, Received};
 use crate::group::{Group, NotOpened, Turn};
 use crate::kind::Kind;
+use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
-use crate::types::{CoordinatorCommand, Effect, OpenedGroup, ReplicaDescription, ShardAlarm};
+use crate::types::{
+    CoordinatorCommand, Effect, FailureCause, OpenedGroup, RebuildStep, ReplicaDescription, ReplicaFate,
+    ShardAlarm,
+};
 use alloc::boxed::Box;
 use raftline_proto::entry::EntryInfo;
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Offset};
 use raftline_proto::time::Monotonic;
-use raftline_raft::types::{Input, LogStart, Message, Output};
+use raftline_raft::types::{Alarm, Input, LogStart, Message, Output};
 
 /// A Raft group on this node, and what it is for.
 #[derive(Debug)]
@@ -115,7 +119,7 @@ impl Replica {
     }
 
     /// Ends a batch of events: what it brought leaves now.
-    pub fn end_turn<P>(&mut self, turn: &mut Turn<'_, P>) {
+    pub fn end_turn<P>(&mut self, feature_level: u32, turn: &mut Turn<'_, P>) {
         if let Some((voters, term, wish)) = self.group.pursue(turn)
             && let Some((id, index)) = self.kind.partition()
         {
@@ -125,6 +129,13 @@ impl Replica {
         self.group.flush(turn);
         self.settle(None, turn);
         self.tell(turn, Kind::end_turn);
+        if feature_level >= MOVES_LEVEL
+            && let Some(wish) = self.group.take_damage()
+            && let Some((id, index)) = self.kind.partition()
+        {
+            let report = RebuildStep { id, index, node: self.group.node, wish, fate: ReplicaFate::Damaged };
+            turn.effects.push(Effect::Report(Box::new(CoordinatorCommand::ReportReplica(report))));
+        }
     }
 
     /// Lets the engine look at the clock, and answers requests whose time is over.
@@ -170,7 +181,7 @@ impl Replica {
                 return;
             }
             Err(NotOpened::Wrong(why)) => {
-                self.close(why, turn);
+                self.close(FailureCause::Other, why, turn);
                 return;
             }
         };
@@ -206,20 +217,22 @@ impl Replica {
     }
 
     /// Closes the group because its log failed or something impossible happened.
-    pub fn close<P>(&mut self, reason: &str, turn: &mut Turn<'_, P>) {
+    pub fn close<P>(&mut self, cause: FailureCause, reason: &str, turn: &mut Turn<'_, P>) {
         if self.group.is_closed() {
             return;
         }
         let led = self.group.leading;
         self.stop_leading(None, turn);
         self.kind.refuse_all(&mut Context::new(&mut self.group, turn));
-        self.group.close(reason, led, turn);
+        self.group.close(cause, reason, led, turn);
     }
 
     fn fail<P>(&mut self, alarm: ShardAlarm, turn: &mut Turn<'_, P>) {
         let reason = alloc::format!("{alarm}");
+        let is_lost = matches!(alarm, ShardAlarm::Raft(Alarm::Lost { .. }));
+        let cause = if is_lost { FailureCause::Damage } else { FailureCause::Other };
         Context::new(&mut self.group, turn).alarm(alarm);
-        self.close(&reason, turn);
+        self.close(cause, &reason, turn);
     }
 
     /// Carries out what the engine has said, and tells the kind. `received` came with what it answers.

@@ -88,8 +88,8 @@ pub enum StateError {
     /// old identity.
     #[error(
         "{}: damaged at byte {at}, in a record that was synced: {reason}. It may hold a vote, \
-         so this node must not vote without it: put the file back as it was. A node that has lost it cannot take part any \
-         more, and nothing replaces it yet",
+         so this node must not vote without it: put the file back as it was. If it is lost, \
+         empty the data directory, and run `raftline cluster replace NODE`",
         file.display()
     )]
     Damaged {
@@ -101,8 +101,8 @@ pub enum StateError {
     /// The file is not as long as it was: the votes at its end are gone.
     #[error(
         "{}: the file was shortened, to {bytes} bytes: votes at its end are gone, and this node must not \
-         vote without them: put the file back as it was. A node that has lost it cannot take part any more, and nothing \
-         replaces it yet",
+         vote without them: put the file back as it was. If it is lost, \
+         empty the data directory, and run `raftline cluster replace NODE`",
         file.display()
     )]
     Shortened {

@@ -113,10 +113,12 @@ pub enum Mark {
     Joined,
     /// A node came back with an empty disk, since its own was lost.
     DiskReplaced,
+    /// A rotten replica made way for a new one.
+    RotReplaced,
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 54] = [
+pub const ALL: [Mark; 55] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -171,6 +173,7 @@ pub const ALL: [Mark; 54] = [
     Mark::GroupCommitted,
     Mark::Joined,
     Mark::DiskReplaced,
+    Mark::RotReplaced,
 ];
 
 /// How often each mark was hit.

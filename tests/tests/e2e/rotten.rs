@@ -1,4 +1,4 @@
-//! Bytes go bad under running brokers: nobody is given them, one replica is closed, and no other partition notices.
+//! Bytes go bad under running brokers: nobody is given them, one replica is closed and rebuilt, and no other partition notices.
 
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -76,23 +76,49 @@ impl Story {
         dir.join("0000000000000001.segment")
     }
 
-    /// The replica is closed by name, another leads, and the rest of the broker goes on.
-    async fn ends_well(self) {
-        let Self { leader, group, .. } = self;
-        self.cluster.wait_for_leader(&self.client, TOPIC, 0, |led_by| led_by != leader).await;
-        wait_for("the closed replica", async || {
-            let status = self.client.admin().node_status(leader).await.ok()?;
-            let of_group = |replica: &raftline_client::proto::api::ReplicaStatus| replica.group == group.0;
-            let replica = status.replicas.into_iter().find(of_group)?;
-            replica.failure.contains(".segment").then_some(())
+    /// The replica is closed by name and rebuilt, and then makes a majority with one other. The rest of its broker goes on.
+    async fn ends_well(mut self) {
+        let damaged = self.leader;
+        wait_for("a new copy", async || self.cluster.log(damaged).contains("copied anew from").then_some(()))
+            .await;
+        wait_for("the new copy to vote", async || {
+            let status = self.client.admin().node_status(damaged).await.ok()?;
+            let replica = status.replicas.into_iter().find(|replica| replica.group == self.group.0)?;
+            let told = self.client.admin().cluster(vec![TOPIC.to_owned()]).await.ok()?;
+            let partition = told.topics.first()?.partitions.first()?;
+            let is_whole = partition.in_sync.len() == 3 && partition.adding.is_empty();
+            (is_whole && replica.failure.is_empty() && replica.end_offset == RECORDS as u64).then_some(())
         })
         .await;
+        let other = self.cluster.nodes().into_iter().find(|node| *node != damaged).expect("there are three");
+        self.cluster.kill(other);
         self.produce("bystander", 50).await;
         self.produce(TOPIC, 50).await;
-        let log = self.cluster.log(leader);
-        assert!(log.contains("replica closed") && log.contains(".segment"), "{log}");
-        assert!(self.cluster.process_id(leader).is_some(), "it runs on:\n{log}");
+        self.read_back().await;
+        let log = self.cluster.log(damaged);
+        assert!(log.contains("replica closed") && log.contains(&format!("groups/{}", self.group)), "{log}");
+        assert!(self.cluster.process_id(damaged).is_some(), "it runs on:\n{log}");
     }
+
+    /// The same after damage that is done to a segment while its broker is down.
+    async fn ends_well_after(mut self, damage: impl FnOnce(PathBuf) -> std::io::Result<()>) {
+        self.cluster.kill(self.leader);
+        damage(self.segment()).expect("it is there");
+        self.cluster.start_broker(self.leader);
+        self.ends_well().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_with_a_damaged_segment_header_is_rebuilt() {
+    let damage = |segment| std::fs::OpenOptions::new().write(true).open(segment)?.write_all_at(b"bad", 20);
+    Story::begin("header").await.ends_well_after(damage).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_whose_folder_is_gone_is_rebuilt() {
+    let damage = |segment: PathBuf| std::fs::remove_dir_all(segment.with_file_name(""));
+    Story::begin("folder").await.ends_well_after(damage).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -73,6 +73,7 @@ impl Coordinator {
                 | CoordinatorCommand::RegisterBroker(_)
                 | CoordinatorCommand::AdmitBroker { .. }
                 | CoordinatorCommand::SettlePartition { .. }
+                | CoordinatorCommand::ReportReplica(_)
                 | CoordinatorCommand::ChangeSchemas { .. }
                 | CoordinatorCommand::ConfirmMetadata
         );

@@ -24,7 +24,7 @@ use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::payload::encode_membership;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::LogStart;
-use raftline_shard::types::{Effect, Event, LogConfig};
+use raftline_shard::types::{Effect, Event, FailureCause, LogConfig};
 use raftline_storage::{Allocation, Disk, Lazy, Log, LogOptions, StateError, StateFile};
 
 use crate::engine::payload::{OutReply, Payload};
@@ -518,10 +518,11 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Closes a group for good (until a restart) and says why.
+    /// Closes a group, until a restart or until it is rebuilt, and says why.
     fn fail(
         &mut self,
         group: GroupId,
+        cause: FailureCause,
         reason: String,
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
@@ -529,7 +530,7 @@ impl<D: Disk> Executor<D> {
         self.groups.remove(&group);
         self.dirty.remove(&group);
         outside.group_failed(group, &reason);
-        answers.push(Event::Failed { group, reason });
+        answers.push(Event::Failed { group, cause, reason });
     }
 
     /// Before anything is acknowledged for what is durable now.

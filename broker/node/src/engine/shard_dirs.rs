@@ -28,7 +28,7 @@ pub enum ShardDirsError {
     /// The votes of one shard's groups are gone.
     #[error(
         "{file} is missing, and with it the votes of this directory's groups: put it back as it was. The \
-         node must not vote without them: one that has lost them cannot take part any more, and nothing replaces it yet"
+         node must not vote without them. If they are lost, empty the data directory, and run `raftline cluster replace NODE`"
     )]
     Missing { file: PathBuf },
     /// The floors of one shard's groups are gone.

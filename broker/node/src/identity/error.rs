@@ -69,8 +69,7 @@ pub enum IdentityError {
     /// The identity file is not what was written.
     #[error(
         "the identity file {} is damaged ({reason}): put a copy back that was made since the broker's last \
-         start, and start once with --adopt-copy. Without one this node cannot take part any more, and nothing replaces it \
-         yet",
+         start, and start once with --adopt-copy. Without one, empty the data directory, and run `raftline cluster replace NODE`",
         path.display()
     )]
     Damaged {

@@ -21,7 +21,7 @@ use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{
     Batch, CoordinateReply, CoordinateRequest, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason,
 };
-use raftline_shard::types::{CoordinatorReply, Event};
+use raftline_shard::types::{CoordinatorReply, Event, FailureCause};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -241,7 +241,8 @@ async fn receive(
                             );
                         }
                         service.view.set_failed(group, reason.clone());
-                        if service.shards.submit_when_room(Event::Failed { group, reason }).await.is_err() {
+                        let failed = Event::Failed { group, cause: FailureCause::Other, reason };
+                        if service.shards.submit_when_room(failed).await.is_err() {
                             return Ok(());
                         }
                         continue;

@@ -9,7 +9,7 @@ use raftline_proto::peer as pb;
 use raftline_proto::peer::coordinate_reply::Outcome;
 use raftline_proto::peer::coordinate_request::Command;
 use raftline_shard::config::Joined;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, RebuildStep, ReplicaFate};
 use std::collections::BTreeMap;
 
 /// A broker as it registers.
@@ -81,6 +81,13 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
                 wish,
             })
         }
+        CoordinatorCommand::ReportReplica(report) => Command::ReportReplica(pb::ReportReplica {
+            id: id_bytes(report.id),
+            partition: report.index.0,
+            node: report.node.0,
+            wish: report.wish,
+            is_gone: report.fate == ReplicaFate::Gone,
+        }),
         CoordinatorCommand::AllocateProducerIds => Command::AllocateProducerIds(pb::AllocateProducerIds {}),
         CoordinatorCommand::RaiseFeatureLevel { level } => {
             Command::RaiseFeatureLevel(pb::RaiseFeatureLevel { level })
@@ -137,6 +144,13 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
             term: Term(settled.term),
             wish: settled.wish,
         },
+        Command::ReportReplica(report) => CoordinatorCommand::ReportReplica(RebuildStep {
+            id: topic_id(&report.id)?,
+            index: PartitionIndex(report.partition),
+            node: NodeId(report.node),
+            wish: report.wish,
+            fate: if report.is_gone { ReplicaFate::Gone } else { ReplicaFate::Damaged },
+        }),
         Command::AllocateProducerIds(_) => CoordinatorCommand::AllocateProducerIds,
         Command::RaiseFeatureLevel(raise) => CoordinatorCommand::RaiseFeatureLevel { level: raise.level },
         Command::ChangeSchemas(asked) => schemas::command(asked)?,
@@ -264,6 +278,13 @@ mod tests {
             },
             CoordinatorCommand::AdmitBroker { node: NodeId(4) },
             CoordinatorCommand::RemoveBroker { node: NodeId(4), incarnation: Incarnation(7), is_lost: true },
+            CoordinatorCommand::ReportReplica(RebuildStep {
+                id: TopicId(5),
+                index: PartitionIndex(1),
+                node: NodeId(2),
+                wish: 3,
+                fate: ReplicaFate::Gone,
+            }),
             CoordinatorCommand::CountVoters { wanted: 5 },
             CoordinatorCommand::DeleteTopic { name: name(), id: None },
             CoordinatorCommand::DeleteTopic { name: name(), id: Some(TopicId(0)) },

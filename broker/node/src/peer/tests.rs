@@ -320,7 +320,7 @@ async fn an_entry_that_is_refused_costs_its_group_alone() {
     let failed =
         one.event(|event| matches!(event, Heard::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
     assert!(
-        matches!(&failed, Heard::Shard(Event::Failed { group: GroupId(8), reason }) if reason.contains("version 99")),
+        matches!(&failed, Heard::Shard(Event::Failed { group: GroupId(8), reason, .. }) if reason.contains("version 99")),
         "{failed:?}"
     );
     let next =

@@ -2,7 +2,7 @@
 
 use super::cluster::Cluster;
 use crate::limits;
-use raftline_shard::types::CoordinatorCommand;
+use raftline_shard::types::{CoordinatorCommand, RebuildStep, ReplicaFate};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -21,6 +21,14 @@ pub(crate) async fn deliver_all(cluster: Arc<Cluster>) {
 }
 
 async fn deliver(cluster: Arc<Cluster>, report: CoordinatorCommand) {
+    if let CoordinatorCommand::ReportReplica(RebuildStep { id, index, fate: ReplicaFate::Gone, .. }) = report
+        && let Some(topic) = cluster.view.image().topics.get(id)
+    {
+        tracing::info!(
+            partition = format!("{}/{index}", topic.name),
+            "the replica is copied anew from the others"
+        );
+    }
     loop {
         match cluster.attempt(report.clone(), limits::FORWARD_LEADER_WAIT).await {
             Ok(_) => return,

@@ -203,8 +203,8 @@ fn ids(nodes: &[BrokerId]) -> Vec<usize> {
     ids
 }
 
-/// The one log file of a group's replica, by its group's number in the path.
-fn damage_newest_segment(directory: &Path) {
+/// Puts a segment of the coordinator's log in the place of the one that holds the record `needle`.
+fn misplace_segment(directory: &Path) {
     let mut found = Vec::new();
     let mut open = vec![directory.join("groups")];
     while let Some(folder) = open.pop() {
@@ -218,10 +218,8 @@ fn damage_newest_segment(directory: &Path) {
         }
     }
     let [path] = &found[..] else { panic!("the record is in one file: {found:?}") };
-    let mut bytes = std::fs::read(path).unwrap();
-    let at = bytes.windows(6).position(|window| window == b"needle").unwrap();
-    bytes[at] ^= 1;
-    std::fs::write(path, bytes).unwrap();
+    // Another group's file is no damage that a copy would mend: the replica stays closed.
+    std::fs::copy(directory.join("groups/0/0000000000000001.segment"), path).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -236,7 +234,7 @@ async fn a_broker_whose_replica_is_closed_tells_who_leads_and_no_broker_counts_i
     }
     let damaged = leader % 3 + 1;
     cluster.stop_one(damaged).await;
-    damage_newest_segment(&cluster.directories[damaged - 1]);
+    misplace_segment(&cluster.directories[damaged - 1]);
     cluster.start_one(damaged).await;
     let others: Vec<usize> = (1..=3).filter(|node| *node != damaged).collect();
     let told = cluster

@@ -3,7 +3,7 @@
 //! A record that cannot apply (`plan` would never have made it) changes nothing, on every replica alike, and is
 //! reported: a poison entry stops nobody.
 
-use super::losses::{changed, returned, without};
+use super::losses::{changed, without};
 use crate::image::schemas::SubjectVersion;
 use crate::image::{CoordinatorVoters, MetadataImage, TopicImage};
 use crate::limits::FEATURE_LEVEL_MAX;
@@ -38,12 +38,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             if image.removed.contains(&(broker.node, broker.incarnation)) {
                 return Err("the broker's disk is no part of the cluster any more");
             }
-            let comes = known.is_none();
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
-            if comes {
-                let brokers = Arc::clone(&image.brokers);
-                change_partitions(image, |partition| returned(partition, &brokers));
-            }
         }
         MetadataRecord::BrokerRemoved { node, incarnation } => {
             if !Arc::make_mut(&mut image.removed).insert((*node, *incarnation)) {

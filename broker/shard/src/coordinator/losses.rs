@@ -1,16 +1,50 @@
-//! Replicas that are lost with a broker's disk (docs/decisions/0020): the group goes on without them, and once it has settled so, the
-//! broker gets new ones, as if it had never had any.
+//! Replicas that are lost with a broker's disk (docs/decisions/0020), or damaged (0021). The group goes on without them. Once it has
+//! settled so, the broker asks for new ones, as if it had never had any.
 
-use super::moves::{changes_of, placed};
+use super::moves::{change, changes_of, find_partition, placed};
+use super::plan::Plan;
 use crate::image::{MetadataImage, TopicImage};
+use crate::types::{CoordinatorReply, RebuildStep, ReplicaFate};
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, PartitionIndex};
-use raftline_proto::metadata::{BrokerRecord, PartitionRecord};
+use raftline_proto::metadata::PartitionRecord;
+
+/// Takes the next step of rebuilding a replica, unless the report is out of date or the group cannot do without the replica.
+pub(super) fn rebuild(image: &MetadataImage, report: RebuildStep) -> Plan {
+    let RebuildStep { id, index, node, wish, fate } = report;
+    let records = image.topics.get(id).and_then(|topic| {
+        let partition = find_partition(topic, index).ok()?;
+        if changes_of(partition).wish != wish || !image.brokers.contains_key(&node) {
+            return None;
+        }
+        let mut next = match fate {
+            ReplicaFate::Damaged => given_up(partition, node)?,
+            ReplicaFate::Gone => returned(partition, node)?,
+        };
+        next.changes.as_mut()?.wish += 1;
+        Some(change(topic, index, next))
+    });
+    Ok((records.unwrap_or_default(), CoordinatorReply::Done))
+}
+
+/// The partition with a damaged replica on its way out. As in any move, its files stay until the others have settled without it.
+fn given_up(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
+    let wanted: Vec<NodeId> = partition.wanted().collect();
+    if !wanted.contains(&node) || needs(partition, node) {
+        return None;
+    }
+    let sound: Vec<NodeId> = wanted.iter().copied().filter(|other| *other != node).collect();
+    let mut next = placed(partition, &sound);
+    let changes = next.changes.as_mut()?;
+    if changes.returning.is_empty() {
+        changes.returning = wanted;
+    }
+    Some(next)
+}
 
 /// The partition without its replica on this broker, which is lost; `None` if it has none there, or no other.
 pub(super) fn without(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
@@ -36,27 +70,17 @@ pub(super) fn without(partition: &PartitionRecord, node: NodeId) -> Option<Parti
     Some(PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) })
 }
 
-/// The partition with replicas where it had lost some, on those of these brokers that are back; `None` if there is nothing to do, or
-/// not yet.
-pub(super) fn returned(
-    partition: &PartitionRecord,
-    brokers: &BTreeMap<NodeId, BrokerRecord>,
-) -> Option<PartitionRecord> {
-    let changes = partition.changes.as_deref()?;
-    if partition.is_moving() || changes.returning.is_empty() {
+/// The partition with a new replica on a broker that it waits for, in the place that the old one had.
+fn returned(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
+    if !partition.takes_back(node) {
         return None;
     }
-    let is_there = |node: &NodeId| partition.replicas.contains(node) || brokers.contains_key(node);
-    let wanted: Vec<NodeId> = changes.returning.iter().copied().filter(is_there).collect();
-    if wanted == partition.replicas {
-        return None;
-    }
+    let mut wanted = changes_of(partition).returning;
+    wanted.retain(|other| *other == node || partition.replicas.contains(other));
     let mut back = placed(partition, &wanted);
-    if let Some(changes) = &mut back.changes {
-        changes.wish += 1;
-        if changes.returning.len() == wanted.len() {
-            changes.returning.clear();
-        }
+    let changes = back.changes.as_mut()?;
+    if changes.returning == wanted {
+        changes.returning.clear();
     }
     Some(back)
 }
@@ -75,24 +99,26 @@ pub(super) fn changed(
     Some(Arc::new(TopicImage { partitions, ..topic.clone() }))
 }
 
+/// Whether the group has no majority without its replica on this broker.
+fn needs(partition: &PartitionRecord, node: NodeId) -> bool {
+    let changes = partition.changes.as_deref();
+    let before = changes.map_or(&[][..], |changes| &changes.before);
+    let lost = changes.map_or(&[][..], |changes| &changes.lost);
+    let wanted: Vec<NodeId> = partition.wanted().chain(lost.iter().copied()).collect();
+    let before: Vec<NodeId> = before.iter().chain(lost).copied().collect();
+    // Whichever of these vote by now.
+    partition.replicas.contains(&node)
+        && [wanted, before].iter().any(|voters| {
+            let left = voters.iter().filter(|voter| **voter != node && !lost.contains(voter)).count();
+            voters.contains(&node) && left * 2 <= voters.len()
+        })
+}
+
 /// Partitions whose groups could decide nothing any more without this broker: a few of their names.
 pub(super) fn stuck_without(image: &MetadataImage, node: NodeId) -> Vec<String> {
-    let is_stuck = |partition: &PartitionRecord| {
-        let changes = partition.changes.as_deref();
-        let before = changes.map_or(&[][..], |changes| &changes.before);
-        let lost = changes.map_or(&[][..], |changes| &changes.lost);
-        let wanted: Vec<NodeId> = partition.wanted().chain(lost.iter().copied()).collect();
-        let before: Vec<NodeId> = before.iter().chain(lost).copied().collect();
-        // Whichever of these vote by now.
-        partition.replicas.contains(&node)
-            && [wanted, before].iter().any(|voters| {
-                let left = voters.iter().filter(|voter| **voter != node && !lost.contains(voter)).count();
-                voters.contains(&node) && left * 2 <= voters.len()
-            })
-    };
     let of_topic = |topic: &Arc<TopicImage>| {
         let partitions = (0..).map(PartitionIndex).zip(&topic.partitions);
-        let stuck = partitions.filter(|(_, partition)| is_stuck(partition));
+        let stuck = partitions.filter(|(_, partition)| needs(partition, node));
         stuck.map(|(index, _)| format!("{}/{index}", topic.name)).collect::<Vec<_>>()
     };
     image.topics.iter().flat_map(of_topic).take(NAMED_MAX).collect()

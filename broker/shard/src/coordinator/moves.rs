@@ -2,7 +2,6 @@
 //! the partition's group has settled: who leads the group sees to that, by changes of its membership, and reports.
 
 use super::levels::raise_first;
-use super::losses::returned;
 use super::placement::check_assignment;
 use super::plan::{Plan, Situation, check_held, find_topic};
 use crate::image::TopicImage;
@@ -92,11 +91,13 @@ pub(super) fn settle(
     };
     let replicas = partition.wanted().collect();
     let settled = PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) };
-    let returned = returned(&settled, &situation.image.brokers);
-    done(change(topic, index, returned.unwrap_or(settled)))
+    done(change(topic, index, settled))
 }
 
-fn find_partition(topic: &TopicImage, index: PartitionIndex) -> Result<&PartitionRecord, CoordinatorError> {
+pub(super) fn find_partition(
+    topic: &TopicImage,
+    index: PartitionIndex,
+) -> Result<&PartitionRecord, CoordinatorError> {
     let found = usize::try_from(index.0).ok().and_then(|index| topic.partitions.get(index));
     found.ok_or_else(|| CoordinatorError::UnknownPartition {
         name: topic.name.clone(),
@@ -106,7 +107,11 @@ fn find_partition(topic: &TopicImage, index: PartitionIndex) -> Result<&Partitio
 }
 
 /// The record that says so; none if nothing is new.
-fn change(topic: &TopicImage, index: PartitionIndex, partition: PartitionRecord) -> Vec<MetadataRecord> {
+pub(super) fn change(
+    topic: &TopicImage,
+    index: PartitionIndex,
+    partition: PartitionRecord,
+) -> Vec<MetadataRecord> {
     if find_partition(topic, index).is_ok_and(|known| *known == partition) {
         return Vec::new();
     }

@@ -5,6 +5,7 @@ use super::brokers::{self, Quorum};
 use super::configs::{check_config, check_config_level, check_config_name, check_together};
 use super::internal;
 use super::levels;
+use super::losses;
 use super::moves;
 use super::names::check_topic_name;
 use super::placement::{Fitness, assign, place};
@@ -84,6 +85,7 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         CoordinatorCommand::PlacePartition { name, index, replicas } => {
             moves::place(situation, name, *index, replicas)
         }
+        CoordinatorCommand::ReportReplica(report) => losses::rebuild(image, *report),
         CoordinatorCommand::SettlePartition { id, index, voters, term, wish } => {
             moves::settle(situation, (*id, *index), voters, *term, *wish)
         }

@@ -13,7 +13,7 @@ pub(crate) mod tail;
 
 use crate::config::ShardConfig;
 use crate::peers::Peers;
-use crate::types::{DiskSpace, Effect, LogConfig, OpenedGroup, ReplicaDescription, ShardAlarm};
+use crate::types::{DiskSpace, Effect, FailureCause, LogConfig, OpenedGroup, ReplicaDescription, ShardAlarm};
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -80,6 +80,9 @@ pub(crate) struct Replayed {
 /// What is left of a quarantined group.
 #[derive(Debug)]
 pub(crate) struct Closed {
+    cause: FailureCause,
+    /// The wish for the group's replicas under which the damage was reported last.
+    reported: Option<u64>,
     pub reason: String,
     pub term: Term,
     pub membership: Membership,
@@ -313,18 +316,36 @@ impl Group {
 
     /// Closes the group, whose kind has answered everybody: its log failed or something impossible happened. `led` is the
     /// term that it led till now.
-    pub fn close<P>(&mut self, reason: &str, led: Option<Term>, turn: &mut Turn<'_, P>) {
+    pub fn close<P>(&mut self, cause: FailureCause, reason: &str, led: Option<Term>, turn: &mut Turn<'_, P>) {
         let (term, membership) = match &self.stage {
             Stage::Open(raft) => (raft.term(), raft.membership().clone()),
             Stage::Opening(_) => (Term::ZERO, self.bootstrap()),
             Stage::Closed(_) => return,
         };
         let again = (turn.now.monotonic, turn.config.timings.election_min);
-        self.stage = Stage::Closed(Closed { reason: reason.to_owned(), term, membership, led, again });
+        self.stage = Stage::Closed(Closed {
+            cause,
+            reported: None,
+            reason: reason.to_owned(),
+            term,
+            membership,
+            led,
+            again,
+        });
         self.say_stepped_down(turn);
         let (group, role) = (self.id, Role::Follower);
         turn.effects.push(Effect::LeaderChanged { group, term, leader: None, role });
         turn.effects.push(Effect::Closed { group, reason: reason.to_owned() });
+    }
+
+    /// The wish under which this replica is to be reported as damaged: once for each wish that wants it.
+    pub fn take_damage(&mut self) -> Option<u64> {
+        let Stage::Closed(Closed { cause: FailureCause::Damage, reported, .. }) = &mut self.stage else {
+            return None;
+        };
+        let wish = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
+        let is_wanted = self.wanted.as_ref().is_none_or(|wanted| wanted.contains(self.node));
+        (is_wanted && reported.replace(wish) != Some(wish)).then_some(wish)
     }
 
     /// A quarantined leader tells its followers, who hear its node and so would wait for it for ever. Said again because

@@ -238,8 +238,8 @@ impl Shard {
             Event::Opened { group, recovered } => {
                 self.touch(now, group, effects, |replica, turn| replica.opened(recovered, turn));
             }
-            Event::Failed { group, reason } => {
-                self.touch(now, group, effects, |replica, turn| replica.close(&reason, turn));
+            Event::Failed { group, cause, reason } => {
+                self.touch(now, group, effects, |replica, turn| replica.close(cause, &reason, turn));
             }
             Event::LogDurable { group, last } => {
                 let input = Input::LogDurable { last };
@@ -307,7 +307,8 @@ impl Shard {
     /// Ends a batch of events: what the batch brought leaves now, and deadlines are set.
     fn end_turn<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         while let Some(id) = self.dirty.pop_first() {
-            self.visit(now, id, effects, Replica::end_turn);
+            let level = self.image.feature_level;
+            self.visit(now, id, effects, |replica, turn| replica.end_turn(level, turn));
             self.rearm(now, id);
             self.look_in_sync(now, id, effects);
             self.note_stand_in(now, id);

@@ -8,7 +8,7 @@ use crate::kind::Kind;
 use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::shard::Shard;
-use crate::types::Effect;
+use crate::types::{CoordinatorCommand, Effect, RebuildStep, ReplicaFate};
 use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -54,6 +54,10 @@ impl Shard {
             || before.feature_level != image.feature_level
         {
             self.follow_brokers(&image);
+        }
+        if before.feature_level != image.feature_level {
+            // Damaged replicas may have waited for it.
+            self.dirty.extend(self.groups.iter().filter(|(_, it)| it.group.is_closed()).map(|(id, _)| *id));
         }
         let changed = image.topics.changed_since(&before.topics);
         for topic in changed.iter().filter_map(|id| before.topics.get(*id)) {
@@ -129,6 +133,21 @@ impl Shard {
         }
     }
 
+    /// Asks for a new replica in the place of one that was lost or damaged here. Only after [`Self::let_go`]: the group must not count on the
+    /// old one again, which is about to be deleted.
+    fn ask_back<P>(
+        &self,
+        topic: &TopicImage,
+        index: PartitionIndex,
+        partition: &PartitionRecord,
+    ) -> Option<Effect<P>> {
+        let (node, wish) = (self.config.node, partition.changes.as_ref()?.wish);
+        let report = RebuildStep { id: topic.id, index, node, wish, fate: ReplicaFate::Gone };
+        partition
+            .takes_back(node)
+            .then(|| Effect::Report(Box::new(CoordinatorCommand::ReportReplica(report))))
+    }
+
     fn follow_topic<P>(&mut self, now: Now, topic: &TopicImage, effects: &mut Vec<Effect<P>>) {
         let settings = Settings::of(&topic.configs);
         let config = settings.log_config();
@@ -140,6 +159,7 @@ impl Shard {
             }
             if !partition.replicas.contains(&self.config.node) {
                 self.let_go(now, partition, effects);
+                effects.extend(self.ask_back(topic, index, partition));
                 continue;
             }
             let Some(replica) = self.groups.get_mut(&id) else {

@@ -83,6 +83,8 @@ pub enum CoordinatorCommand {
         /// See [`raftline_proto::metadata::ReplicaChanges::wish`].
         wish: u64,
     },
+    /// A broker reports what has become of its own replica of a partition.
+    ReportReplica(RebuildStep),
     /// A block of producer ids that nobody else gets ([`crate::limits::PRODUCER_IDS_BLOCK`]): for a broker to give away.
     AllocateProducerIds,
     /// The cluster may write what is newer, if all brokers know it.
@@ -98,6 +100,26 @@ pub enum CoordinatorCommand {
     },
     /// Changes nothing, and tells through which entry everything is committed by now.
     ConfirmMetadata,
+}
+
+/// A step in rebuilding a replica (docs/decisions/0021). The broker reports again whenever the partition's record changes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RebuildStep {
+    pub id: TopicId,
+    pub index: PartitionIndex,
+    pub node: NodeId,
+    /// The last wish for the replicas that the broker knows. A report under any other than the present one changes nothing.
+    pub wish: u64,
+    pub fate: ReplicaFate,
+}
+
+/// Why a broker has no replica that takes part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ReplicaFate {
+    /// It is closed, since bytes of it are lost: the group is to go on without it.
+    Damaged,
+    /// The group has settled without it, and the broker has let go of whatever it had: it is to get a new one.
+    Gone,
 }
 
 /// What happens to schemas and subjects.

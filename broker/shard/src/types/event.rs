@@ -112,6 +112,7 @@ pub enum Event<P> {
     /// The group could not be opened, or its log failed: it stays closed and says so.
     Failed {
         group: GroupId,
+        cause: FailureCause,
         /// Why, for people.
         reason: String,
     },
@@ -189,4 +190,13 @@ pub enum Event<P> {
     Image(Arc<MetadataImage>),
     /// The process is to stop: hand leaderships over, refuse new writes.
     Drain,
+}
+
+/// Whether a fresh copy would help a replica that is closed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FailureCause {
+    /// Bytes that were durable are missing, altered or unreadable. The replica is rebuilt from the others.
+    Damage,
+    /// A copy would fail alike, or the files are evidence: another version's format, a directory that cannot be written, a bug.
+    Other,
 }

@@ -17,10 +17,11 @@ pub use client::{
 };
 pub use condition::Condition;
 pub use coordinator::{
-    ConfigFault, CoordinatorCommand, CoordinatorError, CoordinatorReply, SchemaChange, Shown,
+    ConfigFault, CoordinatorCommand, CoordinatorError, CoordinatorReply, RebuildStep, ReplicaFate,
+    SchemaChange, Shown,
 };
 pub use effect::Effect;
-pub use event::Event;
+pub use event::{Event, FailureCause};
 pub use storage::{
     CompactionFacts, CompactionRule, DiskSpace, LivenessChange, LogConfig, OpenedGroup, Outlived, ShardAlarm,
     Trim,

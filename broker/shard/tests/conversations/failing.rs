@@ -4,7 +4,7 @@ use crate::log::GroupFiles;
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_raft::types::{Alarm, Role};
-use raftline_shard::types::{Event, FetchError, ProduceError, ShardAlarm};
+use raftline_shard::types::{Event, FailureCause, FetchError, ProduceError, ShardAlarm};
 use std::time::Duration;
 
 fn led_by(world: &World, node: NodeId) -> usize {
@@ -54,7 +54,11 @@ fn a_log_that_fails_is_quarantined_and_another_leads() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     let leader = world.leader(group);
-    world.node(leader).submit(Event::Failed { group, reason: "segment 3 is unreadable".to_owned() });
+    world.node(leader).submit(Event::Failed {
+        group,
+        cause: FailureCause::Other,
+        reason: "segment 3 is unreadable".to_owned(),
+    });
     let next =
         world.until("another leader", |world| Some(world.leader(group)).filter(|next| *next != leader));
     let request = world.send(next, group, "b");
@@ -73,7 +77,11 @@ fn a_quarantined_leader_says_so_until_it_is_heard() {
     let leader = world.leader(group);
     // Its node lives on, so nobody waits for another leader; what it says of this group is lost for a second.
     world.muted.insert(group);
-    world.node(leader).submit(Event::Failed { group, reason: "segment 3 is unreadable".to_owned() });
+    world.node(leader).submit(Event::Failed {
+        group,
+        cause: FailureCause::Other,
+        reason: "segment 3 is unreadable".to_owned(),
+    });
     world.run_for(Duration::from_secs(1));
     world.muted.clear();
     let began = world.now;

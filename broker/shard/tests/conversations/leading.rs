@@ -3,7 +3,7 @@
 use crate::world::{End, N1, N2, N3, World};
 use core::time::Duration;
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_shard::types::Event;
+use raftline_shard::types::{Event, FailureCause};
 use std::collections::BTreeMap;
 
 /// How long a node has to be well before it leads again.
@@ -64,7 +64,11 @@ fn who_comes_and_goes_has_no_leaders_to_lose() {
 fn nobody_waits_for_a_preferred_replica_that_is_closed() {
     let (mut world, groups) = wide();
     let group = *groups.iter().find(|group| world.leader(**group) == N1).expect("a third of them");
-    world.node(N1).submit(Event::Failed { group, reason: "segment 3 is unreadable".to_owned() });
+    world.node(N1).submit(Event::Failed {
+        group,
+        cause: FailureCause::Other,
+        reason: "segment 3 is unreadable".to_owned(),
+    });
     world.until("another leader", |world| (world.leader(group) != N1).then_some(()));
     // Often enough to meet a hand-over, which takes up to an election timeout.
     for number in 0..300 {

@@ -14,6 +14,7 @@ mod deleting;
 mod failing;
 mod fetching;
 mod hanging;
+mod healing;
 mod joining;
 mod leading;
 mod moving;

@@ -28,7 +28,7 @@ impl World {
         self.register(id, incarnation).expect("it may come");
     }
 
-    fn replicas(&mut self, topic: &str) -> Option<Vec<NodeId>> {
+    pub fn replicas(&mut self, topic: &str) -> Option<Vec<NodeId>> {
         let leader = self.leader(GroupId::COORDINATOR);
         let image = self.node(leader).process.as_ref()?.shards[0].image().clone();
         let partition = image.topics.named(topic)?.partitions[0].clone();

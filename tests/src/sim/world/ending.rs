@@ -237,7 +237,7 @@ impl World {
             for group in wanted {
                 let shard = usize::try_from(group.0).expect("few groups") % shards;
                 let open = node.unit(life, shard).is_some_and(|unit| unit.executor.log(group).is_some());
-                if !open && self.rotten.get(&group) != Some(&id) {
+                if !open {
                     return Some(format!("node {id} has not opened its log of group {group}"));
                 }
             }

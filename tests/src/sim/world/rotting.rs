@@ -1,4 +1,4 @@
-//! Bytes that go bad under a running process. Whoever finds them closes that one replica; nobody is ever given them, and
+//! Bytes that go bad under a running process. Whoever finds them closes that one replica, which is rebuilt; nobody is ever given them, and
 //! no other group notices.
 //!
 //! What is durable stays good, so that the checkers may go on to ask it what each node has. One replica of a group goes
@@ -15,8 +15,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::disks::{DurableLog, Tail};
+use super::users::REPORTER;
 use super::watch::View;
 use super::{Step, World};
+use crate::sim::clients::Client;
 use crate::sim::facts::{Fact, Life};
 use crate::sim::marks::Mark;
 use crate::sim::node::{Node, WrongDisk};
@@ -28,7 +30,7 @@ impl World {
     pub(super) fn rot(&mut self, victim: NodeId) {
         let of_victim = |((node, group), _): (&(NodeId, GroupId), _)| (*node == victim).then_some(*group);
         let mut groups: Vec<GroupId> = self.views.iter().filter_map(of_victim).collect();
-        groups.retain(|group| *group != GroupId::COORDINATOR && !self.rotten.contains_key(group));
+        groups.retain(|group| *group != GroupId::COORDINATOR && self.is_whole(*group));
         let Some(group) = self.rng.pick(&groups).copied() else { return };
         let Some(node) = self.nodes.get(&victim).filter(|node| node.wrong.is_none()) else { return };
         let (disk, life) = (node.disk.clone(), node.life());
@@ -57,6 +59,25 @@ impl World {
         if disk.rot(&file, rot).is_ok_and(|done| done) {
             self.trace(Place::at(victim, group), "rots", at, || format!("{rot:?} of {}", file.display()));
             self.rotten.insert(group, victim);
+        }
+    }
+
+    /// Whether no replica of the group is damaged, given up or about to be: then it can lose one.
+    pub(super) fn is_whole(&self, group: GroupId) -> bool {
+        let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let is_rebuilt =
+            partitions.any(|it| it.group == group && (it.is_moving() || it.awaited().next().is_some()));
+        let has_reports = matches!(&self.users.clients()[REPORTER], Client::Admin(it) if !it.is_done());
+        let lacks_files = self.nodes.values().any(|node| matches!(node.wrong, Some(WrongDisk::Lost(_))));
+        !(self.rotten.contains_key(&group) || is_rebuilt || has_reports || lacks_files)
+    }
+
+    /// The files of a replica are gone, and their rot with them. Another log may be there soon, in files of the same names.
+    pub(super) fn replica_deleted(&mut self, id: NodeId, group: GroupId) {
+        self.durable.forget_log(id, group);
+        if self.rotten.get(&group) == Some(&id) {
+            self.rotten.remove(&group);
+            self.mark(Mark::RotReplaced);
         }
     }
 
@@ -185,7 +206,7 @@ impl World {
         }
     }
 
-    /// Whether a replica's failure is what rot must lead to. Others take over: it stays closed.
+    /// Whether a replica's failure is what rot must lead to.
     pub(super) fn closed_by_rot(&mut self, life: Life, group: GroupId) -> bool {
         if self.rotten.get(&group) != Some(&life.node) {
             return false;

@@ -97,7 +97,8 @@ impl World {
             let states = StateFile::inspect(&disk, dir, shard).ok()?;
             vouched.extend(states.into_iter().filter(|(_, state)| state.floor > Position::ZERO));
         }
-        let vouched: Vec<GroupId> = vouched.into_iter().map(|(group, _)| group).collect();
+        let mut vouched: Vec<GroupId> = vouched.into_iter().map(|(group, _)| group).collect();
+        vouched.retain(|group| *group == GroupId::COORDINATOR || self.is_whole(*group));
         if !vouched.contains(&GroupId::COORDINATOR) {
             return None;
         }
@@ -128,7 +129,8 @@ impl World {
                 node.is_full = false;
             }
             WrongDisk::Lost(paths) => {
-                for path in paths {
+                for path in paths.into_iter().filter(|path| !was_given_up(&node.disk, path, self.plan.shards))
+                {
                     // What was made in its place never held anything that counts.
                     drop(node.disk.remove_dir_all(&path));
                     if let Err(error) = move_dir(&node.disk, &aside(&path), &path) {
@@ -140,6 +142,7 @@ impl World {
                 }
             }
         }
+        drop(node.disk.remove_dir_all(Path::new(ASIDE)));
         node.is_barred = false;
         node.right_image = None;
         self.durable.forget(id);
@@ -221,10 +224,22 @@ impl World {
 /// How often a process may be started on a wrong disk before the right one is there.
 const UNSEEN_STARTS: u64 = 3;
 
+const ASIDE: &str = "/aside";
+
+/// Whether a folder that was taken away is that of a replica which its node misses no more: it was rebuilt, or is about to be.
+fn was_given_up(disk: &SimDisk, path: &Path, shards: u32) -> bool {
+    let group = path.file_name().and_then(|name| name.to_str()?.parse::<u32>().ok());
+    let Some(group) = group.filter(|group| *group > 0) else { return false };
+    let shard = group % shards;
+    let states = StateFile::inspect(disk, &Node::data_dir().join(format!("shard-{shard}")), shard);
+    let floor = states.ok().and_then(|states| Some(states.get(&GroupId(group.into()))?.floor));
+    floor.is_none_or(|floor| floor == Position::ZERO) || disk.list(path).is_ok_and(|names| !names.is_empty())
+}
+
 /// Where a folder is kept that was taken away.
 fn aside(path: &Path) -> PathBuf {
     let name = path.file_name().expect("a folder of the data directory");
-    Path::new("/aside").join(name)
+    Path::new(ASIDE).join(name)
 }
 
 /// Moves a folder for good.

@@ -204,8 +204,7 @@ impl World {
                 self.with_node(id, |node| node.sync_fails = false);
                 self.die(id, crate::sim::node::Death::Kill);
             }
-            // Another log may be there soon, in files of the same names.
-            Out::Deleted(group) => self.durable.forget_log(id, group),
+            Out::Deleted(group) => self.replica_deleted(id, group),
             Out::Drained => {}
         }
     }

@@ -38,13 +38,14 @@ use crate::sim::plan::{Fault, Load, Plan};
 use crate::sim::random::Random;
 use crate::sim::trace::{Place, mix};
 
+/// The client that brings the nodes' reports to the coordinator, and in whose name the world itself asks.
+pub(super) const REPORTER: usize = 1;
+
 /// All clients and what is on its way between them and the nodes.
 pub struct Users {
     load: Load,
     rng: Random,
     clients: Vec<Client>,
-    /// Who stands for what nodes do to have the coordinator hear something.
-    reporter: Option<usize>,
     /// The wake-up that is planned for each client.
     wakes: Vec<Option<Monotonic>>,
     /// Partitions that have clients.
@@ -82,7 +83,6 @@ impl Users {
             load: plan.load,
             rng,
             clients: Vec::new(),
-            reporter: None,
             wakes: Vec::new(),
             served: Vec::new(),
             found: Vec::new(),
@@ -228,12 +228,7 @@ impl World {
             }
         }
         self.add_members();
-        let loses_disks = self.plan.has(Fault::LostDisk);
-        if loses_disks || self.plan.upkeep.moving.is_some() {
-            self.users.reporter = Some(self.users.clients.len());
-            self.add_client(Client::Admin(Admin::new([])));
-        }
-        if loses_disks {
+        if self.plan.has(Fault::LostDisk) {
             self.add_client(Client::Replacer(Replacer::default()));
         }
         if let Some(pause) = self.plan.upkeep.moving {
@@ -243,12 +238,11 @@ impl World {
 
     /// A node has the coordinator hear something, and asks until it has.
     pub(super) fn report(&mut self, command: CoordinatorCommand) {
-        let Some(number) = self.users.reporter else { return };
-        if let Some(Client::Admin(reporter)) = self.users.clients.get_mut(number) {
+        if let Some(Client::Admin(reporter)) = self.users.clients.get_mut(REPORTER) {
             reporter.add(command);
         }
         let at = self.heap.now() + self.users.delay();
-        self.plan_wake(number, at);
+        self.plan_wake(REPORTER, at);
     }
 
     /// The members of consumer groups.
@@ -581,7 +575,7 @@ impl World {
             return;
         };
         let call = Call { tag: u64::MAX, to, ask: Ask::Transfer(group) };
-        self.request(1, call);
+        self.request(REPORTER, call);
     }
 
     fn leader_of(&mut self, groups: &[GroupId]) -> Option<NodeId> {

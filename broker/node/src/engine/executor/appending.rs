@@ -7,7 +7,7 @@ use raftline_proto::batch;
 use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
-use raftline_shard::types::{Event, Outlived, Trim};
+use raftline_shard::types::{Event, FailureCause, Outlived, Trim};
 use raftline_storage::{AppendError, Disk, Log, is_shortage};
 
 use std::io;
@@ -158,7 +158,7 @@ impl<D: Disk> Executor<D> {
             // The log holds what raft has given up, so the two disagree: the replica has to stay closed.
             Err(AppendError { last, source }) => {
                 let reason = format!("the log could not be cut and ends at entry {last}: {source}");
-                self.fail(group, reason, outside, answers);
+                self.fail(group, FailureCause::Other, reason, outside, answers);
             }
         }
     }

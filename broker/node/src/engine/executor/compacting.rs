@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raftline_proto::ids::GroupId;
-use raftline_shard::types::{self, Event, Trim};
+use raftline_shard::types::{self, Event, FailureCause, Trim};
 use raftline_storage::{AdoptError, Compacted, Compaction, CompactionError, CompactionRule, Disk, Placement};
 
 use super::filing::Placed;
@@ -180,7 +180,9 @@ impl<D: Disk> Executor<D> {
                 }
                 answers.push(Event::CompactionFailed { group });
                 match error {
-                    CompactionError::Corrupt { .. } => self.fail(group, error.to_string(), outside, answers),
+                    CompactionError::Corrupt { .. } => {
+                        self.fail(group, FailureCause::Damage, error.to_string(), outside, answers)
+                    }
                     CompactionError::Cancelled => {}
                     _ => {
                         tracing::warn!(partition = (self.names)(group), %error, "a log could not be compacted; it is tried again later");

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use raftline_proto::ids::{GroupId, Index};
-use raftline_shard::types::{Event, LogConfig};
+use raftline_shard::types::{Event, FailureCause, LogConfig};
 use raftline_storage::{AdoptError, Disk, Placement, is_shortage};
 
 use super::{Executor, Outside, SyncState};
@@ -238,7 +238,7 @@ impl<D: Disk> Executor<D> {
                 Err(error) if is_shortage(&error) => self.forgotten.push(group),
                 Err(error) => {
                     let reason = format!("{} could not be deleted: {error}", self.group_dir(group).display());
-                    self.fail(group, reason, outside, answers);
+                    self.fail(group, FailureCause::Other, reason, outside, answers);
                 }
             }
         }

@@ -8,7 +8,7 @@ use raftline_proto::ids::{GroupId, Index, Position};
 use raftline_proto::payload::decode_membership;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
-use raftline_shard::types::{Event, LogConfig, OpenedGroup};
+use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup};
 use raftline_storage::{Disk, Log, LogOptions, OpenError, ReadError, is_shortage, mend};
 
 use super::{Executor, Group, Outside, log_options};
@@ -101,7 +101,10 @@ impl<D: Disk> Executor<D> {
                 self.being_opened.insert(group, config);
                 self.short.push(group);
             }
-            Err(error) => self.fail(group, error.to_string(), outside, answers),
+            Err(error) => {
+                let cause = cause_of(&error, self.state.get(group).floor);
+                self.fail(group, cause, error.to_string(), outside, answers);
+            }
         }
     }
 
@@ -192,7 +195,7 @@ impl<D: Disk> Executor<D> {
                         Err(error) => {
                             let reason =
                                 format!("the membership where the log starts cannot be understood: {error}");
-                            self.fail(group, reason, outside, answers);
+                            self.fail(group, FailureCause::Other, reason, outside, answers);
                             continue;
                         }
                     };
@@ -215,7 +218,7 @@ impl<D: Disk> Executor<D> {
                     self.short_until.get_or_insert(now + limits::SHORTAGE_INTERVAL);
                     return;
                 }
-                Err(Unreplayed::Broken(reason)) => self.fail(group, reason, outside, answers),
+                Err(Unreplayed::Broken(cause, reason)) => self.fail(group, cause, reason, outside, answers),
             }
         }
     }
@@ -252,6 +255,22 @@ impl<D: Disk> Executor<D> {
 
     pub(super) fn trash_dir(&self, group: GroupId) -> PathBuf {
         self.groups_dir.join(format!("{group}{TRASH_SUFFIX}"))
+    }
+}
+
+/// Whether a log that was durable up to `floor` did not open because bytes of it are lost.
+fn cause_of(error: &OpenError, floor: Position) -> FailureCause {
+    match error {
+        OpenError::Corrupt { .. } => FailureCause::Damage,
+        // A bad sector. A disk that fails even an empty log would have it rebuilt for ever.
+        OpenError::Io { source, .. }
+            if source.raw_os_error() == Some(libc::EIO) && floor > Position::ZERO =>
+        {
+            FailureCause::Damage
+        }
+        OpenError::Io { .. } | OpenError::NewerVersion { .. } | OpenError::WrongGroup { .. } => {
+            FailureCause::Other
+        }
     }
 }
 
@@ -312,7 +331,7 @@ enum Unreplayed {
     /// A file cannot be opened now.
     Short(ReadError),
     /// The log cannot be used.
-    Broken(String),
+    Broken(FailureCause, String),
 }
 
 /// The next entries of a log from `from` on, until the budget is spent.
@@ -325,11 +344,12 @@ fn replay_chunk<D: Disk>(
     for next in log.replay(from) {
         let (header, payload) = next.map_err(|error| match error {
             ReadError::Io { .. } => Unreplayed::Short(error),
-            error => Unreplayed::Broken(error.to_string()),
+            error => Unreplayed::Broken(FailureCause::Damage, error.to_string()),
         })?;
         let entry = EntryInfo::decode(header, &payload).map_err(|error| {
             let id = header.id;
-            Unreplayed::Broken(format!("entry {id} has a valid checksum and cannot be understood: {error}"))
+            let reason = format!("entry {id} has a valid checksum and cannot be understood: {error}");
+            Unreplayed::Broken(FailureCause::Other, reason)
         })?;
         entries.push(entry);
         budget.entries -= 1;

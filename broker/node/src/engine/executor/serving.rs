@@ -5,7 +5,9 @@ use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryBody, EntryInfo, decode_run};
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated};
-use raftline_shard::types::{Event, FetchError, FetchRequest, FindBy, LogRead, Reply, RequestId};
+use raftline_shard::types::{
+    Event, FailureCause, FetchError, FetchRequest, FindBy, LogRead, Reply, RequestId,
+};
 use raftline_storage::{BatchesRead, Disk, EntriesRead, Log, PUT_IT_BACK, ReadError, Suspect};
 
 use super::{Executor, Group, Outside};
@@ -156,7 +158,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         if error.is_damage() {
-            self.fail(group, format!("{error}. {PUT_IT_BACK}"), outside, answers);
+            self.fail(group, FailureCause::Damage, format!("{error}. {PUT_IT_BACK}"), outside, answers);
         } else if !matches!(error, ReadError::Trimmed { .. }) {
             tracing::warn!(partition = (self.names)(group), %error, "entries could not be read now");
         }

@@ -112,7 +112,7 @@ fn floors_are_flushed_once_things_have_been_quiet_for_a_while() {
     after.effects.push(world::open_effect(GROUP));
     let answers = after.turn();
     assert!(
-        matches!(&answers[..], [Event::Failed { group: GROUP, reason }] if reason.contains("damaged")),
+        matches!(&answers[..], [Event::Failed { group: GROUP, reason, .. }] if reason.contains("damaged")),
         "{answers:?}"
     );
     assert_eq!(after.world.failed.len(), 1);

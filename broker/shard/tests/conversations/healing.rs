@@ -1,0 +1,76 @@
+//! Replicas that are damaged, and rebuilt from the others.
+
+use crate::world::{End, N1, N2, N3, World};
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_shard::types::{CoordinatorCommand, Event, FailureCause, RebuildStep, ReplicaFate};
+use std::time::Duration;
+
+impl World {
+    fn fail(&mut self, node: NodeId, group: GroupId, cause: FailureCause) {
+        self.node(node).submit(Event::Failed { group, cause, reason: "segment 3".to_owned() });
+        self.until("the replica closed", |world| world.describe(node, group)?.failure);
+    }
+
+    fn rebuilt(&mut self, node: NodeId, group: GroupId, replicas: &[NodeId]) {
+        self.until("a new replica that votes", |world| {
+            let is_open = world.describe(node, group)?.failure.is_none();
+            (is_open && world.replicas("orders")? == replicas).then_some(())
+        });
+    }
+
+    fn assert_closed_with_its_files(&mut self, node: NodeId, group: GroupId) {
+        assert!(self.describe(node, group).expect("it is there").failure.is_some());
+        assert!(self.nodes[&node].disk.durable.contains_key(&group));
+    }
+}
+
+#[test]
+fn each_replica_in_turn_is_rebuilt_in_its_place() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "a").expect("written");
+    let replicas = world.replicas("orders").expect("settled");
+    for node in [N1, N2, N3, N1] {
+        world.fail(node, group, FailureCause::Damage);
+        world.rebuilt(node, group, &replicas);
+    }
+    world.end(N2, End::Killed);
+    world.produce(group, "b").expect("written");
+    assert_eq!(world.read_all(group), ["a", "b"]);
+    world.assert_no_alarms();
+}
+
+#[test]
+fn damaged_files_stay_until_the_others_have_settled_without_them() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "a").expect("written");
+    let replicas = world.replicas("orders").expect("settled");
+    world.end(N3, End::Killed);
+    world.fail(N2, group, FailureCause::Damage);
+    world.run_for(Duration::from_secs(10));
+    world.assert_closed_with_its_files(N2, group);
+    world.start(N3);
+    world.rebuilt(N2, group, &replicas);
+    assert_eq!(world.read_all(group), ["a"]);
+}
+
+#[test]
+fn a_replica_that_is_closed_for_something_else_is_left_alone() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "a").expect("written");
+    world.fail(N2, group, FailureCause::Other);
+    world.run_for(Duration::from_secs(10));
+    world.assert_closed_with_its_files(N2, group);
+}
+
+#[test]
+fn a_report_that_is_heard_twice_does_not_cost_the_new_replica() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "a").expect("written");
+    let replicas = world.replicas("orders").expect("settled");
+    world.fail(N2, group, FailureCause::Damage);
+    world.rebuilt(N2, group, &replicas);
+    let (id, index) = world.describe(N2, group).and_then(|replica| replica.partition).expect("a partition");
+    let late = RebuildStep { id, index, node: N2, wish: 0, fate: ReplicaFate::Damaged };
+    world.command(CoordinatorCommand::ReportReplica(late)).expect("answered");
+    assert_eq!(world.replicas("orders"), Some(replicas));
+}
