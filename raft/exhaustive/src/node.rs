@@ -1,0 +1,147 @@
+//! One replica with its own clock, and what each step does to it. The driver and the disk are those of the engine's tests.
+
+use crate::scenarios::{Disks, Scenario};
+use crate::support::disk::Disk;
+use crate::support::replica::{Done, Event, Replica, Wire};
+use raftline_proto::ids::{Index, Membership, NodeId};
+use raftline_proto::time::Monotonic;
+use raftline_raft::Config;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
+
+/// All of them vote in a new group.
+pub const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
+
+/// What can happen to one replica.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Step {
+    /// The message with this number in the catalog arrives.
+    Receive(usize),
+    /// The clock moves to the engine's deadline: a leader sends again, any other replica campaigns.
+    Timeout,
+    /// The leader's node seems down for a moment. Until then a follower neither campaigns nor votes.
+    SuspectLeader,
+    /// So many of the oldest unsynced writes to the log become durable.
+    Sync(usize),
+    /// The oldest unsaved hard state becomes durable.
+    Save,
+    /// Everything that is not durable is lost, and the replica starts again. A crash that spares some writes is a `Sync` or
+    /// `Save` whose messages never arrive, followed by this step.
+    Crash,
+    /// A client proposes this value.
+    Propose(u8),
+    /// An operator proposes the scenario's new voters. The other replicas become learners.
+    ChangeVoters,
+    /// A snapshot replaces the log through this index.
+    Trim(Index),
+}
+
+/// The real engine, its disk and its clock.
+pub struct Node {
+    pub replica: Replica,
+    now: Monotonic,
+    /// What the last step led to.
+    pub done: Done,
+}
+
+impl Node {
+    /// With an empty disk.
+    pub fn new(id: NodeId, scenario: &Scenario) -> Self {
+        let mut config = Config::new(id, Membership::of_voters(NODES.to_vec()), 0);
+        config.pre_vote = scenario.pre_vote;
+        // This range holds one value, so chance decides nothing. The search decides whose timer fires.
+        config.election_timeout_max = config.election_timeout_min + Duration::from_micros(1);
+        let mut replica = Replica::new(config, Disk::default(), Monotonic::ZERO);
+        replica.batch_max = scenario.batch_max;
+        let mut node = Self { replica, now: Monotonic::ZERO, done: Done::default() };
+        node.connect();
+        node
+    }
+
+    /// Panics if an assertion of the engine or the driver fails.
+    pub fn take(&mut self, step: Step, scenario: &Scenario, wires: &[Wire]) {
+        self.done = Done::default();
+        match step {
+            Step::Receive(number) => self.handle(&Event::Wire(wires[number].clone())),
+            Step::Timeout => {
+                self.now = self.now.max(self.replica.raft.deadline().expect("a timer runs"));
+                self.handle(&Event::Tick);
+            }
+            Step::SuspectLeader => {
+                let leader = self.replica.raft.leader().expect("it follows a leader");
+                self.handle(&Event::PeerDown(leader));
+                self.handle(&Event::PeerUp(leader));
+            }
+            Step::Sync(count) => self.handle(&Event::Synced(count)),
+            Step::Save => self.handle(&Event::Saved),
+            Step::Crash => {
+                self.replica.disk.crash(0, 0);
+                self.replica.restart(self.now);
+                // A restarted replica gives no vote for this long, which would hide a vote that it forgot.
+                self.now = self.now + self.replica.config.election_timeout_min;
+                self.connect();
+            }
+            Step::Propose(value) => self.propose(value, None),
+            Step::ChangeVoters => {
+                let (voters, learners) = NODES.iter().partition(|node| scenario.new_voters.contains(node));
+                self.propose(0, Some(Membership { voters, learners, ..Membership::default() }));
+            }
+            Step::Trim(through) => self.handle(&Event::Trim(through)),
+        }
+        while scenario.disks == Disks::Instant && has_unsynced(&self.replica.disk) {
+            self.handle(&Event::Saved);
+            self.handle(&Event::Synced(usize::MAX));
+        }
+    }
+
+    /// The same for two replicas that will behave alike. It hashes the derived `Debug` text, which has every private field.
+    ///
+    /// Three things that decide nothing are left out: the random generator, the clock's reading (times count from now), and
+    /// how long ago the wait after a restart ended.
+    pub fn fingerprint(&self) -> u64 {
+        let text = format!("{:?}{:?}", self.replica.raft, self.replica.disk);
+        let mut hasher = DefaultHasher::new();
+        for part in text.split(')') {
+            match part.rsplit_once('(') {
+                Some((name, _)) if name.ends_with("Random") => name.hash(&mut hasher),
+                Some((name, time)) if name.ends_with("Monotonic") => {
+                    let ahead = time.parse::<i128>().expect("a time is a number") - i128::from(self.now.0);
+                    let ahead = if name.ends_with("grants_from: Monotonic") { ahead.max(0) } else { ahead };
+                    (name, ahead).hash(&mut hasher);
+                }
+                _ => part.hash(&mut hasher),
+            }
+        }
+        hasher.finish()
+    }
+
+    fn connect(&mut self) {
+        for node in NODES {
+            self.handle(&Event::PeerUp(node));
+        }
+    }
+
+    /// A refused proposal changes nothing, so the search drops the step.
+    fn propose(&mut self, value: u8, membership: Option<Membership>) {
+        (_, self.done) = self.replica.propose(self.now, value.into(), ENTRY_BYTES, membership);
+    }
+
+    fn handle(&mut self, event: &Event) {
+        let done = self.replica.handle(self.now, event);
+        self.done.outputs.extend(done.outputs);
+        self.done.wires.extend(done.wires);
+    }
+}
+
+/// Where a replica stands in an array of three.
+pub fn place(id: NodeId) -> usize {
+    NODES.iter().position(|node| *node == id).expect("messages go to members only")
+}
+
+/// Whether a crash would lose something.
+pub fn has_unsynced(disk: &Disk) -> bool {
+    disk.unsynced() > 0 || !disk.saving.is_empty()
+}
+
+/// Small enough that no window fills.
+const ENTRY_BYTES: u64 = 100;
