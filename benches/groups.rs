@@ -9,6 +9,7 @@ use raftline_machines::consumer_groups::Groups;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::record::{GroupRecord, OffsetValue};
 use raftline_machines::consumer_groups::types::{GroupRequest, GroupResponse, OffsetFetch, TopicPartition};
+use raftline_machines::machine::Freshness;
 use raftline_machines::runtime::{Action, LogState, Runtime};
 use raftline_proto::batch::{BatchView, Builder, Codec};
 use raftline_proto::ids::{Offset, Term};
@@ -69,7 +70,7 @@ fn take_over(log: &[Bytes]) -> (i64, Runtime<Groups>) {
     let partition = TopicPartition { topic: "topic-3".to_owned(), partition: 7 };
     let group = "application-0".to_owned();
     let fetch = OffsetFetch { group, member_id: None, member_epoch: -1, partitions: Some(vec![partition]) };
-    runtime.asked(NOW, RequestId(1), GroupRequest::OffsetFetch(fetch), &mut actions);
+    runtime.asked(NOW, RequestId(1), GroupRequest::OffsetFetch(fetch), Freshness::AsKnown, &mut actions);
     match actions.first() {
         Some(Action::Respond { answer: Ok(GroupResponse::Offsets(offsets)), .. }) => {
             (offsets[0].offset, runtime)

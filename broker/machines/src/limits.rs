@@ -19,3 +19,6 @@ pub const CLOCK_JUMP_MS: i64 = 60_000;
 
 /// For so long after a jump nothing goes by its age: who compares the brokers' clocks has found out by then.
 pub const CLOCK_JUMP_PAUSE: Duration = Duration::from_secs(10);
+
+/// So many reads wait for their leader to be confirmed. More are told to come again.
+pub const READS_WAITING_MAX: usize = 10_000;

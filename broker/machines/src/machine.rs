@@ -114,6 +114,15 @@ pub enum Output<A, R> {
 /// What a machine wants done.
 pub type Outputs<M> = Vec<Output<<M as Machine>::Answer, <M as Machine>::Record>>;
 
+/// How new the state has to be by which a request is answered.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Freshness {
+    /// As this machine has it, which may have a successor by now. Enough for what writes: only the true leader commits.
+    AsKnown,
+    /// With all that was acknowledged before the request came, by whichever leader. Costs a round trip to a majority, and no entry.
+    Linearizable,
+}
+
 /// What a runtime keeps to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace {

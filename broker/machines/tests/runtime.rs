@@ -1,7 +1,9 @@
 //! The runtime over a log that the test plays, with a machine that does nothing but write and remember.
 
 use raftline_machines::limits::{CLOCK_JUMP_PAUSE, SETTLE_PAUSE};
-use raftline_machines::machine::{Expiry, KeyValue, Machine, Output, Outputs, Pace, StatePart, TopicFacts};
+use raftline_machines::machine::{
+    Expiry, Freshness, KeyValue, Machine, Output, Outputs, Pace, StatePart, TopicFacts,
+};
 use raftline_machines::runtime::{Action, Halt, LogQuestion, LogState, Milestone, PartFound, Runtime};
 use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
@@ -156,7 +158,7 @@ impl World {
 
     fn ask(&mut self, request: u8) {
         self.asked += 1;
-        self.runtime.asked(self.now, RequestId(self.asked), request, &mut self.actions);
+        self.runtime.asked(self.now, RequestId(self.asked), request, Freshness::AsKnown, &mut self.actions);
     }
 
     fn appended(&mut self, outcome: Result<(), ProduceError>) -> Result<(), Halt> {
@@ -378,4 +380,24 @@ fn no_snapshot_is_written_before_all_of_an_earlier_version_is_rewritten() {
         world.appended(Ok(())).expect("it goes on");
     }
     assert_eq!(world.take(), [part(0, 10, false)]);
+}
+
+#[test]
+fn a_read_waits_for_a_confirmation_that_began_after_it_came() {
+    let mut world = World::leading(&[]);
+    world.take();
+    let read = |world: &mut World, number: u8| {
+        let id = RequestId(number.into());
+        world.runtime.asked(world.now, id, number, Freshness::Linearizable, &mut world.actions);
+    };
+    let confirm = || Action::Ask(LogQuestion::Confirm);
+    (1..=3).for_each(|number| read(&mut world, number));
+    assert_eq!(world.take(), [confirm()]);
+    world.runtime.confirmed(world.now, &Ok(()), &mut world.actions);
+    assert_eq!(world.take(), [append(&[1]), confirm()], "the machine has seen the first one alone");
+    read(&mut world, 4);
+    world.runtime.confirmed(world.now, &Err(FetchError::Busy), &mut world.actions);
+    assert_eq!(world.take(), [respond(2, Said::Loading), respond(3, Said::Loading), confirm()]);
+    world.runtime.end(&mut world.actions);
+    assert_eq!(world.take(), [respond(4, Said::Loading), respond(1, Said::Resigned)]);
 }

@@ -325,6 +325,10 @@ pub enum Fact<'a> {
         /// What it says.
         alarm: &'a str,
     },
+    /// Somebody asks what a consumer group has committed.
+    GroupFetchAsked { request: RequestId, group: &'a str },
+    /// It is answered: partitions with their offsets.
+    GroupFetched { life: Life, request: RequestId, offsets: &'a [(i32, i64)] },
     /// A member of a consumer group asks for something to be committed.
     GroupCommitAsked {
         request: RequestId,

@@ -19,11 +19,12 @@
 //!
 //! An append of unknown outcome ends the runtime ([`Halt`]): only the log knows, and another runtime reads it anew.
 
+mod reads;
 mod snapshots;
 mod writer;
 
 use crate::limits::{CLOCK_JUMP_MS, CLOCK_JUMP_PAUSE, SETTLE_PAUSE};
-use crate::machine::{Expiry, KeyValue, Machine, Output, Outputs, Pace, TopicFacts};
+use crate::machine::{Expiry, Freshness, KeyValue, Machine, Output, Outputs, Pace, TopicFacts};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
@@ -34,6 +35,7 @@ use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::{FetchError, ProduceError, RequestId};
 use raftline_shard::wall_distance;
+use reads::Reads;
 use snapshots::{Part, Snapshots};
 use writer::{Appended, Writer};
 
@@ -44,6 +46,7 @@ pub struct Runtime<M: Machine> {
     term: Term,
     stage: Stage,
     writer: Writer<M::Record>,
+    reads: Reads<M::Request>,
     snapshots: Snapshots<M::Cursor>,
     clock: WallJumps,
 }
@@ -62,7 +65,7 @@ enum Stage {
 /// What is to be done, in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action<A> {
-    /// Ask the log. Nothing else is asked before that is answered.
+    /// Ask the log. Nothing else is asked before that is answered, but one [`LogQuestion::Confirm`] at a time.
     Ask(LogQuestion),
     /// Answer a request.
     Respond { request: RequestId, answer: A },
@@ -78,6 +81,9 @@ pub type Actions<M> = Vec<Action<<M as Machine>::Answer>>;
 pub enum LogQuestion {
     /// How it stands: [`Runtime::state`] takes the answer.
     State,
+    /// Whether a majority follows this replica in the runtime's term, now: [`Runtime::confirmed`] takes the answer. It does not wait for an
+    /// append, which may be stuck on full disks.
+    Confirm,
     /// For a part of the last whole snapshot: [`Runtime::restored`] takes it.
     Snapshot {
         /// Which, from 0.
@@ -185,6 +191,7 @@ impl<M: Machine> Runtime<M> {
             term,
             stage: Stage::Settling { look_at: None },
             writer: Writer::new(pace.patience),
+            reads: Reads::new(),
             snapshots: Snapshots::new(pace.snapshot_after),
             clock: WallJumps { distance: wall_distance(now), held_until: Monotonic::ZERO },
         }
@@ -335,9 +342,20 @@ impl<M: Machine> Runtime<M> {
     }
 
     /// A request: it is answered once, at the latest by [`Runtime::end`].
-    pub fn asked(&mut self, now: Now, id: RequestId, request: M::Request, actions: &mut Actions<M>) {
+    pub fn asked(
+        &mut self,
+        now: Now,
+        id: RequestId,
+        request: M::Request,
+        freshness: Freshness,
+        actions: &mut Actions<M>,
+    ) {
         if self.stage != Stage::Leading {
             actions.push(Action::Respond { request: id, answer: M::loading() });
+            return;
+        }
+        if freshness == Freshness::Linearizable {
+            self.park_read(id, request, actions);
             return;
         }
         let mut outputs = Vec::new();
@@ -391,6 +409,7 @@ impl<M: Machine> Runtime<M> {
     pub fn end(&mut self, actions: &mut Actions<M>) {
         let mut outputs = Vec::new();
         self.machine.resign(&mut outputs);
+        self.refuse_reads(actions);
         self.respond(&mut outputs, actions);
     }
 

@@ -11,8 +11,8 @@ use raftline_proto::time::{Monotonic, Now, Timestamp};
 use raftline_raft::types::Role;
 use raftline_shard::image::Topics;
 use raftline_shard::types::{
-    Durability, Event, FetchRequest, ProduceError, ProduceRequest, ReplicaDescription, Reply, RequestId,
-    SnapshotWrite,
+    Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest, ReplicaDescription, Reply,
+    RequestId, SnapshotWrite,
 };
 use std::collections::BTreeMap;
 
@@ -30,6 +30,9 @@ pub fn event(
 ) -> Result<Unnamed, ProduceError> {
     Ok(match question {
         LogQuestion::State => Box::new(move |request| Event::Describe { request, group }),
+        LogQuestion::Confirm => {
+            Box::new(move |request| Event::ListOffset { request, group, query: OffsetQuery::LatestIn(term) })
+        }
         LogQuestion::Read { from } => {
             let (bytes_min, bytes_max) = (0, limits::GROUP_LOAD_BYTES);
             let deadline = Monotonic::ZERO;
@@ -104,6 +107,10 @@ pub fn answered<M: Machine>(
         }
         OutReply::Shard(Reply::Fetched(Err(error))) => runtime.unreadable(error, actions),
         OutReply::Shard(Reply::Produced(outcome)) => runtime.appended(now, outcome.map(drop), actions),
+        OutReply::Shard(Reply::Offset(outcome)) => {
+            runtime.confirmed(now, &outcome.map(drop), actions);
+            Ok(())
+        }
         // The replica is closed here, or gone.
         OutReply::Shard(_) | OutReply::EndOfTerm { .. } | OutReply::FoundOffset { .. } => Err(Halt::Deposed),
     }

@@ -15,6 +15,7 @@ use raftline_machines::consumer_groups::types::{
     Answer, GroupError, GroupRequest, GroupResponse, ListGroups,
 };
 use raftline_machines::consumer_groups::{Groups, coordinator_partition};
+use raftline_machines::machine::Freshness;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::coordinator::internal::GROUPS;
@@ -65,8 +66,13 @@ impl GroupCoordinators {
         if let GroupRequest::OffsetCommit(commit) = &request {
             self.commits.count(&commit.group);
         }
+        self.ask_with(request.freshness(), request).await
+    }
+
+    /// The same for who can do with less than a client may expect.
+    pub(super) async fn ask_with(&self, freshness: Freshness, request: GroupRequest) -> Answer {
         match request.group().and_then(|group| self.partition_of(group)) {
-            Some(partition) => self.ask_one(partition.group, request).await,
+            Some(partition) => self.ask_one(partition.group, request, freshness).await,
             None => Err(GroupError::CoordinatorNotAvailable),
         }
     }
@@ -80,7 +86,7 @@ impl GroupCoordinators {
             if self.machines.at_work(partition.group).is_none() {
                 continue;
             }
-            match self.ask_one(partition.group, GroupRequest::List(list.clone())).await {
+            match self.ask_one(partition.group, GroupRequest::List(list.clone()), Freshness::AsKnown).await {
                 Ok(GroupResponse::Listed(groups)) => {
                     found.groups.extend(groups);
                     found.partitions.push(number);
@@ -94,8 +100,8 @@ impl GroupCoordinators {
         (found, refused)
     }
 
-    async fn ask_one(&self, partition: GroupId, request: GroupRequest) -> Answer {
-        self.machines.ask(partition, request).await.unwrap_or_else(|unanswered| {
+    async fn ask_one(&self, partition: GroupId, request: GroupRequest, freshness: Freshness) -> Answer {
+        self.machines.ask(partition, request, freshness).await.unwrap_or_else(|unanswered| {
             Err(match unanswered {
                 Unanswered::Elsewhere => GroupError::NotCoordinator,
                 Unanswered::Busy => GroupError::CoordinatorLoadInProgress,

@@ -11,7 +11,7 @@ use crate::engine::view::NodeView;
 use crate::limits;
 use parking_lot::Mutex;
 use pump::{Asked, Pump};
-use raftline_machines::machine::{Machine, Pace};
+use raftline_machines::machine::{Freshness, Machine, Pace};
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_raft::types::Role;
@@ -153,10 +153,15 @@ where
     ///
     /// # Errors
     /// Why there is no answer. Nothing was done then, as far as is known.
-    pub(crate) async fn ask(&self, group: GroupId, request: M::Request) -> Result<M::Answer, Unanswered> {
+    pub(crate) async fn ask(
+        &self,
+        group: GroupId,
+        request: M::Request,
+        freshness: Freshness,
+    ) -> Result<M::Answer, Unanswered> {
         let requests = self.at_work.lock().get(&group).map(|machine| machine.requests.clone());
         let (answer, answered) = oneshot::channel();
-        match requests.ok_or(Unanswered::Elsewhere)?.try_send(Asked { request, answer }) {
+        match requests.ok_or(Unanswered::Elsewhere)?.try_send(Asked { request, freshness, answer }) {
             Ok(()) => answered.await.map_err(|_| Unanswered::Elsewhere),
             Err(mpsc::error::TrySendError::Full(_)) => Err(Unanswered::Busy),
             Err(mpsc::error::TrySendError::Closed(_)) => Err(Unanswered::Elsewhere),

@@ -198,7 +198,10 @@ fn offset<P>(group: GroupId, request: RequestId, query: OffsetQuery, term: Term,
     };
     match query {
         OffsetQuery::Earliest => reply(tail.start_offset()),
-        OffsetQuery::Latest => reply(tail.high_watermark()),
+        OffsetQuery::LatestIn(asked) if asked != term => {
+            Question::Offset(request, query).refuse(FetchError::NotLeader { leader: None, term })
+        }
+        OffsetQuery::Latest | OffsetQuery::LatestIn(_) => reply(tail.high_watermark()),
         OffsetQuery::AtOrAfter(timestamp) => find(FindBy::AtOrAfter(timestamp)),
         OffsetQuery::EndOfTerm(asked) if asked > term => {
             let why = FetchError::UnknownTerm { asked, term };

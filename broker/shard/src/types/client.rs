@@ -110,6 +110,8 @@ pub enum OffsetQuery {
     Earliest,
     /// The high watermark: the offset the next committed record will have.
     Latest,
+    /// The same, if the replica still leads in this term: so nobody else has led since that began.
+    LatestIn(Term),
     /// The first offset whose timestamp is this or later.
     AtOrAfter(Timestamp),
     /// The first offset with the greatest timestamp there is.

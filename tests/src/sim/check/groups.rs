@@ -17,6 +17,8 @@ pub(super) struct GroupsKept {
     terms: BTreeMap<GroupId, Term>,
     /// By group and partition: the furthest that a coordinator has shown, or acknowledged.
     offsets: BTreeMap<(String, i32), i64>,
+    /// Of each question for offsets: by partition, what was committed when it came.
+    fetches: BTreeMap<RequestId, BTreeMap<i32, i64>>,
     /// Generations and epochs.
     epochs: BTreeMap<String, i32>,
     /// Of the classic groups: their generation.
@@ -32,6 +34,20 @@ impl Check for GroupsKept {
 
     fn observe(&mut self, fact: &Fact<'_>, _: &Ledger) -> Result<(), String> {
         match fact {
+            Fact::GroupFetchAsked { request, group } => {
+                let known = self.offsets.iter().filter(|((of, _), _)| of == group);
+                self.fetches.insert(*request, known.map(|((_, partition), at)| (*partition, *at)).collect());
+                Ok(())
+            }
+            Fact::GroupFetched { life, request, offsets } => {
+                let known = self.fetches.remove(request).unwrap_or_default();
+                offsets.iter().try_for_each(|(partition, told)| match known.get(partition) {
+                    Some(known) if told < known => Err(format!(
+                        "{life} tells offset {told} of partition {partition}; {known} was committed before it was asked"
+                    )),
+                    _ => Ok(()),
+                })
+            }
             Fact::GroupCommitAsked { request, group, generation } => {
                 if let Some(live) = self.generations.get(*group).filter(|live| generation < live) {
                     self.outdated.insert(*request, (*generation, *live));
@@ -215,6 +231,14 @@ mod tests {
         must_trip(check(), &[groups(1, 1, &seven), committed(7), groups(2, 2, &five)], "has Some(5)");
         must_trip(check(), &[groups(1, 1, &seven), groups(2, 2, &[])], "has None");
         must_pass(check(), &[groups(2, 2, &seven), groups(1, 1, &five), committed(7), committed(8)]);
+    }
+
+    #[test]
+    fn an_offset_that_was_out_of_date_when_it_was_asked_for_trips() {
+        let asked = || Fact::GroupFetchAsked { request: RequestId(2), group: "g" };
+        let told = || Fact::GroupFetched { life: LIFE, request: RequestId(2), offsets: &[(0, 10)] };
+        must_trip(GroupsKept::default(), &[committed(40), asked(), told()], "tells offset 10");
+        must_pass(GroupsKept::default(), &[committed(10), asked(), committed(40), told()]);
     }
 
     #[test]

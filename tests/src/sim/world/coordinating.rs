@@ -10,7 +10,9 @@ use raftline_broker::engine::payload::{OutReply, Payload};
 use raftline_broker::limits::GROUP_RESTART_PAUSE;
 use raftline_machines::consumer_groups::Groups;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
-use raftline_machines::consumer_groups::types::{Answer, GroupError, GroupRequest, GroupResponse};
+use raftline_machines::consumer_groups::types::{
+    Answer, GroupError, GroupRequest, GroupResponse, OffsetFetch,
+};
 use raftline_machines::runtime::{Action, Halt, LogQuestion, Milestone, Runtime};
 use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::time::{Monotonic, Now};
@@ -20,8 +22,9 @@ use raftline_shard::image::{MetadataImage, Topics};
 use raftline_shard::types::{Event, FetchRequest, ProduceError, RequestId};
 
 use super::requests::{Asked, Asker, GroupCommit};
+use super::users::REPORTER;
 use super::{Step, World};
-use crate::sim::clients::Response;
+use crate::sim::clients::{Ask, Call, Response};
 use crate::sim::facts::{Fact, Life};
 use crate::sim::marks::Mark;
 use crate::sim::plan::Grouping;
@@ -141,6 +144,9 @@ impl World {
     /// A client asks. Whoever does not coordinate says so.
     pub(super) fn ask_coordinator(&mut self, life: Life, id: RequestId, request: GroupRequest) {
         self.trace(Place::on(life.node), "asked", id.0, || format!("{request:?}"));
+        if let GroupRequest::OffsetFetch(fetch) = &request {
+            self.judge.fact(&Fact::GroupFetchAsked { request: id, group: &fetch.group });
+        }
         let group =
             self.coordinators(life).and_then(|coordinators| coordinators.at_work.keys().next().copied());
         let Some(group) = group else {
@@ -148,7 +154,8 @@ impl World {
             return;
         };
         self.with_coordinator(life, group, |coordinator, now, actions| {
-            coordinator.runtime.asked(now, id, request, actions);
+            let freshness = request.freshness();
+            coordinator.runtime.asked(now, id, request, freshness, actions);
             Ok(())
         });
     }
@@ -305,8 +312,26 @@ impl World {
                 format!("{offset} of partition {partition} by group {group}")
             });
             self.judge.fact(&Fact::GroupCommitted { life, request, group, partition, offset });
+            self.ask_deposed(life, group);
+        }
+        if let Ok(GroupResponse::Offsets(offsets)) = &answer {
+            let offsets: Vec<_> =
+                offsets.iter().map(|it| (it.topic_partition.partition, it.offset)).collect();
+            self.judge.fact(&Fact::GroupFetched { life, request, offsets: &offsets });
         }
         self.send_back(number, life.node, tag, Some(Response::Group(answer)));
+    }
+
+    /// Asks for a group's offsets wherever else a coordinator is at work: it has not heard of its successor, which has just committed.
+    fn ask_deposed(&mut self, successor: Life, group: &str) {
+        let others = self.nodes.values().filter_map(|node| node.process.as_ref());
+        for process in others.filter(|it| it.life != successor && !it.coordinators.at_work.is_empty()) {
+            let fetch =
+                OffsetFetch { group: group.to_owned(), member_id: None, member_epoch: -1, partitions: None };
+            let ask = Ask::Group(Box::new(GroupRequest::OffsetFetch(fetch)));
+            let call = Box::new(Call { tag: u64::MAX, to: process.life.node, ask });
+            self.heap.push(self.heap.now(), Step::Request { client: REPORTER, call, straggles: false });
+        }
     }
 
     /// Shows the checkers what a coordinator that leads takes for committed.

@@ -62,6 +62,6 @@ fn queried(query: OffsetQuery) -> Option<Queried> {
         OffsetQuery::Earliest => Some(Queried::Start),
         OffsetQuery::Latest => Some(Queried::End),
         OffsetQuery::EndOfTerm(term) => Some(Queried::EndOfTerm(term)),
-        OffsetQuery::AtOrAfter(_) | OffsetQuery::MaxTimestamp => None,
+        OffsetQuery::LatestIn(_) | OffsetQuery::AtOrAfter(_) | OffsetQuery::MaxTimestamp => None,
     }
 }

@@ -20,6 +20,7 @@ pub use offsets::{
 };
 
 use super::record::GroupRecord;
+use crate::machine::Freshness;
 use alloc::string::String;
 use alloc::vec::Vec;
 
@@ -53,6 +54,14 @@ pub enum GroupRequest {
 }
 
 impl GroupRequest {
+    /// What a client may expect of the answer. A consumer that was told an old offset would read records twice.
+    #[must_use]
+    pub const fn freshness(&self) -> Freshness {
+        let reads =
+            matches!(self, Self::OffsetFetch(_) | Self::Describe { .. } | Self::ConsumerDescribe { .. });
+        if reads { Freshness::Linearizable } else { Freshness::AsKnown }
+    }
+
     /// The group that it is about; `None` of a list.
     #[must_use]
     pub fn group(&self) -> Option<&str> {

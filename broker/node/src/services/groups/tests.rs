@@ -16,7 +16,7 @@ use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::types::{
     Answer, CommitOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetFetch, TopicPartition,
 };
-use raftline_machines::machine::KeyValue;
+use raftline_machines::machine::{Freshness, KeyValue};
 use raftline_proto::batch::{BatchView, Builder, Codec};
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
@@ -25,8 +25,8 @@ use raftline_raft::types::Role;
 use raftline_shard::coordinator::internal::GROUPS;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::{
-    Durability, Event, FetchRequest, ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply,
-    RequestId,
+    Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest, Produced, ReplicaDescription,
+    Reply, RequestId,
 };
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -222,6 +222,9 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
             description.commit = if log.is_uncommitted { Index(8) } else { Index(9) };
             Some((request, OutReply::Described { description, log_bytes: 0 }))
         }
+        Event::ListOffset { request, query: OffsetQuery::LatestIn(TERM), .. } => {
+            Some((request, OutReply::Shard(Reply::Offset(Ok(end)))))
+        }
         Event::ReadSnapshot { request, .. } => Some((request, OutReply::Shard(Reply::NoSnapshot))),
         Event::Fetch(FetchRequest { request, from, .. }) => {
             log.reads += usize::from(from == Offset::ZERO);
@@ -276,7 +279,10 @@ struct Coordinator {
 impl Coordinator {
     async fn ask(&self, request: GroupRequest) -> Answer {
         let (answer, answered) = oneshot::channel();
-        self.requests.send(Asked { request, answer }).await.expect("it goes on");
+        self.requests
+            .send(Asked { freshness: request.freshness(), request, answer })
+            .await
+            .expect("it goes on");
         answered.await.expect("an answer")
     }
 
@@ -412,7 +418,7 @@ async fn a_refused_append_ends_nothing() {
         let mut answers = Vec::new();
         for offset in 0..50 {
             let (answer, answered) = oneshot::channel();
-            let asked = Asked { request: commit("group", offset), answer };
+            let asked = Asked { request: commit("group", offset), freshness: Freshness::AsKnown, answer };
             coordinator.requests.send(asked).await.expect("it goes on");
             answers.push(answered);
         }

@@ -4,11 +4,11 @@ use super::{Links, MachineKind};
 use crate::engine::handle::ReplySink;
 use crate::engine::machine_log;
 use crate::engine::payload::OutReply;
-use raftline_machines::machine::Machine;
+use raftline_machines::machine::{Freshness, Machine};
 use raftline_machines::runtime::{Action, Halt, LogQuestion, Milestone, Runtime};
 use raftline_proto::ids::{GroupId, Term};
 use raftline_shard::image::Topics;
-use raftline_shard::types::{ProduceError, RequestId};
+use raftline_shard::types::{FetchError, ProduceError, RequestId};
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 /// A request on its way to a machine.
 pub(in crate::services) struct Asked<M: Machine> {
     pub(in crate::services) request: M::Request,
+    pub(in crate::services) freshness: Freshness,
     pub(in crate::services) answer: oneshot::Sender<M::Answer>,
 }
 
@@ -39,6 +40,8 @@ pub(in crate::services) struct Pump<M: Machine> {
     next_request: u64,
     /// The log's answer to what it was asked last.
     log: Option<oneshot::Receiver<OutReply>>,
+    /// The same for [`LogQuestion::Confirm`], which is asked beside the others.
+    confirmation: Option<oneshot::Receiver<OutReply>>,
 }
 
 impl<M: Machine> Pump<M> {
@@ -64,6 +67,7 @@ impl<M: Machine> Pump<M> {
             waiting: HashMap::new(),
             next_request: 0,
             log: None,
+            confirmation: None,
         }
     }
 
@@ -106,18 +110,16 @@ impl<M: Machine> Pump<M> {
         let wait = self.runtime.next_deadline().map(|at| at.since(now));
         tokio::select! {
             asked = self.inbox.recv() => {
-                let Some(Asked { request, answer }) = asked else { return Err(Halt::Deposed) };
+                let Some(Asked { request, freshness, answer }) = asked else { return Err(Halt::Deposed) };
                 // Whoever asks may know more: a commit must not outlive the topic that it is about.
                 self.look_at_topics();
                 let id = RequestId(self.next_request);
                 self.next_request += 1;
                 self.waiting.insert(id, answer);
-                self.runtime.asked(self.links.clock.now(), id, request, &mut self.actions);
+                self.runtime.asked(self.links.clock.now(), id, request, freshness, &mut self.actions);
             }
-            reply = answered(&mut self.log) => {
-                let reply = reply.ok_or(Halt::Deposed)?;
-                machine_log::answered(&mut self.runtime, self.links.clock.now(), reply, &mut self.actions)?;
-            }
+            reply = answered(&mut self.log) => self.bring(reply)?,
+            reply = answered(&mut self.confirmation) => self.bring(reply)?,
             changed = self.changes.changed() => {
                 changed.map_err(|_| Halt::Deposed)?;
                 self.is_behind = true;
@@ -128,6 +130,11 @@ impl<M: Machine> Pump<M> {
             }
         }
         Ok(())
+    }
+
+    fn bring(&mut self, reply: Option<OutReply>) -> Result<(), Halt> {
+        let reply = reply.ok_or(Halt::Deposed)?;
+        machine_log::answered(&mut self.runtime, self.links.clock.now(), reply, &mut self.actions)
     }
 
     /// Does what the runtime says, in order, and what follows from that.
@@ -145,6 +152,7 @@ impl<M: Machine> Pump<M> {
     }
 
     fn ask(&mut self, question: LogQuestion) -> Result<(), Halt> {
+        let confirms = question == LogQuestion::Confirm;
         let is_append = matches!(question, LogQuestion::Append { .. } | LogQuestion::WriteSnapshot { .. });
         let event = machine_log::event(question, (self.group, self.runtime.term()), self.links.clock.now());
         let (sender, answer) = oneshot::channel();
@@ -152,7 +160,11 @@ impl<M: Machine> Pump<M> {
             self.links.shards.request(ReplySink::One(sender), event).map_err(|_| ProduceError::Busy)
         });
         match asked {
+            Ok(_) if confirms => self.confirmation = Some(answer),
             Ok(_) => self.log = Some(answer),
+            Err(_) if confirms => {
+                self.runtime.confirmed(self.links.clock.now(), &Err(FetchError::Busy), &mut self.actions)
+            }
             Err(error) if is_append => {
                 self.runtime.appended(self.links.clock.now(), Err(error), &mut self.actions)?
             }

@@ -7,6 +7,7 @@ use parking_lot::Mutex;
 use raftline_machines::consumer_groups::types::{
     GroupListing, GroupRequest, GroupResponse, ListGroups, OffsetFetch,
 };
+use raftline_machines::machine::Freshness;
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -77,7 +78,7 @@ impl Broker {
                 member_epoch: -1,
                 partitions: None,
             };
-            let answer = self.groups.ask(GroupRequest::OffsetFetch(fetch)).await;
+            let answer = self.groups.ask_with(Freshness::AsKnown, GroupRequest::OffsetFetch(fetch)).await;
             let Ok(GroupResponse::Offsets(offsets)) = answer else { continue };
             let offsets = offsets.into_iter().filter_map(|offset| {
                 // Those of a deleted topic say nothing.

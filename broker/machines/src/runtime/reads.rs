@@ -1,0 +1,69 @@
+//! Linearizable reads (ReadIndex, section 6.4 of Ongaro's thesis): a read waits until a majority has followed this leader after the read came.
+//!
+//! 1. A coordinator stands still, and another one is elected.
+//! 2. That one acknowledges offset 40.
+//! 3. The first one wakes, and would answer 10 from its memory.
+//!
+//! The machine has applied all that it has acknowledged itself, so there is no index to wait for.
+
+use super::{Action, Actions, LogQuestion, Runtime};
+use crate::limits::READS_WAITING_MAX;
+use crate::machine::{Freshness, Machine};
+use alloc::vec::Vec;
+use core::{fmt, mem};
+use raftline_proto::time::Now;
+use raftline_shard::types::{FetchError, RequestId};
+
+/// Reads that wait. Invariant: the log is being asked exactly if `covered` has any.
+pub(super) struct Reads<R> {
+    /// They came before the log was asked.
+    covered: Vec<(RequestId, R)>,
+    /// They came after that, and share the next question.
+    later: Vec<(RequestId, R)>,
+}
+
+impl<R> Reads<R> {
+    pub const fn new() -> Self {
+        Self { covered: Vec::new(), later: Vec::new() }
+    }
+}
+
+impl<R> fmt::Debug for Reads<R> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} and {} reads", self.covered.len(), self.later.len())
+    }
+}
+
+impl<M: Machine> Runtime<M> {
+    /// The log's answer to [`LogQuestion::Confirm`]. If it is a refusal, those who waited for it are told to come again.
+    pub fn confirmed(&mut self, now: Now, outcome: &Result<(), FetchError>, actions: &mut Actions<M>) {
+        for (id, request) in mem::take(&mut self.reads.covered) {
+            match outcome {
+                Ok(()) => self.asked(now, id, request, Freshness::AsKnown, actions),
+                Err(_) => actions.push(Action::Respond { request: id, answer: M::loading() }),
+            }
+        }
+        self.confirm(actions);
+    }
+
+    pub(super) fn park_read(&mut self, id: RequestId, request: M::Request, actions: &mut Actions<M>) {
+        if self.reads.later.len() >= READS_WAITING_MAX {
+            actions.push(Action::Respond { request: id, answer: M::loading() });
+            return;
+        }
+        self.reads.later.push((id, request));
+        self.confirm(actions);
+    }
+
+    pub(super) fn refuse_reads(&mut self, actions: &mut Actions<M>) {
+        let all = self.reads.covered.drain(..).chain(self.reads.later.drain(..));
+        actions.extend(all.map(|(request, _)| Action::Respond { request, answer: M::loading() }));
+    }
+
+    fn confirm(&mut self, actions: &mut Actions<M>) {
+        if self.reads.covered.is_empty() && !self.reads.later.is_empty() {
+            self.reads.covered = mem::take(&mut self.reads.later);
+            actions.push(Action::Ask(LogQuestion::Confirm));
+        }
+    }
+}
