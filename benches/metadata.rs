@@ -111,6 +111,7 @@ fn history(topics: u64) -> Vec<EntryInfo> {
             node: NodeId(node),
             incarnation: Incarnation(u64::from(node)),
             grpc_address: "127.0.0.1:9192".into(),
+            rack: None,
             kafka: BTreeMap::new(),
         })
     };

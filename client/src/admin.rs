@@ -223,6 +223,19 @@ impl Admin {
         Ok(())
     }
 
+    /// Keeps new replicas from a broker, or lets them come again. It keeps those that it has.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InvalidRequest`] if there is no such broker.
+    pub async fn set_cordoned(&self, node: NodeId, cordoned: bool) -> Result<(), AdminError> {
+        let request = api::CordonBrokerRequest { node: node.0, cordoned };
+        self.ask("change whether a broker gets new replicas", Whom::Coordinator, |mut stub| async move {
+            stub.cordon_broker(request).await
+        })
+        .await
+        .map(drop)
+    }
+
     /// A topic's partitions, and all its configs with defaults and documentation.
     ///
     /// # Errors

@@ -80,6 +80,7 @@ fn bodies() -> Vec<EntryBody> {
         node: NodeId(1),
         incarnation: Incarnation(2),
         grpc_address: "h:1".into(),
+        rack: None,
         kafka: [("IN".into(), "h:2".into()), ("OUT".into(), "o:2".into())].into(),
     };
     let records = vec![

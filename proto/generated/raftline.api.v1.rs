@@ -205,6 +205,12 @@ pub struct BrokerInfo {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// What it may fail together with (--rack).
+    #[prost(string, optional, tag = "7")]
+    pub rack: ::core::option::Option<::prost::alloc::string::String>,
+    /// It gets no new replicas.
+    #[prost(bool, tag = "8")]
+    pub cordoned: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicInfo {
@@ -385,6 +391,14 @@ pub struct RemoveBrokerRequest {
     /// The disk that it has, as BrokerInfo tells it: what is heard late, or twice, concerns no other one.
     #[prost(string, tag = "3")]
     pub incarnation: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CordonBrokerRequest {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// False lifts it.
+    #[prost(bool, tag = "2")]
+    pub cordoned: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountVotersRequest {
@@ -1717,6 +1731,28 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "CountVoters"));
             self.inner.unary(req, path, codec).await
         }
+        /// Keeps new replicas from a broker, or lets them come again. INVALID_REQUEST: there is no such broker.
+        pub async fn cordon_broker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CordonBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/CordonBroker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "CordonBroker"));
+            self.inner.unary(req, path, codec).await
+        }
         /// The groups of all coordinators, by name.
         pub async fn list_consumer_groups(
             &mut self,
@@ -2199,6 +2235,11 @@ pub mod broker_server {
         async fn count_voters(
             &self,
             request: tonic::Request<super::CountVotersRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        /// Keeps new replicas from a broker, or lets them come again. INVALID_REQUEST: there is no such broker.
+        async fn cordon_broker(
+            &self,
+            request: tonic::Request<super::CordonBrokerRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
         /// The groups of all coordinators, by name.
         async fn list_consumer_groups(
@@ -3164,6 +3205,51 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CountVotersSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/CordonBroker" => {
+                    #[allow(non_camel_case_types)]
+                    struct CordonBrokerSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::CordonBrokerRequest>
+                    for CordonBrokerSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CordonBrokerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::cordon_broker(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CordonBrokerSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

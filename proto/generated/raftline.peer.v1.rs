@@ -6,7 +6,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -46,6 +46,8 @@ pub mod coordinate_request {
         CountVoters(super::CountVoters),
         #[prost(message, tag = "16")]
         ReportReplica(super::ReportReplica),
+        #[prost(message, tag = "17")]
+        AlterBroker(super::AlterBroker),
     }
 }
 /// Where a broker is.
@@ -64,6 +66,9 @@ pub struct RegisterBroker {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
+    /// Passed over below feature level 6.
+    #[prost(string, optional, tag = "5")]
+    pub rack: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CreateTopic {
@@ -103,6 +108,19 @@ pub struct DeleteTopic {
 pub struct AlterTopic {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub set: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(string, repeated, tag = "3")]
+    pub reset: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+/// Changes what is set for a broker while the cluster runs.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AlterBroker {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
     #[prost(btree_map = "string, string", tag = "2")]
     pub set: ::prost::alloc::collections::BTreeMap<
         ::prost::alloc::string::String,

@@ -54,6 +54,8 @@ pub enum MetadataRecord {
     /// A broker is no part of the cluster any more, nor is its disk ever again. The replicas that it had are lost, and come back to the node
     /// with its next disk. In snapshots it tells of a disk that went. Since level 6, as the next one.
     BrokerRemoved { node: NodeId, incarnation: Incarnation },
+    /// All that is set for a broker while the cluster runs, from here on. Since level 6, as the next one.
+    BrokerConfigured { node: NodeId, configs: BTreeMap<String, String> },
     /// Who is to vote in the coordinator group from here on.
     CoordinatorVoters {
         /// Ascending; one at least.
@@ -125,6 +127,8 @@ pub struct BrokerRecord {
     /// Its Kafka listeners by their names: `host:port` of each, as clients should dial it. Clients that came in by one are
     /// told of the brokers' addresses of the same name.
     pub kafka: BTreeMap<String, String>,
+    /// What it may fail together with: a rack, a zone. Since level 6.
+    pub rack: Option<String>,
 }
 
 /// A partition's group and replicas.

@@ -26,6 +26,8 @@
 //!                      level 6, as all that follow
 //!  18 BrokerRemoved    u32 node, u64 incarnation
 //!  19 CoordinatorVoters u32 how many are wanted or 0, u8 voters, u32 each
+//!  20 Broker           as 2, text rack, and its listeners, however many
+//!  21 BrokerConfigured u32 node, configs
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -156,6 +158,7 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
         MetadataRecord::Broker(broker) => {
             let plain = only_plain(&broker.kafka);
             writer.u8(match plain {
+                _ if broker.rack.is_some() => TAG_BROKER_IN_RACK,
                 _ if broker.kafka.is_empty() => TAG_BROKER,
                 Some(_) => TAG_BROKER_WITH_KAFKA,
                 None => TAG_BROKER_WITH_LISTENERS,
@@ -163,6 +166,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u32(broker.node.0);
             writer.u64(broker.incarnation.0);
             put_text(writer, "broker address", &broker.grpc_address, limits::TEXT_BYTES_MAX)?;
+            if let Some(rack) = &broker.rack {
+                put_text(writer, "rack", rack, limits::TEXT_BYTES_MAX)?;
+                return put_listeners(writer, &broker.kafka);
+            }
             match plain {
                 _ if broker.kafka.is_empty() => {}
                 Some(address) => put_text(writer, "broker address", address, limits::TEXT_BYTES_MAX)?,
@@ -200,6 +207,11 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u8(TAG_BROKER_REMOVED);
             writer.u32(node.0);
             writer.u64(incarnation.0);
+        }
+        MetadataRecord::BrokerConfigured { node, configs } => {
+            writer.u8(TAG_BROKER_CONFIGURED);
+            writer.u32(node.0);
+            put_configs(writer, configs)?;
         }
         MetadataRecord::CoordinatorVoters { voters, wanted } => {
             writer.u8(TAG_COORDINATOR_VOTERS);
@@ -259,12 +271,14 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             name: reader.text(limits::TEXT_BYTES_MAX)?,
             feature_level: reader.u32()?,
         },
-        tag @ (TAG_BROKER | TAG_BROKER_WITH_KAFKA | TAG_BROKER_WITH_LISTENERS) => {
+        tag @ (TAG_BROKER | TAG_BROKER_WITH_KAFKA | TAG_BROKER_WITH_LISTENERS | TAG_BROKER_IN_RACK) => {
             MetadataRecord::Broker(BrokerRecord {
                 node: NodeId(reader.u32()?),
                 incarnation: Incarnation(reader.u64()?),
                 grpc_address: reader.text(limits::TEXT_BYTES_MAX)?,
+                rack: (tag == TAG_BROKER_IN_RACK).then(|| reader.text(limits::TEXT_BYTES_MAX)).transpose()?,
                 kafka: match tag {
+                    TAG_BROKER_IN_RACK => get_texts(reader, limits::KAFKA_LISTENERS_MAX, "listener names")?,
                     TAG_BROKER => BTreeMap::new(),
                     TAG_BROKER_WITH_KAFKA => {
                         BTreeMap::from([(PLAINTEXT.to_owned(), reader.text(limits::TEXT_BYTES_MAX)?)])
@@ -296,6 +310,9 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             node: NodeId(reader.u32()?),
             incarnation: Incarnation(reader.u64()?),
         },
+        TAG_BROKER_CONFIGURED => {
+            MetadataRecord::BrokerConfigured { node: NodeId(reader.u32()?), configs: get_configs(reader)? }
+        }
         TAG_COORDINATOR_VOTERS => {
             let wanted = reader.u32()?;
             MetadataRecord::CoordinatorVoters { voters: get_voters(reader)?, wanted }
@@ -521,6 +538,8 @@ const TAG_SCHEMA_IDS: u8 = 16;
 const TAG_PARTITION_PLACED: u8 = 17;
 const TAG_BROKER_REMOVED: u8 = 18;
 const TAG_COORDINATOR_VOTERS: u8 = 19;
+const TAG_BROKER_IN_RACK: u8 = 20;
+const TAG_BROKER_CONFIGURED: u8 = 21;
 
 /// The shortest record: a tag, an empty text and a `u32`.
 const RECORD_BYTES_MIN: usize = 7;

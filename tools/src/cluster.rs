@@ -66,6 +66,16 @@ pub enum ClusterCommand {
         #[arg(long)]
         no_wait: bool,
     },
+    /// Keep new replicas from a broker, as before it is drained. It keeps those that it has.
+    Cordon {
+        /// The broker's node id.
+        node: u32,
+    },
+    /// Let a cordoned broker have new replicas again.
+    Uncordon {
+        /// The broker's node id.
+        node: u32,
+    },
     /// Take a broker out of the cluster for good: its replicas move to the others first, and its process ends.
     Remove {
         /// The broker's node id.
@@ -149,6 +159,10 @@ pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<Exi
         }
         ClusterCommand::Cancel { node } => {
             shifting::run(common, Shift::Cancel, node, false).await?;
+            return Ok(ExitCode::SUCCESS);
+        }
+        ClusterCommand::Cordon { node } | ClusterCommand::Uncordon { node } => {
+            removing::set_cordoned(common, node, matches!(command, ClusterCommand::Cordon { .. })).await?;
             return Ok(ExitCode::SUCCESS);
         }
         ClusterCommand::Remove { node } => {
@@ -257,6 +271,8 @@ fn nodes_json(sight: &Sight) -> Value {
             "grpc_address": broker.grpc_address,
             "kafka_address": broker.kafka_address,
             "kafka_listeners": broker.kafka_listeners,
+            "rack": broker.rack,
+            "cordoned": broker.cordoned,
             "incarnation": broker.incarnation,
             "alive": answer.is_some(),
             "error": status.as_ref().err().map(ToString::to_string),
@@ -288,8 +304,11 @@ fn nodes_text(sight: &Sight) -> String {
         .brokers
         .iter()
         .map(|broker| {
-            let coordinator =
-                if sight.metadata.coordinator_node == Some(broker.node) { "coordinator" } else { "" };
+            let notes = [
+                (sight.metadata.coordinator_node == Some(broker.node)).then(|| "coordinator".to_owned()),
+                broker.rack.as_ref().map(|rack| format!("rack {rack}")),
+                broker.cordoned.then(|| "cordoned".to_owned()),
+            ];
             let mut row = vec![broker.node.to_string(), broker.grpc_address.clone()];
             row.extend(match &sight.nodes[&broker.node] {
                 Ok(status) => [
@@ -302,7 +321,7 @@ fn nodes_text(sight: &Sight) -> String {
                 ],
                 Err(_) => ["DOWN".into(), "-".into(), "-".into(), "-".into(), "-".into(), "-".into()],
             });
-            row.push(coordinator.into());
+            row.push(notes.into_iter().flatten().collect::<Vec<_>>().join(", "));
             row
         })
         .collect();

@@ -56,3 +56,20 @@ fn a_broker_goes_for_good_once_others_have_its_replicas() {
     three.until_healthy();
     assert!(three.text(&["cluster", "remove", "2"]).contains("its nodes are 1,3"));
 }
+
+#[test]
+fn a_cordoned_broker_gets_no_new_replicas() {
+    let three = Three::start(1);
+    assert!(three.text(&["cluster", "cordon", "9"]).contains("there is no broker 9"));
+    assert!(three.text(&["cluster", "cordon", "2"]).contains("node 2 gets no new replicas"));
+    assert!(three.text(&["cluster", "nodes"]).contains("cordoned"));
+    let refused = three.text(&["topic", "create", "u", "--replication", "3"]);
+    assert!(refused.contains("2 brokers are registered and not cordoned"), "{refused}");
+    three.run(&["topic", "create", "u", "--partitions", "3", "--replication", "2"]);
+    for partition in ["u/0", "u/1", "u/2"] {
+        let refused = three.text(&["partition", "move", partition, "--replicas", "1,2"]);
+        assert!(refused.contains("cluster uncordon 2"), "{refused}");
+    }
+    three.run(&["cluster", "uncordon", "2"]);
+    assert_eq!(three.run(&["partition", "move", "u/0", "--replicas", "1,2"]).0, Some(0));
+}

@@ -43,6 +43,8 @@ pub struct Config {
     pub http: Option<String>,
     /// Where others reach that listener; `None`: at the address it is bound to.
     pub advertise_http: Option<String>,
+    /// What this broker may fail together with.
+    pub rack: Option<String>,
     /// The brokers that the cluster begins with, this one among them, with their addresses; none if this one joins later.
     pub peers: BTreeMap<NodeId, String>,
     /// Where brokers of the cluster are that this one joins: `host:port` of any.
@@ -236,6 +238,9 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         kafka,
         http,
         advertise_http,
+        rack: reader.optional("rack", "a name of 1 to 255 bytes", |text| {
+            (1..=255).contains(&text.len()).then(|| text.to_owned())
+        })?,
         shards: reader.number_or("shards", 1, 256, default_shards)?,
         workers: reader.number("workers", 1, 256)?,
         auto_create_topics: reader.required("auto-create-topics", "true or false", |t| t.parse().ok())?,

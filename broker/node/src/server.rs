@@ -245,7 +245,11 @@ async fn run(
     let _stopped_in_any_case = stop.clone().drop_guard();
     let listeners = listen(config).await?;
     let told = listeners.told();
-    let addresses = Addresses { grpc: told.grpc.clone(), kafka: told.kafka.iter().cloned().collect() };
+    let addresses = Addresses {
+        grpc: told.grpc.clone(),
+        kafka: told.kafka.iter().cloned().collect(),
+        rack: config.rack.clone(),
+    };
     if own.joins && !engine.view().image().brokers.contains_key(&config.node) {
         tokio::select! {
             registered = joining::register(config, own.identity, peers, &addresses, engine.view()) => registered?,

@@ -10,6 +10,7 @@
 pub mod batches;
 pub mod broker;
 pub mod cluster;
+pub(crate) mod configs;
 pub mod connection_slots;
 pub(crate) mod fetches;
 pub mod forward;
@@ -28,4 +29,3 @@ pub(crate) mod replicas;
 pub(crate) mod reporting;
 pub(crate) mod schemas;
 pub(crate) mod second_hand;
-pub(crate) mod topic_configs;

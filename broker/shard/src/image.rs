@@ -26,6 +26,8 @@ pub struct MetadataImage {
     pub feature_level: u32,
     /// Every broker that has registered and is part of the cluster still.
     pub brokers: Arc<BTreeMap<NodeId, BrokerRecord>>,
+    /// What is set for them while the cluster runs; no entry where nothing is.
+    pub broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
     /// The disks of those that are not any more.
     pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
     /// Who is to vote in the coordinator group, if that is not those that the cluster began with.
@@ -58,6 +60,12 @@ impl MetadataImage {
     pub fn brokers_expected(&self, founders: &[NodeId]) -> usize {
         let is_expected = |node: &&NodeId| !self.brokers.contains_key(node) && !self.was_removed(**node);
         self.brokers.len() + founders.iter().filter(is_expected).count()
+    }
+
+    /// `None` for a broker that has named none, or is not registered.
+    #[must_use]
+    pub fn rack(&self, node: NodeId) -> Option<&str> {
+        self.brokers.get(&node)?.rack.as_deref()
     }
 
     /// Whether the node was a broker and is none now.

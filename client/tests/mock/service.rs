@@ -187,6 +187,10 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn cordon_broker(&self, _: Request<api::CordonBrokerRequest>) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn describe_topic(&self, _: Request<DescribeTopicRequest>) -> Answer<DescribeTopicReply> {
         Err(Status::unimplemented("not in the mock"))
     }

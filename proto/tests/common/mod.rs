@@ -186,12 +186,17 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         (any::<u128>(), "\\PC{0,20}", any::<u32>()).prop_map(|(id, name, feature_level)| {
             MetadataRecord::Cluster { id: ClusterId(id), name, feature_level }
         }),
-        (any::<u32>(), any::<u64>(), "[a-z]{1,9}:[0-9]{1,5}", listeners()).prop_map(
-            |(node, incarnation, grpc_address, kafka)| {
+        (
+            any::<u32>(),
+            any::<u64>(),
+            "[a-z]{1,9}:[0-9]{1,5}",
+            listeners(),
+            proptest::option::of("[a-z]{0,5}")
+        )
+            .prop_map(|(node, incarnation, grpc_address, kafka, rack)| {
                 let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
-                MetadataRecord::Broker(BrokerRecord { node, incarnation, grpc_address, kafka })
-            }
-        ),
+                MetadataRecord::Broker(BrokerRecord { node, incarnation, grpc_address, kafka, rack })
+            }),
         (id(), "[a-zA-Z0-9._-]{1,249}", partitions(), configs()).prop_map(
             |(id, name, partitions, configs)| {
                 MetadataRecord::TopicCreated { id, name, partitions, configs }
@@ -203,6 +208,8 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         (id(), any::<u32>(), placed()).prop_map(|(id, index, partition)| {
             MetadataRecord::PartitionPlaced { id, index: PartitionIndex(index), partition }
         }),
+        (any::<u32>(), configs())
+            .prop_map(|(node, configs)| MetadataRecord::BrokerConfigured { node: NodeId(node), configs }),
         any::<(u32, u64)>().prop_map(|(node, incarnation)| MetadataRecord::BrokerRemoved {
             node: NodeId(node),
             incarnation: Incarnation(incarnation),

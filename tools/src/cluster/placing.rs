@@ -1,4 +1,5 @@
-//! Which partitions move when brokers come, go, or are to hold more copies: as few as have to, so that all brokers hold alike.
+//! Which partitions move when brokers come, go, or are to hold more copies: as few as have to, so that all brokers hold alike,
+//! and each partition is in as many racks as it can be.
 
 use raftline_client::proto::api::MetadataReply;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,8 @@ pub struct Layout {
     takers: BTreeSet<u32>,
     /// How many replicas each broker has.
     held: BTreeMap<u32, usize>,
+    /// Of the brokers that name one.
+    racks: BTreeMap<u32, String>,
 }
 
 impl Layout {
@@ -34,8 +37,13 @@ impl Layout {
                 }
             })
         });
-        let takers = metadata.brokers.iter().filter(|broker| broker.alive).map(|broker| broker.node);
-        Self::new(partitions.collect(), takers.collect())
+        let takers = metadata
+            .brokers
+            .iter()
+            .filter(|broker| broker.alive && !broker.cordoned)
+            .map(|broker| broker.node);
+        let racks = metadata.brokers.iter().filter_map(|broker| Some((broker.node, broker.rack.clone()?)));
+        Self { racks: racks.collect(), ..Self::new(partitions.collect(), takers.collect()) }
     }
 
     fn new(partitions: Vec<Placed>, takers: BTreeSet<u32>) -> Self {
@@ -43,13 +51,19 @@ impl Layout {
         for node in partitions.iter().flat_map(|placed| &placed.replicas) {
             *held.entry(*node).or_default() += 1;
         }
-        Self { partitions, takers, held }
+        Self { partitions, takers, held, racks: BTreeMap::new() }
     }
 
-    /// The broker with the fewest replicas that has none of this partition.
+    /// How many of the replicas are in the rack of `node`, once the one on `goes` has gone.
+    fn neighbours(&self, node: u32, replicas: &[u32], goes: Option<u32>) -> usize {
+        let staying = replicas.iter().filter(|other| Some(**other) != goes);
+        staying.filter(|other| self.racks.get(other) == self.racks.get(&node)).count()
+    }
+
+    /// Of the brokers that lack this partition, in the racks that have least of it, the one with the fewest replicas.
     fn taker(&self, replicas: &[u32], except: Option<u32>) -> Option<u32> {
         let others = self.takers.iter().filter(|node| !replicas.contains(node) && Some(**node) != except);
-        others.min_by_key(|node| self.held.get(node)).copied()
+        others.min_by_key(|node| (self.neighbours(**node, replicas, except), self.held.get(node))).copied()
     }
 
     fn count(&mut self, from: Option<u32>, to: Option<u32>) {
@@ -101,8 +115,10 @@ impl Layout {
                 .collect();
             donors.sort_unstable_by(|one, other| other.cmp(one));
             let found = donors.into_iter().filter(|(held, _)| *held > share).find_map(|(_, donor)| {
-                let gives =
-                    |placed: &Placed| !placed.replicas.contains(&node) && placed.replicas.contains(&donor);
+                let gives = |Placed { replicas, .. }: &Placed| {
+                    let beside = |node| self.neighbours(node, replicas, Some(donor));
+                    !replicas.contains(&node) && replicas.contains(&donor) && beside(node) <= beside(donor)
+                };
                 let is_led = |placed: &Placed| placed.replicas.first() == Some(&donor);
                 let wanted = left.iter().position(|placed| gives(placed) && is_led(placed) == (lacks > 0));
                 wanted.or_else(|| left.iter().position(gives)).map(|at| (at, donor))
@@ -136,7 +152,9 @@ impl Layout {
             }
             while placed.replicas.len() > count.max(1) {
                 let others = placed.replicas.iter().enumerate().skip(1);
-                let Some((at, gone)) = others.max_by_key(|(_, node)| self.held.get(node)) else { break };
+                let crowding =
+                    |node: u32| (self.neighbours(node, &placed.replicas, None), self.held.get(&node));
+                let Some((at, gone)) = others.max_by_key(|(_, node)| crowding(**node)) else { break };
                 self.count(Some(*gone), None);
                 placed.replicas.remove(at);
             }
@@ -183,6 +201,15 @@ mod tests {
         assert!(moves.iter().all(|placed| placed.replicas.contains(&4)));
         assert_eq!(moves.iter().filter(|placed| placed.replicas[0] == 4).count(), 2, "of 8 to lead");
         assert_eq!(layout(&[&[1], &[2]], &[1, 2, 3]).with_share(3), [], "there is nothing to share");
+    }
+
+    #[test]
+    fn no_move_costs_a_partition_a_rack() {
+        let racks: BTreeMap<u32, String> = (1..).zip(["a", "b", "c", "a", "c"].map(str::to_owned)).collect();
+        let racked = |all: &[&[u32]]| Layout { racks: racks.clone(), ..layout(all, &[1, 2, 3, 4, 5]) };
+        assert_eq!(replicas(racked(&[&[1, 2, 3]]).without(3).unwrap()), [(0, vec![1, 2, 5])]);
+        assert_eq!(replicas(racked(&[&[1, 2, 3], &[1, 2, 3]]).with_share(4)), [(0, vec![4, 2, 3])]);
+        assert_eq!(replicas(racked(&[&[1, 4, 2]]).with_replicas("t", 2).unwrap()), [(0, vec![1, 2])]);
     }
 
     #[test]

@@ -5,10 +5,21 @@ use super::shifting::{drain, find_broker};
 use crate::cli::Common;
 use crate::output::{OutputFormat, print, print_json};
 use raftline_client::proto::api::{MetadataReply, PartitionInfo};
+use raftline_client::proto::ids::NodeId;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
+
+/// Keeps new replicas from a broker, or lets them come again.
+///
+/// # Errors
+/// What the cluster says.
+pub async fn set_cordoned(common: &Common, node: u32, cordoned: bool) -> anyhow::Result<()> {
+    common.client().await?.admin().set_cordoned(NodeId(node), cordoned).await?;
+    let gets = if cordoned { "no new replicas" } else { "new replicas again" };
+    tell(common, &json!({ "node": node, "cordoned": cordoned }), &format!("node {node} gets {gets}"))
+}
 
 /// Takes a broker out of the cluster, once its replicas are on others.
 ///

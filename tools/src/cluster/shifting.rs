@@ -72,7 +72,7 @@ fn drained(layout: &Layout, node: u32) -> anyhow::Result<Vec<Placed>> {
         let more = stuck.len().saturating_sub(NAMED);
         let more = if more == 0 { String::new() } else { format!(" and {more} more") };
         anyhow::anyhow!(
-            "nothing is moved: no other broker that answers can take the replicas of {named}{more}. Add a broker \
+            "nothing is moved: no other broker that answers and is not cordoned can take the replicas of {named}{more}. Add a broker \
              (raftlined --join), or have fewer copies (raftline topic alter TOPIC --replication N)"
         )
     })

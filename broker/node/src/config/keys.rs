@@ -158,6 +158,11 @@ pub const KEYS: &[Key] = &[
         )
     },
     unset("advertise-http", "HOST:PORT", "Where HTTP clients reach that listener [default: its own address]"),
+    unset(
+        "rack",
+        "NAME",
+        "The rack or zone that it stands in: replicas are spread over racks, and read from in their own",
+    ),
     Key {
         name: "peer",
         value: "ID=HOST:PORT",

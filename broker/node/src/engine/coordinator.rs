@@ -134,6 +134,7 @@ impl From<CoordinatorError> for Refused {
             CoordinatorError::InvalidAssignment { .. }
             | CoordinatorError::InvalidFeatureLevel { .. }
             | CoordinatorError::InvalidRemoval { .. }
+            | CoordinatorError::UnknownBroker { .. }
             | CoordinatorError::InvalidVoters { .. }
             | CoordinatorError::DiskRemoved { .. }
             | CoordinatorError::IncarnationMismatch { .. } => Reason::InvalidRequest,

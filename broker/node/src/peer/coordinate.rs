@@ -19,6 +19,7 @@ pub(crate) fn registration(broker: BrokerRecord) -> pb::RegisterBroker {
         incarnation: broker.incarnation.0,
         grpc_address: broker.grpc_address,
         kafka_listeners: broker.kafka,
+        rack: broker.rack,
     }
 }
 
@@ -28,6 +29,7 @@ pub(super) fn registered(broker: pb::RegisterBroker) -> BrokerRecord {
         incarnation: Incarnation(broker.incarnation),
         grpc_address: broker.grpc_address,
         kafka: broker.kafka_listeners,
+        rack: broker.rack,
     }
 }
 
@@ -37,6 +39,10 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
         CoordinatorCommand::AdmitBroker { node } => Command::AdmitBroker(pb::AdmitBroker { node: node.0 }),
         CoordinatorCommand::RemoveBroker { node, incarnation, is_lost } => {
             Command::RemoveBroker(pb::RemoveBroker { node: node.0, incarnation: incarnation.0, is_lost })
+        }
+        CoordinatorCommand::AlterBroker { node, configs } => {
+            let (set, reset) = set_and_reset(configs);
+            Command::AlterBroker(pb::AlterBroker { node: node.0, set, reset })
         }
         CoordinatorCommand::CountVoters { wanted } => Command::CountVoters(pb::CountVoters { wanted }),
         CoordinatorCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
@@ -53,13 +59,7 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
             Command::DeleteTopic(pb::DeleteTopic { name, id: id.map(id_bytes).unwrap_or_default() })
         }
         CoordinatorCommand::AlterTopic { name, configs } => {
-            let (mut set, mut reset) = (BTreeMap::new(), Vec::new());
-            for (name, value) in configs {
-                match value {
-                    Some(value) => drop(set.insert(name, value)),
-                    None => reset.push(name),
-                }
-            }
+            let (set, reset) = set_and_reset(configs);
             Command::AlterTopic(pb::AlterTopic { name, set, reset })
         }
         CoordinatorCommand::AddPartitions { name, total, assignment } => {
@@ -109,6 +109,9 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
             let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
             CoordinatorCommand::RemoveBroker { node, incarnation, is_lost }
         }
+        Command::AlterBroker(pb::AlterBroker { node, set, reset }) => {
+            CoordinatorCommand::AlterBroker { node: NodeId(node), configs: changes(set, reset) }
+        }
         Command::CountVoters(pb::CountVoters { wanted }) => CoordinatorCommand::CountVoters { wanted },
         Command::CreateTopic(topic) => CoordinatorCommand::CreateTopic {
             id: topic_id(&topic.id)?,
@@ -123,9 +126,7 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
             CoordinatorCommand::DeleteTopic { name: topic.name, id }
         }
         Command::AlterTopic(topic) => {
-            let set = topic.set.into_iter().map(|(name, value)| (name, Some(value)));
-            let reset = topic.reset.into_iter().map(|name| (name, None));
-            CoordinatorCommand::AlterTopic { name: topic.name, configs: set.chain(reset).collect() }
+            CoordinatorCommand::AlterTopic { name: topic.name, configs: changes(topic.set, topic.reset) }
         }
         Command::AddPartitions(topic) => CoordinatorCommand::AddPartitions {
             name: topic.name,
@@ -203,6 +204,22 @@ pub(super) fn decided(reply: pb::CoordinateReply) -> Option<Result<CoordinatorRe
     }))
 }
 
+fn set_and_reset(configs: BTreeMap<String, Option<String>>) -> (BTreeMap<String, String>, Vec<String>) {
+    let (mut set, mut reset) = (BTreeMap::new(), Vec::new());
+    for (name, value) in configs {
+        match value {
+            Some(value) => drop(set.insert(name, value)),
+            None => reset.push(name),
+        }
+    }
+    (set, reset)
+}
+
+fn changes(set: BTreeMap<String, String>, reset: Vec<String>) -> BTreeMap<String, Option<String>> {
+    let set = set.into_iter().map(|(name, value)| (name, Some(value)));
+    set.chain(reset.into_iter().map(|name| (name, None))).collect()
+}
+
 pub(crate) fn put_joined(joined: Joined) -> pb::Joined {
     pb::Joined { term: joined.term.0, applied: joined.applied.0 }
 }
@@ -266,6 +283,7 @@ mod tests {
                 node: NodeId(2),
                 incarnation: Incarnation(7),
                 grpc_address: "a:1".into(),
+                rack: Some(name()),
                 kafka: BTreeMap::from([("PLAINTEXT".to_owned(), "a:2".to_owned())]),
             }),
             CoordinatorCommand::CreateTopic {
@@ -285,6 +303,7 @@ mod tests {
                 wish: 3,
                 fate: ReplicaFate::Gone,
             }),
+            CoordinatorCommand::AlterBroker { node: NodeId(4), configs: [(name(), None)].into() },
             CoordinatorCommand::CountVoters { wanted: 5 },
             CoordinatorCommand::DeleteTopic { name: name(), id: None },
             CoordinatorCommand::DeleteTopic { name: name(), id: Some(TopicId(0)) },

@@ -86,12 +86,7 @@ pub(super) async fn register(
         // The directory is part of the cluster, but has lost where the others are.
         ask(config, identity, peers).await?;
     }
-    let record = BrokerRecord {
-        node: identity.node(),
-        incarnation: identity.incarnation(),
-        grpc_address: addresses.grpc.clone(),
-        kafka: addresses.kafka.clone(),
-    };
+    let record = addresses.record(identity);
     let mut leader = None;
     loop {
         let known = peers.states();

@@ -1,8 +1,10 @@
 //! Telling the coordinator where this broker is, until it knows.
 
 use super::cluster::Cluster;
+use crate::identity::Identity;
 use crate::limits;
 use raftline_proto::metadata::BrokerRecord;
+use raftline_shard::limits::MOVES_LEVEL;
 use raftline_shard::types::CoordinatorCommand;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +16,16 @@ pub struct Addresses {
     pub grpc: String,
     /// Of each Kafka listener, by its name.
     pub kafka: BTreeMap<String, String>,
+    /// As `--rack` names it.
+    pub rack: Option<String>,
+}
+
+impl Addresses {
+    /// What this broker registers.
+    pub(crate) fn record(&self, identity: &Identity) -> BrokerRecord {
+        let Self { grpc: grpc_address, kafka, rack } = self.clone();
+        BrokerRecord { node: identity.node(), incarnation: identity.incarnation(), grpc_address, kafka, rack }
+    }
 }
 
 /// Registers this broker at these addresses, and again should the cluster's metadata ever say otherwise. Returns only if
@@ -29,12 +41,7 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
             }
             continue;
         }
-        let record = BrokerRecord {
-            node: cluster.identity.node(),
-            incarnation: cluster.identity.incarnation(),
-            grpc_address: addresses.grpc.clone(),
-            kafka: addresses.kafka.clone(),
-        };
+        let record = addresses.record(&cluster.identity);
         match cluster.attempt(CoordinatorCommand::RegisterBroker(record), limits::FORWARD_LEADER_WAIT).await {
             Ok(_) => tracing::info!(
                 grpc = addresses.grpc,
@@ -68,6 +75,7 @@ fn is_registered(cluster: &Cluster, addresses: &Addresses) -> bool {
         record.incarnation == cluster.identity.incarnation()
             && record.grpc_address == addresses.grpc
             && record.kafka == addresses.kafka
+            && (record.rack == addresses.rack || image.feature_level < MOVES_LEVEL)
     })
 }
 

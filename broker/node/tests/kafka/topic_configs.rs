@@ -17,6 +17,7 @@ use raftline_proto::batch::{BatchHeader, BatchView, Builder, Codec};
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Timestamp;
+use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::coordinator::configs::CONFIG_KEYS;
 use serde_json::json;
 
@@ -298,7 +299,8 @@ async fn a_brokers_configs_are_documented() {
         for config in configs {
             let is_documented = config.documentation.as_ref().is_some_and(|said| !said.is_empty());
             assert_eq!(is_documented, with_documentation, "{config:?}");
-            assert!(config.read_only && config.value.is_some(), "{config:?}");
+            let can_be_set = BROKER_CONFIG_KEYS.iter().any(|key| key.name == &*config.name);
+            assert!(config.read_only != can_be_set && config.value.is_some(), "{config:?}");
         }
     }
     lone.stop().await;

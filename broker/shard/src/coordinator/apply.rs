@@ -46,8 +46,15 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             }
             if image.brokers.get(node).is_some_and(|known| known.incarnation == *incarnation) {
                 Arc::make_mut(&mut image.brokers).remove(node);
+                Arc::make_mut(&mut image.broker_configs).remove(node);
                 change_partitions(image, |partition| without(partition, *node));
             }
+        }
+        MetadataRecord::BrokerConfigured { node, configs } if configs.is_empty() => {
+            Arc::make_mut(&mut image.broker_configs).remove(node);
+        }
+        MetadataRecord::BrokerConfigured { node, configs } => {
+            Arc::make_mut(&mut image.broker_configs).insert(*node, configs.clone());
         }
         MetadataRecord::CoordinatorVoters { voters, wanted } => {
             image.coordinators = Some(CoordinatorVoters { voters: voters.clone(), wanted: *wanted });
@@ -217,6 +224,7 @@ mod tests {
             node: NodeId(node),
             incarnation,
             grpc_address: String::new(),
+            rack: None,
             kafka: BTreeMap::new(),
         })
     }

@@ -29,8 +29,11 @@ pub struct Quorum<'a> {
 
 pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
     let image = situation.image;
+    // Brokers of an older version could not read it. It is registered again once the upgrade is finalized.
+    let rack = broker.rack.clone().filter(|_| image.feature_level >= MOVES_LEVEL);
+    let broker = &BrokerRecord { rack, ..broker.clone() };
     let listeners = broker.kafka.iter().flat_map(|(name, address)| [name, address]);
-    for text in core::iter::once(&broker.grpc_address).chain(listeners) {
+    for text in core::iter::once(&broker.grpc_address).chain(listeners).chain(&broker.rack) {
         at_most("bytes of a broker's address", text.len(), limits::TEXT_BYTES_MAX)?;
     }
     at_most("Kafka listeners of a broker", broker.kafka.len(), limits::KAFKA_LISTENERS_MAX)?;

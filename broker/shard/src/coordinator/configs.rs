@@ -33,7 +33,7 @@ use table::{
     SEGMENT_BYTES, SEGMENT_MS, SUBJECT_NAME_STRATEGIES,
 };
 
-/// One topic config.
+/// One config of a topic or of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfigKey {
     /// Kafka's name; ours begin with `raftline.`.
@@ -86,6 +86,8 @@ pub enum Values {
     Words(&'static [&'static str]),
     /// Some of these words, at least one, with commas between them.
     AnyOf(&'static [&'static str]),
+    /// Any text. This says what it is meant to hold.
+    Free(&'static str),
     /// This value alone, because the broker does that and nothing else.
     Only {
         value: &'static str,
@@ -132,6 +134,7 @@ impl ConfigKey {
             Values::AnyOf(words) => {
                 (list(text).next().is_some() && list(text).all(|word| words.contains(&word)), "unknown here")
             }
+            Values::Free(_) => return Ok(()),
             Values::Only { value, why } => match self.kind {
                 ConfigKind::Boolean => (text.eq_ignore_ascii_case(value), why),
                 ConfigKind::Text
@@ -178,7 +181,7 @@ impl Values {
             Self::Words(words) => format!("one of {}", words.join(", ")),
             Self::AnyOf(words) => format!("one or more of {}", words.join(", ")),
             Self::Only { value: "", .. } => "empty".to_owned(),
-            Self::Only { value, .. } => (*value).to_owned(),
+            Self::Only { value, .. } | Self::Free(value) => (*value).to_owned(),
         }
     }
 }
@@ -262,7 +265,7 @@ pub fn check_together(configs: &BTreeMap<String, String>, replicas: usize) -> Re
     Ok(())
 }
 
-fn invalid(name: &str, value: &str, fault: ConfigFault) -> CoordinatorError {
+pub(super) fn invalid(name: &str, value: &str, fault: ConfigFault) -> CoordinatorError {
     CoordinatorError::InvalidConfig { name: name.to_owned(), value: value.to_owned(), fault }
 }
 

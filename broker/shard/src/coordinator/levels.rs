@@ -99,6 +99,7 @@ mod tests {
                 node,
                 incarnation: Incarnation(1),
                 grpc_address: String::new(),
+                rack: None,
                 kafka: BTreeMap::new(),
             };
             apply(&mut image, &MetadataRecord::Broker(broker)).expect("applies");

@@ -5,6 +5,7 @@
 //! other.
 
 pub mod apply;
+pub mod broker_configs;
 pub mod brokers;
 mod commands;
 pub mod configs;

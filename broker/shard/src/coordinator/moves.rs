@@ -166,6 +166,7 @@ mod tests {
                 node: NodeId(node),
                 incarnation: Incarnation(1),
                 grpc_address: String::new(),
+                rack: None,
                 kafka: BTreeMap::new(),
             })
         };

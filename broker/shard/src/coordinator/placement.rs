@@ -1,9 +1,9 @@
-//! Which brokers hold a new partition's replicas: round robin, so that leaders and copies spread evenly.
+//! Which brokers hold a new partition's replicas: round robin, so that leaders and copies spread evenly, and in as many racks as there are.
 
 use crate::image::MetadataImage;
 use crate::types::CoordinatorError;
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeSet;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,10 +18,12 @@ pub(crate) enum Fitness {
     /// It answers, but its disk takes no records, or its replica of the coordinator group is closed.
     Unwell,
     Silent,
+    /// An operator keeps new replicas from it.
+    Cordoned,
 }
 
 /// Places `count` new partitions with `replication` replicas each. The fittest brokers are preferred; the others are
-/// taken only where there are not enough. The group's number decides where the round begins, so successive topics
+/// taken only where there are not enough, or for a rack that would have no replica: a placement outlasts an outage. The group's number decides where the round begins, so successive topics
 /// continue where the last one ended.
 ///
 /// The caller has checked that `replication` is at least 1 and at most the number of registered brokers.
@@ -32,11 +34,15 @@ pub(crate) fn place(
     replication: usize,
 ) -> Vec<PartitionRecord> {
     let of = |wanted| image.brokers.keys().copied().filter(|node| fitness(*node) == wanted).collect();
-    let ranks: [Vec<NodeId>; 3] = [Fitness::Well, Fitness::Unwell, Fitness::Silent].map(of);
+    let ranks: [Vec<NodeId>; 4] =
+        [Fitness::Well, Fitness::Unwell, Fitness::Silent, Fitness::Cordoned].map(of);
+    let ranks = ranks.map(|brokers| across_racks(image, brokers));
+    let [takers @ .., cordoned] = &ranks;
     (0..u64::from(count))
         .map(|ordinal| {
             let group = GroupId(image.next_group.get().max(1) + ordinal);
-            let replicas = ranks.iter().flat_map(|brokers| round(brokers, group)).take(replication).collect();
+            let takers = across_racks(image, takers.iter().flat_map(|brokers| round(brokers, group)));
+            let replicas = takers.into_iter().chain(round(cordoned, group)).take(replication).collect();
             PartitionRecord { group, replicas, changes: None }
         })
         .collect()
@@ -86,6 +92,19 @@ pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) ->
     Ok(())
 }
 
+/// The same brokers: the first of each rack, then the second of each, and so on. Those without a rack count as one.
+fn across_racks(image: &MetadataImage, brokers: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
+    let mut seen: BTreeMap<Option<&str>, usize> = BTreeMap::new();
+    let with_turn = |node| {
+        let turn = seen.entry(image.rack(node)).or_default();
+        *turn += 1;
+        (*turn, node)
+    };
+    let mut brokers: Vec<(usize, NodeId)> = brokers.into_iter().map(with_turn).collect();
+    brokers.sort_by_key(|(turn, _)| *turn);
+    brokers.into_iter().map(|(_, node)| node).collect()
+}
+
 /// All of `brokers` once, beginning at a place that `group` decides.
 fn round(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
     let begin = match brokers.len() {
@@ -98,7 +117,6 @@ fn round(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> + '
 #[cfg(test)]
 mod tests {
     use super::*;
-    use alloc::collections::BTreeMap;
     use raftline_proto::ids::Incarnation;
     use raftline_proto::metadata::BrokerRecord;
 
@@ -107,6 +125,7 @@ mod tests {
             node: NodeId(node),
             incarnation: Incarnation(u64::from(node)),
             grpc_address: String::new(),
+            rack: None,
             kafka: BTreeMap::new(),
         };
         let brokers: BTreeMap<_, _> = (1..=brokers).map(|node| (NodeId(node), record(node))).collect();
@@ -130,6 +149,28 @@ mod tests {
         assert!(copies.values().all(|count| *count == 6), "{copies:?}");
         let groups: Vec<u64> = partitions.iter().map(|partition| partition.group.get()).collect();
         assert_eq!(groups, [1, 2, 3, 4, 5, 6, 7, 8]);
+    }
+
+    #[test]
+    fn no_rack_has_two_replicas_while_another_has_none() {
+        for racks in ["aabbcc", "aaaabc", "abcabd"] {
+            let mut image = image(6);
+            for (broker, rack) in
+                alloc::sync::Arc::make_mut(&mut image.brokers).values_mut().zip(racks.chars())
+            {
+                broker.rack = Some(rack.into());
+            }
+            let partitions = place(&image, |_| Fitness::Well, 6, 3);
+            let leaders: BTreeSet<NodeId> =
+                partitions.iter().map(|partition| partition.replicas[0]).collect();
+            assert_eq!(leaders.len(), 6, "{racks}");
+            let with_one_down =
+                place(&image, |node| if node.0 == 6 { Fitness::Silent } else { Fitness::Well }, 6, 3);
+            for partition in partitions.iter().chain(&with_one_down) {
+                let used: BTreeSet<_> = partition.replicas.iter().map(|node| image.rack(*node)).collect();
+                assert_eq!(used.len(), 3, "{racks}: {partition:?}");
+            }
+        }
     }
 
     #[test]

@@ -1,6 +1,7 @@
 //! What a command to the coordinator would change: pure, and may refuse. Runs on the leader against the image as it
 //! will be once everything proposed is committed.
 
+use super::broker_configs::{self, is_cordoned};
 use super::brokers::{self, Quorum};
 use super::configs::{check_config, check_config_level, check_config_name, check_together};
 use super::internal;
@@ -17,6 +18,7 @@ use crate::types::Condition;
 use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec;
@@ -43,6 +45,7 @@ impl Situation<'_> {
     fn fitness(&self, node: NodeId) -> Fitness {
         let is_well = |condition: &Condition| !condition.full && !condition.metadata_closed;
         match (self.alive.contains(&node), self.conditions.get(&node)) {
+            _ if is_cordoned(self.image, node) => Fitness::Cordoned,
             (false, _) => Fitness::Silent,
             (true, condition) if condition.is_none_or(is_well) => Fitness::Well,
             (true, _) => Fitness::Unwell,
@@ -65,6 +68,7 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         CoordinatorCommand::RemoveBroker { node, incarnation, is_lost } => {
             brokers::remove(situation, (*node, *incarnation), *is_lost)
         }
+        CoordinatorCommand::AlterBroker { node, configs } => broker_configs::alter(image, *node, configs),
         CoordinatorCommand::CountVoters { wanted } => brokers::count_voters(situation, *wanted),
         CoordinatorCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
             let counts = (*partitions, *replication);
@@ -137,7 +141,7 @@ fn create_topic(
         });
     }
     check_total(image, count)?;
-    let replication = check_replication(image, replication.unwrap_or(defaults.replication))?;
+    let replication = check_replication(image, name, replication.unwrap_or(defaults.replication))?;
     for (name, value) in configs {
         check_config(name, value)?;
         check_config_level(name, value, image.feature_level)?;
@@ -195,7 +199,7 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
     }
     internal::check_partitions_added(name)?;
     check_total(image, total - now)?;
-    let replication = topic.replication();
+    let replication = check_replication(image, name, u32::try_from(topic.replication()).unwrap_or(u32::MAX))?;
     let assigned = assign(image, assignment)?;
     let partitions = match assigned.first() {
         None => place(image, |node| situation.fitness(node), total - now, replication),
@@ -220,12 +224,15 @@ pub(super) fn find_topic<'a>(
     image.topics.named(name).ok_or_else(|| CoordinatorError::UnknownTopic { name: name.to_owned() })
 }
 
-fn check_replication(image: &MetadataImage, asked: u32) -> Result<usize, CoordinatorError> {
+fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<usize, CoordinatorError> {
     let replication = usize::try_from(asked).unwrap_or(usize::MAX);
     // Every replica of a partition votes, and the engine stops the process at more voters than these.
     at_most("replicas of a partition", replication, limits::VOTERS_MAX)?;
-    if replication == 0 || replication > image.brokers.len() {
-        let brokers = u32::try_from(image.brokers.len()).unwrap_or(u32::MAX);
+    // Nobody consumes in a group without the internal topic: it goes to cordoned brokers if it must.
+    let takes = |node: &&NodeId| internal::is_internal(topic) || !is_cordoned(image, **node);
+    let takers = image.brokers.keys().filter(takes).count();
+    if replication == 0 || replication > takers {
+        let brokers = u32::try_from(takers).unwrap_or(u32::MAX);
         return Err(CoordinatorError::InvalidReplication { asked, brokers });
     }
     Ok(replication)
@@ -243,6 +250,11 @@ pub(super) fn check_held(situation: Situation<'_>, more: &[PartitionRecord]) -> 
     let mut asked: BTreeMap<NodeId, u64> = BTreeMap::new();
     for node in more.iter().flat_map(|partition| &partition.replicas) {
         *asked.entry(*node).or_default() += 1;
+    }
+    if let Some(node) = asked.keys().find(|node| is_cordoned(image, **node)) {
+        let why =
+            format!("broker {node} is cordoned: choose another, or run `raftline cluster uncordon {node}`");
+        return Err(CoordinatorError::InvalidAssignment { why });
     }
     let max_of = |node: NodeId| conditions.get(&node).map_or(0, |condition| condition.replicas_max);
     asked.retain(|node, _| max_of(*node) > 0);

@@ -142,6 +142,7 @@ fn weight(record: &MetadataRecord) -> usize {
         MetadataRecord::Cluster { .. }
         | MetadataRecord::Broker(_)
         | MetadataRecord::BrokerRemoved { .. }
+        | MetadataRecord::BrokerConfigured { .. }
         | MetadataRecord::CoordinatorVoters { .. }
         | MetadataRecord::TopicDeleted { .. }
         | MetadataRecord::TopicConfigured { .. }
@@ -183,6 +184,11 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         .iter()
         .map(|now| MetadataRecord::CoordinatorVoters { voters: now.voters.clone(), wanted: now.wanted });
     let brokers = removed.chain(voters).chain(image.brokers.values().cloned().map(MetadataRecord::Broker));
+    let configured = image
+        .broker_configs
+        .iter()
+        .map(|(node, configs)| MetadataRecord::BrokerConfigured { node: *node, configs: configs.clone() });
+    let brokers = brokers.chain(configured);
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
     let (mut parts, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -290,7 +296,9 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
                 Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
             }
             // There are no topics yet that it would change.
-            MetadataRecord::BrokerRemoved { .. } | MetadataRecord::CoordinatorVoters { .. } => {
+            MetadataRecord::BrokerRemoved { .. }
+            | MetadataRecord::BrokerConfigured { .. }
+            | MetadataRecord::CoordinatorVoters { .. } => {
                 apply(&mut image, record)?;
             }
             MetadataRecord::TopicCreated { id, name, partitions, configs } => {
@@ -362,6 +370,7 @@ mod tests {
                 node,
                 incarnation,
                 grpc_address: String::from("h:1"),
+                rack: None,
                 kafka: BTreeMap::new(),
             })
         };
@@ -399,6 +408,7 @@ mod tests {
             MetadataRecord::PartitionsAdded { id: id(2), partitions: added },
             MetadataRecord::PartitionPlaced { id: id(2), index: PartitionIndex(0), partition: moving },
             MetadataRecord::ProducerIds { next: ProducerId(5000) },
+            MetadataRecord::BrokerConfigured { node: NodeId(1), configs: [("a".into(), "b".into())].into() },
             broker(3),
             MetadataRecord::BrokerRemoved { node: NodeId(3), incarnation: Incarnation(7) },
             MetadataRecord::CoordinatorVoters { voters: vec![NodeId(1)], wanted: 1 },

@@ -25,6 +25,8 @@ pub enum CoordinatorCommand {
     },
     /// A broker that knows nothing of the cluster yet is about to register.
     AdmitBroker { node: NodeId },
+    /// Sets (`Some`) or resets (`None`) configs of a broker.
+    AlterBroker { node: NodeId, configs: BTreeMap<String, Option<String>> },
     /// Others are to vote in the coordinator group.
     CountVoters {
         /// How many; odd.
@@ -212,7 +214,7 @@ pub enum CoordinatorError {
     /// More replicas than brokers, or zero.
     InvalidReplication {
         asked: u32,
-        /// How many brokers are registered.
+        /// How many brokers are registered and not cordoned.
         brokers: u32,
     },
     /// The replicas cannot be where they are wanted.
@@ -261,6 +263,8 @@ pub enum CoordinatorError {
         /// The disk that asked.
         found: Incarnation,
     },
+    /// No broker of this number is registered.
+    UnknownBroker { node: NodeId },
     /// The node had this disk and was removed with it.
     DiskRemoved { node: NodeId, incarnation: Incarnation },
     /// A broker cannot be removed.
@@ -344,7 +348,7 @@ impl fmt::Display for CoordinatorError {
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
             Self::InvalidReplication { asked, brokers } => write!(
                 formatter,
-                "{asked} replicas are not possible: {brokers} brokers are registered; ask for 1 to {brokers}"
+                "{asked} replicas are not possible: {brokers} brokers are registered and not cordoned; ask for 1 to {brokers}"
             ),
             // Kafka's own words: people look them up.
             Self::InvalidConfig { name, fault: ConfigFault::Unknown { names }, .. } => {
@@ -363,6 +367,7 @@ impl fmt::Display for CoordinatorError {
                 "node {node} was removed from the cluster, and its disk {incarnation} with it: give it an empty data directory, and have \
                  it join anew"
             ),
+            Self::UnknownBroker { node } => write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them"),
             Self::InvalidRemoval { node, why } => write!(formatter, "broker {node} cannot be removed: {why}"),
             Self::InvalidVoters { asked, why } => {
                 write!(formatter, "{asked} brokers cannot vote about the metadata: {why}")

@@ -46,6 +46,7 @@ fn brokers_register_once_and_again() {
         node: N1,
         incarnation: Incarnation(1),
         grpc_address: "elsewhere:1".to_owned(),
+        rack: None,
         kafka: [("INSIDE".to_owned(), "elsewhere:2".to_owned())].into(),
     };
     let command = CoordinatorCommand::RegisterBroker(moved.clone());

@@ -349,7 +349,7 @@ impl World {
         incarnation: Incarnation,
     ) -> Result<CoordinatorReply, CoordinatorError> {
         let grpc_address = format!("host-{node}:9000");
-        let broker = BrokerRecord { node, incarnation, grpc_address, kafka: [].into() };
+        let broker = BrokerRecord { node, incarnation, grpc_address, rack: None, kafka: [].into() };
         self.command(CoordinatorCommand::RegisterBroker(broker))
     }
 

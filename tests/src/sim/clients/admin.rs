@@ -84,6 +84,7 @@ impl Admin {
                 | CoordinatorError::IncarnationMismatch { .. }
                 | CoordinatorError::DiskRemoved { .. }
                 | CoordinatorError::InvalidRemoval { .. }
+                | CoordinatorError::UnknownBroker { .. }
                 | CoordinatorError::InvalidVoters { .. }
                 | CoordinatorError::SchemasChanged
                 | CoordinatorError::SchemaReferenced { .. }

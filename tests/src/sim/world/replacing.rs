@@ -93,6 +93,7 @@ impl World {
                     node,
                     incarnation,
                     grpc_address: format!("10.0.1.{node}:9192"),
+                    rack: None,
                     kafka: [].into(),
                 }));
             }

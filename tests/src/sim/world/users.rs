@@ -184,6 +184,7 @@ impl World {
                     node: node.id,
                     incarnation: node.incarnation,
                     grpc_address: format!("10.0.0.{}:9192", node.id),
+                    rack: None,
                     kafka: [].into(),
                 })
             })

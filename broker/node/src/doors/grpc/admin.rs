@@ -2,12 +2,13 @@
 
 use super::{Broker, errors};
 use raftline_proto::api::{
-    AddPartitionsRequest, AdminReply, AlterTopicRequest, CountVotersRequest, CreateTopicReply,
-    CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply, FinalizeUpgradeRequest,
-    InitProducerReply, MovePartitionRequest, RemoveBrokerRequest, Replicas,
+    AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
+    CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply,
+    FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest, RemoveBrokerRequest, Replicas,
 };
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
+use raftline_shard::coordinator::broker_configs::CORDONED_LOG_DIRS;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
 use std::collections::BTreeMap;
 
@@ -89,6 +90,16 @@ pub(super) async fn count_voters(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     execute(broker, Ok(CoordinatorCommand::CountVoters { wanted: request.wanted }), deadline).await
+}
+
+pub(super) async fn cordon_broker(
+    broker: &Broker,
+    request: CordonBrokerRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let configs = [(CORDONED_LOG_DIRS.name.to_owned(), request.cordoned.then(|| "*".to_owned()))].into();
+    execute(broker, Ok(CoordinatorCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
+        .await
 }
 
 pub(super) async fn alter_topic(

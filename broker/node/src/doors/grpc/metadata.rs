@@ -11,6 +11,7 @@ use raftline_proto::api::{
 };
 use raftline_proto::ids::GroupId;
 use raftline_proto::metadata::PLAINTEXT;
+use raftline_shard::coordinator::broker_configs::is_cordoned;
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
 use raftline_shard::image::TopicImage;
 
@@ -54,6 +55,8 @@ pub(super) async fn metadata(
         alive: record.node == own || alive.contains(&record.node),
         kafka_address: record.kafka.get(PLAINTEXT).or_else(|| record.kafka.values().next()).cloned(),
         kafka_listeners: record.kafka.clone(),
+        rack: record.rack.clone(),
+        cordoned: is_cordoned(&image, record.node),
     });
     MetadataReply {
         applied,

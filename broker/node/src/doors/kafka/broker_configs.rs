@@ -116,6 +116,9 @@ fn given(listener: &ListenerState) -> Vec<Given> {
         let listeners = record.kafka.iter().map(|(name, address)| format!("{name}://{address}"));
         values.push(("advertised.listeners", listeners.collect::<Vec<_>>().join(","), LIST, meaning));
     }
+    if let Some(rack) = image.rack(node) {
+        values.push(("broker.rack", rack.to_owned(), STRING, "The rack or zone that it stands in (--rack)."));
+    }
     let segment = broker.cluster.new_topics().segment_bytes.unwrap_or(DEFAULT_SEGMENT_BYTES);
     let meaning = "The segment.bytes of a new topic that does not say (--default-segment-bytes).";
     values.push(("log.segment.bytes", segment.to_string(), INT, meaning));
@@ -135,8 +138,8 @@ fn built_in(listener: &ListenerState) -> Vec<Given> {
     let fixed = [
         (
             "auto.leader.rebalance.enable",
-            "false",
-            "Leaderships go back to the preferred replicas by hand only.",
+            "true",
+            "Leaderships go back to the preferred replicas, unless --preferred-leader-after-ms is 0.",
         ),
         ("delete.topic.enable", "true", "Topics can be deleted."),
         ("unclean.leader.election.enable", "false", "Only a replica with every committed record leads."),

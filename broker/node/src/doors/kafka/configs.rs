@@ -1,11 +1,11 @@
-//! Configs of topics and brokers: described, and changed for topics.
+//! Configs of topics and brokers: described and changed.
 
 use super::broker_configs::{self, BrokerConfig};
 use super::call::Call;
 use super::errors::{self, OK, Refusal};
 use super::listener::{ListenerState, text};
 use super::metadata;
-use crate::services::topic_configs::ConfigChange;
+use crate::services::configs::{ConfigChange, ConfigOwner};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use raftline_kafka::kafka_protocol::messages::describe_configs_response::{
@@ -17,8 +17,9 @@ use raftline_kafka::kafka_protocol::messages::{
     incremental_alter_configs_response,
 };
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
+use raftline_proto::ids::NodeId;
+use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
-use raftline_shard::image::TopicImage;
 use std::collections::BTreeMap;
 
 /// Answers DescribeConfigs.
@@ -53,7 +54,17 @@ fn described(
         TOPIC => {
             let topic = listener.broker.cluster.find(&resource.resource_name).map_err(errors::no_topic)?;
             let keys = CONFIG_KEYS.iter().filter(|key| asked(key.name));
-            Ok(keys.map(|key| describe_key(key, &topic, synonyms, documentation)).collect())
+            Ok(keys
+                .map(|key| {
+                    describe_key(
+                        key,
+                        (&topic.configs, FROM_TOPIC),
+                        topic.replication(),
+                        synonyms,
+                        documentation,
+                    )
+                })
+                .collect())
         }
         BROKER => {
             let own = metadata::node_id(listener.broker.identity.node());
@@ -63,7 +74,19 @@ fn described(
             }
             // A broker is configured by its own flags and file; these are the ones that Kafka's tools look for.
             let values = broker_configs::all(listener).into_iter().filter(|config| asked(config.name));
-            Ok(values.map(|config| read_only(config, documentation)).collect())
+            let mut told: Vec<_> = values.map(|config| read_only(config, documentation)).collect();
+            if !resource.resource_name.is_empty() {
+                let set =
+                    listener.broker.cluster.configs_set(ConfigOwner::Broker(listener.broker.identity.node()));
+                let keys = BROKER_CONFIG_KEYS.iter().filter(|key| asked(key.name));
+                told.extend(
+                    keys.map(|key| {
+                        describe_key(key, (&set, FROM_RUNNING_BROKER), 1, synonyms, documentation)
+                    }),
+                );
+            }
+            told.sort_by(|one, other| one.name.cmp(&other.name));
+            Ok(told)
         }
         other => Err((ErrorCode::InvalidRequest, format!("resources of type {other} have no configs here"))),
     }
@@ -71,15 +94,15 @@ fn described(
 
 fn describe_key(
     key: &ConfigKey,
-    topic: &TopicImage,
+    (configs, set_by): (&BTreeMap<String, String>, i8),
+    replicas: usize,
     synonyms: bool,
     documentation: bool,
 ) -> DescribeConfigsResourceResult {
-    let (configs, replicas) = (&topic.configs, topic.replication());
     let mut result = DescribeConfigsResourceResult::default()
         .with_name(text(key.name))
         .with_value(Some(text(effective(key, configs, replicas))))
-        .with_config_source(source(key, configs))
+        .with_config_source(if configs.contains_key(key.name) { set_by } else { FROM_DEFAULT })
         .with_config_type(config_type(key.kind))
         .with_documentation(documentation.then(|| text(key.documentation)));
     if synonyms {
@@ -90,7 +113,7 @@ fn describe_key(
                 .with_value(Some(text(value)))
                 .with_source(source)
         };
-        let own = configs.get(key.name).map(|value| synonym(value.clone(), FROM_TOPIC));
+        let own = configs.get(key.name).map(|value| synonym(value.clone(), set_by));
         let default = synonym(key.default_for(configs, replicas), FROM_DEFAULT);
         result.synonyms = own.into_iter().chain([default]).collect();
     }
@@ -135,10 +158,10 @@ pub(super) async fn alter(
         let wanted =
             configs.map(|config| (config.name.to_string(), config.value.map(|value| value.to_string())));
         let done = async {
-            check_kind(resource.resource_type)?;
-            let wanted = wanted.filter(|(name, value)| value.is_some() || is_known(name)).collect();
+            let owner = owner(resource.resource_type, &resource.resource_name)?;
+            let wanted = wanted.filter(|(name, value)| value.is_some() || is_known(owner, name)).collect();
             let cluster = &listener.broker.cluster;
-            let done = cluster.replace_configs(&resource.resource_name, wanted, request.validate_only).await;
+            let done = cluster.replace_configs(owner, wanted, request.validate_only).await;
             done.map_err(errors::no_topic)
         };
         let (error, why) = outcome(done.await);
@@ -182,15 +205,10 @@ pub(super) async fn alter_some(
         let changes: Result<Vec<_>, Refusal> = changes.collect();
         let done = async {
             let mut changes = changes?;
-            let only_resets = changes.iter().all(|(_, change)| *change == ConfigChange::Reset);
-            if resource.resource_type == BROKER && only_resets {
-                // Nothing is ever set there. Kafka's tools take throttles away after each move, asked or not.
-                return Ok(());
-            }
-            check_kind(resource.resource_type)?;
-            changes.retain(|(name, change)| *change != ConfigChange::Reset || is_known(name));
+            let owner = owner(resource.resource_type, &resource.resource_name)?;
+            changes.retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
             let cluster = &listener.broker.cluster;
-            let done = cluster.alter_configs(&resource.resource_name, changes, request.validate_only).await;
+            let done = cluster.alter_configs(owner, changes, request.validate_only).await;
             done.map_err(errors::no_topic)
         };
         let (error, why) = outcome(done.await);
@@ -206,16 +224,20 @@ pub(super) async fn alter_some(
 }
 
 /// As Kafka's brokers do it: what does not exist is reset as it is.
-fn is_known(name: &str) -> bool {
-    ConfigKey::find(name).is_some()
+fn is_known(owner: ConfigOwner<'_>, name: &str) -> bool {
+    matches!(owner, ConfigOwner::Broker(_)) || ConfigKey::find(name).is_some()
 }
 
-fn check_kind(resource_type: i8) -> Result<(), Refusal> {
-    if resource_type == TOPIC {
-        return Ok(());
-    }
-    let why = "only topics' configs can be changed: a broker takes its own from its flags and its file";
-    Err((ErrorCode::InvalidRequest, why.into()))
+fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, Refusal> {
+    let owner = match resource_type {
+        TOPIC => Ok(ConfigOwner::Topic(name)),
+        BROKER => name
+            .parse()
+            .map(|node| ConfigOwner::Broker(NodeId(node)))
+            .or(Err("name one broker by its number: there are no configs for all of them together")),
+        _ => Err("only the configs of topics and brokers can be changed"),
+    };
+    owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))
 }
 
 fn outcome(done: Result<(), Refusal>) -> (i16, Option<StrBytes>) {
@@ -231,6 +253,7 @@ const BROKER: i8 = 4;
 
 // Where a value comes from.
 const FROM_TOPIC: i8 = 1;
+const FROM_RUNNING_BROKER: i8 = 2;
 const FROM_BROKER: i8 = 4;
 const FROM_DEFAULT: i8 = 5;
 

@@ -75,6 +75,7 @@ pub(super) async fn metadata(
             .with_node_id(BrokerId(endpoint.id))
             .with_host(endpoint.host)
             .with_port(endpoint.port)
+            .with_rack(endpoint.rack)
     });
     if of_topics {
         // Of missing ones, too, as Kafka does: kafka-python 2 cannot read "not known" there.
@@ -113,6 +114,7 @@ pub(super) async fn describe_cluster(
             .with_broker_id(BrokerId(endpoint.id))
             .with_host(endpoint.host)
             .with_port(endpoint.port)
+            .with_rack(endpoint.rack)
             .with_is_fenced(is_fenced);
         (!is_fenced || request.include_fenced_brokers).then_some(broker)
     });
@@ -282,7 +284,7 @@ fn registered_endpoints(listener: &ListenerState) -> impl Iterator<Item = (NodeI
                 id: node_id(record.node),
                 host: text(host.trim_start_matches('[').trim_end_matches(']')),
                 port: port.parse::<u16>().ok()?.into(),
-                rack: None,
+                rack: record.rack.clone().map(text),
             };
             Some((record.node, endpoint))
         })

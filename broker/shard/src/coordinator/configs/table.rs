@@ -2,7 +2,7 @@
 
 use super::ConfigDefault::{ReplicasAwaited, Value};
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Text};
-use super::Values::{AnyOf, Fraction, Only, Whole, Words};
+use super::Values::{AnyOf, Fraction, Free, Only, Whole, Words};
 use super::{ConfigDefault, ConfigKey, ConfigKind, Values};
 use raftline_proto::limits::{BATCH_BYTES_MAX, TOPIC_CONFIGS_MAX, VOTERS_MAX};
 
@@ -264,12 +264,12 @@ pub const CONFIG_KEYS: [ConfigKey; 38] = [
         Whole { min: 0, max: i64::MAX },
         "After how many milliseconds the log is synced at the latest. Every write is followed by a sync at once, which keeps any value.",
     ),
-    only(
+    key(
         "follower.replication.throttled.replicas",
         List,
-        "",
-        "replication is not throttled",
-        "Replicas whose replication is throttled on their followers: none.",
+        Value(""),
+        Free("PARTITION:BROKER pairs, or *"),
+        "Kept, without effect: replication is not throttled.",
     ),
     key(
         "index.interval.bytes",
@@ -278,12 +278,12 @@ pub const CONFIG_KEYS: [ConfigKey; 38] = [
         Whole { min: 0, max: i32::MAX as i64 },
         "Kept, without effect: the index has a point each 16 KiB.",
     ),
-    only(
+    key(
         "leader.replication.throttled.replicas",
         List,
-        "",
-        "replication is not throttled",
-        "Replicas whose replication is throttled on their leaders: none.",
+        Value(""),
+        Free("PARTITION:BROKER pairs, or *"),
+        "Kept, without effect: replication is not throttled.",
     ),
     only(
         "local.retention.bytes",

@@ -80,7 +80,6 @@ fn wrong_values_are_named() {
             "true",
             "only a replica with every committed record can lead; it must be false",
         ),
-        ("leader.replication.throttled.replicas", "0:1", "replication is not throttled; it must be empty"),
         ("segment.index.bytes", "3", "out of range; it must be from 4 to 2147483647"),
         ("compression.zstd.level", "23", "out of range; it must be from -131072 to 22"),
         ("remote.log.copy.disable", "true", "there is no remote storage; it must be false"),

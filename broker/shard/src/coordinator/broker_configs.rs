@@ -1,0 +1,80 @@
+//! What can be set for a broker while the cluster runs, under Kafka's names. All else comes from its flags and its file.
+
+use super::configs::{ConfigDefault, ConfigKey, ConfigKind, Values, invalid};
+use super::levels::raise_first;
+use super::plan::{Plan, at_most};
+use crate::image::MetadataImage;
+use crate::limits::MOVES_LEVEL;
+use crate::types::{ConfigFault, CoordinatorError, CoordinatorReply};
+use alloc::collections::BTreeMap;
+use alloc::format;
+use alloc::string::String;
+use raftline_proto::ids::NodeId;
+use raftline_proto::limits::TEXT_BYTES_MAX;
+use raftline_proto::metadata::MetadataRecord;
+
+/// KIP-1066. A broker has one data directory, so whatever is named here cordons all of it.
+pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
+    name: "cordoned.log.dirs",
+    kind: ConfigKind::List,
+    default: ConfigDefault::Value(""),
+    values: Values::Free("*, the broker's data directory, or empty"),
+    documentation: "The broker's data directory, or *: it gets no new replicas, and keeps those that it has.",
+};
+
+/// Ascending by name.
+pub const BROKER_CONFIG_KEYS: [ConfigKey; 4] = [
+    CORDONED_LOG_DIRS,
+    throttle("follower.replication.throttled.rate"),
+    throttle("leader.replication.throttled.rate"),
+    throttle("replica.alter.log.dirs.io.max.bytes.per.second"),
+];
+
+const fn throttle(name: &'static str) -> ConfigKey {
+    ConfigKey {
+        name,
+        kind: ConfigKind::Long,
+        default: ConfigDefault::Value("9223372036854775807"),
+        values: Values::Whole { min: 0, max: i64::MAX },
+        documentation: "Kept, without effect: replication is not throttled.",
+    }
+}
+
+/// Whether new replicas are kept from the broker. Those that it had and lost come back all the same.
+#[must_use]
+pub fn is_cordoned(image: &MetadataImage, node: NodeId) -> bool {
+    let directories = image.broker_configs.get(&node).and_then(|configs| configs.get(CORDONED_LOG_DIRS.name));
+    directories.is_some_and(|directories| !directories.trim().is_empty())
+}
+
+/// Resetting what is not set is always taken: Kafka's tools do so after each reassignment.
+pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<String, Option<String>>) -> Plan {
+    if !image.brokers.contains_key(&node) {
+        return Err(CoordinatorError::UnknownBroker { node });
+    }
+    let before = image.broker_configs.get(&node).cloned().unwrap_or_default();
+    let mut configs = before.clone();
+    for (name, value) in changes {
+        let Some(value) = value else {
+            configs.remove(name);
+            continue;
+        };
+        at_most("bytes of a config's value", value.len(), TEXT_BYTES_MAX)?;
+        check(name, value, image.feature_level)
+            .map_err(|why| invalid(name, value, ConfigFault::Value(why)))?;
+        configs.insert(name.clone(), value.clone());
+    }
+    let record = (configs != before).then_some(MetadataRecord::BrokerConfigured { node, configs });
+    Ok((record.into_iter().collect(), CoordinatorReply::Done))
+}
+
+fn check(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
+    if feature_level < MOVES_LEVEL {
+        return Err(raise_first(MOVES_LEVEL, feature_level));
+    }
+    let Some(key) = BROKER_CONFIG_KEYS.iter().find(|key| key.name == name) else {
+        let names = BROKER_CONFIG_KEYS.map(|key| key.name).join(", ");
+        return Err(format!("a broker takes its configs from its flags and its file, but for {names}"));
+    };
+    key.check(value)
+}
