@@ -107,8 +107,7 @@ impl World {
             return;
         };
         let Some(log) = unit.executor.log(group) else { return };
-        let bytes = header_bytes(log)
-            + held(log).unwrap_or_default().iter().map(|held| held.header.entry_bytes()).sum::<u64>();
+        let bytes = log.bytes();
         let left = log.next_offset().since(log.start().1);
         self.judge.fact(&Fact::FinalBytes { life, group, bytes, unsettled_bytes_max });
         // A broker alone never trusts a clock again that jumped.
