@@ -12,7 +12,7 @@ use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId
 use raftline_proto::producers::SEQUENCE_MAX;
 use raftline_raft::types::Message;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{Durability, RequestId};
+use raftline_shard::types::{Durability, RequestId, ServedBy};
 
 /// One life of a node: a restart makes another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -239,6 +239,8 @@ pub enum Fact<'a> {
     },
     /// A consumer was answered.
     Served {
+        /// Who was allowed to answer.
+        served_by: ServedBy,
         /// By whom.
         life: Life,
         group: GroupId,

@@ -115,10 +115,12 @@ pub enum Mark {
     DiskReplaced,
     /// A rotten replica made way for a new one.
     RotReplaced,
+    /// A consumer got records from a replica that does not lead.
+    FollowerServed,
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 55] = [
+pub const ALL: [Mark; 56] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -174,6 +176,7 @@ pub const ALL: [Mark; 55] = [
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::RotReplaced,
+    Mark::FollowerServed,
 ];
 
 /// How often each mark was hit.

@@ -12,7 +12,7 @@ use raftline_raft::types::Role;
 use raftline_shard::image::Topics;
 use raftline_shard::types::{
     Durability, Event, FetchRequest, OffsetQuery, ProduceError, ProduceRequest, ReplicaDescription, Reply,
-    RequestId, SnapshotWrite,
+    RequestId, ServedBy, SnapshotWrite,
 };
 use std::collections::BTreeMap;
 
@@ -37,7 +37,15 @@ pub fn event(
             let (bytes_min, bytes_max) = (0, limits::GROUP_LOAD_BYTES);
             let deadline = Monotonic::ZERO;
             Box::new(move |request| {
-                Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline })
+                Event::Fetch(FetchRequest {
+                    request,
+                    group,
+                    from,
+                    bytes_min,
+                    bytes_max,
+                    deadline,
+                    served_by: ServedBy::Leader,
+                })
             })
         }
         LogQuestion::Snapshot { part } => {

@@ -1,11 +1,13 @@
 //! Reading several partitions for one request: what is there, or a wait until there is enough of it over all of them.
 
+use super::broker::Broker;
 use super::partitions::{Fetch, Partitions, fetched};
 use crate::engine::handle::{Busy, ReplySink};
 use crate::engine::payload::{FetchedBatches, OutReply};
-use raftline_proto::ids::{GroupId, Offset};
+use raftline_proto::ids::{GroupId, NodeId, Offset};
+use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
-use raftline_shard::types::{FetchError, RequestId};
+use raftline_shard::types::{FetchError, RequestId, ServedBy};
 use std::collections::BTreeMap;
 use tokio::sync::mpsc;
 
@@ -15,8 +17,36 @@ pub(crate) struct PartitionFetch {
     pub(crate) group: GroupId,
     pub(crate) from: Offset,
     pub(crate) bytes_max: u64,
+    pub(crate) route: ReadRoute,
     /// What was read; `None` before that.
     pub(crate) found: Option<Result<FetchedBatches, FetchError>>,
+}
+
+/// Where a consumer is to read a partition (KIP-392).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadRoute {
+    Here(ServedBy),
+    /// From this follower, which is in its rack. The leader checks the offset, and gives no records.
+    Follower(NodeId),
+}
+
+impl Broker {
+    /// For a consumer in this rack; empty if it names none. Only replicas that are in sync are read from.
+    pub(crate) fn read_route(&self, record: &PartitionRecord, rack: &str) -> ReadRoute {
+        let from_leader = ReadRoute::Here(ServedBy::Leader);
+        if rack.is_empty() {
+            return from_leader;
+        }
+        let (own, image) = (self.identity.node(), self.view.image());
+        let leader = self.view.leader(record.group).and_then(|known| known.leader);
+        let mut near = self.outlook().replicas(&self.view, record, leader).in_sync;
+        near.retain(|node| image.rack(*node) == Some(rack));
+        match near.first() {
+            _ if near.contains(&own) => ReadRoute::Here(ServedBy::AnyReplica),
+            Some(follower) if leader == Some(own) => ReadRoute::Follower(*follower),
+            _ => from_leader,
+        }
+    }
 }
 
 /// What a request wants of all its partitions together.
@@ -36,7 +66,7 @@ impl PartitionFetch {
     }
 
     fn is_refused(&self) -> bool {
-        matches!(self.found, Some(Err(_)))
+        matches!(self.found, Some(Err(_))) || matches!(self.route, ReadRoute::Follower(_))
     }
 }
 
@@ -45,7 +75,10 @@ impl Partitions {
     pub(crate) async fn fetch_all(&self, reads: &mut [&mut PartitionFetch], enough: Enough) {
         self.read_all(reads, enough).await;
         for read in reads {
-            if let Some(Ok(found)) = &read.found {
+            if let Some(Ok(found)) = &mut read.found {
+                if matches!(read.route, ReadRoute::Follower(_)) {
+                    found.batches.clear();
+                }
                 self.note_sent(read.group, found);
             }
         }
@@ -113,8 +146,12 @@ impl<'a> Asking<'a> {
             Some(deadline) => (read.bytes() + 1, deadline),
         };
         let sink = ReplySink::Stream { replies: self.replies.clone(), tag };
-        let &PartitionFetch { group, from, bytes_max, .. } = read;
-        let fetch = Fetch { group, from, bytes_min, bytes_max, deadline };
+        let (served_by, bytes_max) = match read.route {
+            ReadRoute::Here(served_by) => (served_by, read.bytes_max),
+            ReadRoute::Follower(_) => (ServedBy::Leader, 1),
+        };
+        let &PartitionFetch { group, from, .. } = read;
+        let fetch = Fetch { group, from, bytes_min, bytes_max, deadline, served_by };
         match self.partitions.begin_fetch(fetch, sink) {
             Ok(request) => {
                 self.out.insert(tag, (group, request));

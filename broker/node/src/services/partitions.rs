@@ -16,7 +16,7 @@ use raftline_shard::coordinator::internal::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{
     DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery, ProduceError,
-    ProduceRequest, Produced, Reply, RequestId,
+    ProduceRequest, Produced, Reply, RequestId, ServedBy,
 };
 
 /// The way to the partitions.
@@ -71,6 +71,7 @@ pub(crate) struct Fetch {
     pub(crate) bytes_min: u64,
     pub(crate) bytes_max: u64,
     pub(crate) deadline: Monotonic,
+    pub(crate) served_by: ServedBy,
 }
 
 /// What an offset was asked by has led to.
@@ -271,8 +272,8 @@ impl Partitions {
 }
 
 fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
-    let Fetch { group, from, bytes_min, bytes_max, deadline } = fetch;
-    Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline })
+    let Fetch { group, from, bytes_min, bytes_max, deadline, served_by } = fetch;
+    Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline, served_by })
 }
 
 /// What became of an append.

@@ -9,7 +9,7 @@ use crate::group::context::Context;
 use crate::group::status::RaftStatus;
 use crate::group::tail::Tail;
 use crate::limits::{FETCH_BYTES_MAX, PARKED_FETCHES_MAX};
-use crate::types::{Effect, EmptyFetch, FetchError, FetchRequest, LogRead, Reply, RequestId};
+use crate::types::{Effect, EmptyFetch, FetchError, FetchRequest, LogRead, Reply, RequestId, ServedBy};
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use raftline_proto::ids::Offset;
@@ -118,7 +118,11 @@ impl Partition {
         match context.served() {
             Ok((status, tail, effects)) => {
                 let grown = tail.high_watermark() > up_to;
-                if !status.leads() || grown || policy == WaitPolicy::Answer || bytes >= want.bytes_min {
+                if !may_serve(&want, &status, tail)
+                    || grown
+                    || policy == WaitPolicy::Answer
+                    || bytes >= want.bytes_min
+                {
                     self.serve(want, policy, &status, tail, effects);
                 } else {
                     self.park_fetch(want, want.bytes_min - bytes, effects);
@@ -138,7 +142,7 @@ impl Partition {
         effects: &mut Vec<Effect<P>>,
     ) {
         let reply = |reply| Effect::Reply { request: want.request, reply: Reply::Fetched(reply) };
-        if !status.leads() {
+        if !may_serve(&want, status, tail) {
             effects.push(reply(Err(status.not_leader_fetch())));
             return;
         }
@@ -178,9 +182,7 @@ impl Partition {
     /// Serves those for which enough was committed.
     pub fn wake_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Ok((status, tail, effects)) = context.served() else { return };
-        while status.leads()
-            && let Some(want) = self.fetches.take_enough(self.committed_bytes)
-        {
+        while let Some(want) = self.fetches.take_enough(self.committed_bytes) {
             self.serve(want, WaitPolicy::Wait, &status, tail, effects);
         }
     }
@@ -224,6 +226,16 @@ impl Partition {
             effects.push(Effect::Reply { request: want.request, reply });
         }
     }
+}
+
+/// A follower never calls an offset out of range: it may lack what the leader has, and the consumer would lose its place.
+fn may_serve(want: &FetchRequest, status: &RaftStatus<'_>, tail: &Tail) -> bool {
+    let is_within = (tail.start_offset()..=tail.end_offset()).contains(&want.from);
+    if status.leads() {
+        // One that has waited here since before the election was not put to the leader's questions.
+        return want.served_by == ServedBy::Leader || status.knows_commit();
+    }
+    want.served_by == ServedBy::AnyReplica && status.leader().is_some() && is_within
 }
 
 fn read<P>(want: FetchRequest, up_to: Offset, force: bool, start_offset: Offset) -> Effect<P> {

@@ -80,6 +80,15 @@ pub struct FetchRequest {
     pub bytes_max: u64,
     /// Answer with what there is by then, be it nothing.
     pub deadline: Monotonic,
+    pub served_by: ServedBy,
+}
+
+/// Which replicas may answer a fetch. Each serves only what it knows to be committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ServedBy {
+    Leader,
+    /// A follower too, while it has a leader and the offset is within its log (KIP-392). Its high watermark may be behind the leader's.
+    AnyReplica,
 }
 
 /// Records that are to be read from the log for a fetch.

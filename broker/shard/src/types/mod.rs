@@ -13,7 +13,7 @@ mod storage;
 pub use client::{
     DeleteError, DeleteUpTo, Durability, EmptyFetch, FetchError, FetchRequest, FindBy, FollowerDescription,
     LogRead, OffsetQuery, ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId,
-    SnapshotWrite,
+    ServedBy, SnapshotWrite,
 };
 pub use condition::Condition;
 pub use coordinator::{

@@ -13,7 +13,7 @@ use raftline_shard::config::{Joined, Timings, TopicDefaults};
 use raftline_shard::pulse::Sign;
 use raftline_shard::types::{
     CoordinatorCommand, CoordinatorError, CoordinatorReply, Durability, Event, FetchError, FetchRequest,
-    ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId, ShardAlarm,
+    ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId, ServedBy, ShardAlarm,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -481,7 +481,15 @@ impl World {
         let deadline = self.deadline(wait);
         let (from, bytes_max) = (Offset(from), 1 << 20);
         self.ask(node, |request| {
-            Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline })
+            Event::Fetch(FetchRequest {
+                request,
+                group,
+                from,
+                bytes_min,
+                bytes_max,
+                deadline,
+                served_by: ServedBy::Leader,
+            })
         })
     }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use raftline_proto::ids::{GroupId, Offset, Term};
+use raftline_shard::types::ServedBy;
 
 use super::{Check, Ledger};
 use crate::sim::facts::{Answered, Fact, Life, Queried};
@@ -50,7 +51,7 @@ impl Check for Told {
                 self.elected.insert((*life, *group), ledger.next_offset(*group));
                 Ok(())
             }
-            Fact::Served { life, group, high_watermark, .. } => {
+            Fact::Served { life, group, high_watermark, served_by: ServedBy::Leader, .. } => {
                 let least = self.elected.get(&(*life, *group)).copied().unwrap_or_default();
                 if *high_watermark < least {
                     return Err(format!(
@@ -116,7 +117,14 @@ mod tests {
 
     fn served(high_watermark: u64) -> Fact<'static> {
         let high_watermark = Offset(high_watermark);
-        Fact::Served { life: life(2), group: GROUP, from: Offset(0), high_watermark, batches: &[] }
+        Fact::Served {
+            life: life(2),
+            group: GROUP,
+            from: Offset(0),
+            high_watermark,
+            batches: &[],
+            served_by: ServedBy::Leader,
+        }
     }
 
     fn deleted(start: u64) -> Fact<'static> {

@@ -27,7 +27,7 @@ impl Check for HighWatermark {
                 self.seen.retain(|(life, known), _| (life.node, *known) != (*node, *group));
                 Ok(())
             }
-            Fact::Served { life, group, from, high_watermark, batches } => {
+            Fact::Served { life, group, from, high_watermark, batches, .. } => {
                 self.within(*life, *group, *high_watermark, ledger)?;
                 served(*life, *group, *from, *high_watermark, batches, ledger)
             }
@@ -126,7 +126,14 @@ mod tests {
 
     fn served(from: u64, high_watermark: u64, batches: &[ServedBatch]) -> Fact<'_> {
         let (from, high_watermark) = (Offset(from), Offset(high_watermark));
-        Fact::Served { life: life(1), group: GROUP, from, high_watermark, batches }
+        Fact::Served {
+            life: life(1),
+            group: GROUP,
+            from,
+            high_watermark,
+            batches,
+            served_by: raftline_shard::types::ServedBy::Leader,
+        }
     }
 
     fn log() -> [Digest; 4] {

@@ -11,6 +11,7 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::types::{FetchError, OffsetQuery, Reply};
 
 use super::{Around, Ask, Call, Wishes};
+use crate::sim::random::Odds;
 
 /// A consumer of one partition.
 #[derive(Debug)]
@@ -111,6 +112,9 @@ impl Consumer {
             bytes_max,
             wait: around.rng.span(Duration::ZERO, WAIT),
         };
+        // As a leader would send it to a follower in its rack.
+        let to = if around.rng.hit(Odds::percent(10)) { around.node_or_any(None) } else { to };
+        self.under_way = Some(FetchUnderWay { tag: self.next_tag, since: around.now, to });
         wishes.calls.push(Call { tag: self.next_tag, to, ask });
     }
 
@@ -134,6 +138,9 @@ impl Consumer {
                 self.validated = Some(to);
                 self.validate(found.map_or(start, |(_, end)| end), wishes);
             }
+            // A follower sends it back to the leader that it has.
+            Some(OutReply::Shard(Reply::Fetched(Err(error))))
+                if self.leader != Some(to) && !matches!(error, FetchError::OffsetOutOfRange { .. }) => {}
             Some(OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error)))) => {
                 self.validated = None;
                 self.refused(&error, wishes);

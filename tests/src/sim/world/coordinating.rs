@@ -293,7 +293,9 @@ impl World {
                 let (group, durability) = (produce.group, produce.durability);
                 Asked::Produce { group, content, info: produce.batch, durability }
             }
-            Event::Fetch(FetchRequest { group, from, .. }) => Asked::Fetch { group: *group, from: *from },
+            Event::Fetch(FetchRequest { group, from, served_by, .. }) => {
+                Asked::Fetch { group: *group, from: *from, served_by: *served_by }
+            }
             _ => Asked::Other,
         }
     }

@@ -1,17 +1,21 @@
 //! Requests that nodes hold, and who waits for their answers.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use raftline_machines::consumer_groups::types::GroupRequest;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
-use raftline_shard::types::{Durability, OffsetQuery, RequestId};
+use raftline_shard::types::{Durability, OffsetQuery, RequestId, ServedBy};
 
 use super::users::Way;
-use super::watch::{content_of, records};
+use super::watch::{content_of, records, served};
 use super::{Step, World};
 use crate::sim::clients::Response;
 use crate::sim::facts::{Fact, Life, RecordFact};
+use crate::sim::marks::Mark;
+use crate::sim::trace::{Place, mix};
 
 /// A request that a node holds.
 pub(super) struct Pending {
@@ -32,7 +36,7 @@ pub(super) enum Asker {
 /// What the checkers need to know of a request.
 pub(super) enum Asked {
     Produce { group: GroupId, content: u64, info: BatchInfo, durability: Durability },
-    Fetch { group: GroupId, from: raftline_proto::ids::Offset },
+    Fetch { group: GroupId, from: raftline_proto::ids::Offset, served_by: ServedBy },
     Delete { group: GroupId },
     Offset { group: GroupId, query: OffsetQuery },
     Other,
@@ -66,6 +70,36 @@ impl World {
         }
         self.users.first_asked.entry(content).or_insert(to);
         content
+    }
+
+    pub(super) fn judge_fetch(
+        &mut self,
+        life: Life,
+        group: GroupId,
+        (from, served_by): (raftline_proto::ids::Offset, ServedBy),
+        fetched: &raftline_broker::engine::payload::FetchedBatches,
+        since: Monotonic,
+    ) {
+        let batches = match served(fetched) {
+            Ok(batches) => batches,
+            Err(reason) => {
+                self.judge.fact(&Fact::Failed { life, group, reason: &reason });
+                return;
+            }
+        };
+        let records: u64 = batches.iter().map(|batch| u64::from(batch.record_count)).sum();
+        self.counts.served += records;
+        if self.heap.now().since(since) > Duration::from_millis(2) {
+            self.mark(Mark::FetchParked);
+        }
+        if self.views.get(&(life.node, group)).is_some_and(|view| !view.leads) {
+            self.mark(Mark::FollowerServed);
+        }
+        let high_watermark = fetched.high_watermark;
+        self.trace(Place::at(life.node, group), "served", mix(from.0) ^ records, || {
+            format!("{records} records from {from}, high watermark {high_watermark}")
+        });
+        self.judge.fact(&Fact::Served { life, group, from, high_watermark, batches: &batches, served_by });
     }
 
     /// A client is answered, after all that it was answered before; `None`: its connection broke.

@@ -14,12 +14,11 @@ use raftline_shard::coordinator::internal::GROUPS;
 use raftline_shard::image::{MetadataImage, Schemas, TopicImage};
 use raftline_shard::types::{
     CoordinatorCommand, CoordinatorReply, Durability, Event, FetchError, FetchRequest, ProduceError,
-    ProduceRequest, Reply, RequestId,
+    ProduceRequest, Reply, RequestId, ServedBy,
 };
 
 use super::coordinating::Brought;
 use super::requests::{Asked, Asker, GroupCommit, Pending, committed_by};
-use super::watch::served;
 use super::{Step, World};
 use crate::sim::clients::admin::Admin;
 use crate::sim::clients::consumer::{Consumer, Lasting};
@@ -36,7 +35,7 @@ use crate::sim::facts::{Fact, Life};
 use crate::sim::marks::Mark;
 use crate::sim::plan::{Fault, Load, Plan};
 use crate::sim::random::Random;
-use crate::sim::trace::{Place, mix};
+use crate::sim::trace::Place;
 
 /// The client that brings the nodes' reports to the coordinator, and in whose name the world itself asks.
 pub(super) const REPORTER: usize = 1;
@@ -406,9 +405,19 @@ impl World {
             }
             Ask::Fetch { group, from, bytes_min, bytes_max, wait } => {
                 let deadline = clocks.monotonic + wait;
-                let event =
-                    Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline });
-                (self.shard_of(group), Asked::Fetch { group, from }, event)
+                // Every other consumer goes on reading from a replica that does not lead, or not any more.
+                let served_by =
+                    if client.is_multiple_of(2) { ServedBy::AnyReplica } else { ServedBy::Leader };
+                let event = Event::Fetch(FetchRequest {
+                    request,
+                    group,
+                    from,
+                    bytes_min,
+                    bytes_max,
+                    deadline,
+                    served_by,
+                });
+                (self.shard_of(group), Asked::Fetch { group, from, served_by }, event)
             }
             Ask::Offset { group, query } => {
                 self.ask_offset(request, group, query);
@@ -502,7 +511,7 @@ impl World {
                 self.judge.fact(&Fact::Deleted { group, start_offset });
             }
             (
-                Asked::Fetch { group, from },
+                Asked::Fetch { group, from, .. },
                 OutReply::Shard(Reply::Fetched(Err(FetchError::OffsetOutOfRange { start_offset, .. }))),
             ) if start_offset > from => {
                 let (group, start_offset) = (*group, *start_offset);
@@ -520,12 +529,19 @@ impl World {
                 let (group, query) = (*group, *query);
                 self.judge_offset(life, (request, pending.since), group, query, &reply);
             }
-            (Asked::Fetch { group, from }, OutReply::Shard(Reply::Fetched(Ok(empty)))) => {
+            (Asked::Fetch { group, from, served_by }, OutReply::Shard(Reply::Fetched(Ok(empty)))) => {
                 let (group, from, high_watermark) = (*group, *from, empty.high_watermark);
-                self.judge.fact(&Fact::Served { life, group, from, high_watermark, batches: &[] });
+                self.judge.fact(&Fact::Served {
+                    life,
+                    group,
+                    from,
+                    high_watermark,
+                    batches: &[],
+                    served_by: *served_by,
+                });
             }
-            (Asked::Fetch { group, from }, OutReply::Fetched(fetched)) => {
-                self.judge_fetch(life, *group, *from, fetched, pending.since);
+            (Asked::Fetch { group, from, served_by }, OutReply::Fetched(fetched)) => {
+                self.judge_fetch(life, *group, (*from, *served_by), fetched, pending.since);
             }
             _ => {}
         }
@@ -540,33 +556,6 @@ impl World {
                 self.heap.push(at, Step::Bring { life, group, number, brought });
             }
         }
-    }
-
-    fn judge_fetch(
-        &mut self,
-        life: Life,
-        group: GroupId,
-        from: raftline_proto::ids::Offset,
-        fetched: &raftline_broker::engine::payload::FetchedBatches,
-        since: Monotonic,
-    ) {
-        let batches = match served(fetched) {
-            Ok(batches) => batches,
-            Err(reason) => {
-                self.judge.fact(&Fact::Failed { life, group, reason: &reason });
-                return;
-            }
-        };
-        let records: u64 = batches.iter().map(|batch| u64::from(batch.record_count)).sum();
-        self.counts.served += records;
-        if self.heap.now().since(since) > Duration::from_millis(2) {
-            self.mark(Mark::FetchParked);
-        }
-        let high_watermark = fetched.high_watermark;
-        self.trace(Place::at(life.node, group), "served", mix(from.0) ^ records, || {
-            format!("{records} records from {from}, high watermark {high_watermark}")
-        });
-        self.judge.fact(&Fact::Served { life, group, from, high_watermark, batches: &batches });
     }
 
     /// An operator asks a node to hand a partition's leadership over.

@@ -13,7 +13,7 @@ use raftline_proto::api::{Error, ErrorCode, FetchReply, FetchRequest, ListOffset
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::time::Timestamp;
-use raftline_shard::types::OffsetQuery;
+use raftline_shard::types::{OffsetQuery, ServedBy};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -146,7 +146,14 @@ async fn read(
     resolved: ResolvedFetch,
 ) -> Result<FetchedBatches, Error> {
     let ResolvedFetch { group, from, bytes_min, bytes_max, wait } = resolved;
-    let fetch = Fetch { group, from, bytes_min, bytes_max, deadline: broker.clock.after(wait) };
+    let fetch = Fetch {
+        group,
+        from,
+        bytes_min,
+        bytes_max,
+        deadline: broker.clock.after(wait),
+        served_by: ServedBy::Leader,
+    };
     let found = tokio::select! {
         found = broker.partitions.fetch(fetch) => found,
         // Else a long poll would hold up the stop.

@@ -5,7 +5,7 @@ use super::listener::ListenerState;
 use super::sessions::{self, FetchedPartition, SessionAnswer, TopicKey};
 use super::{errors, metadata};
 use crate::limits;
-use crate::services::fetches::{Enough, PartitionFetch};
+use crate::services::fetches::{Enough, PartitionFetch, ReadRoute};
 use crate::services::partitions::NotHere;
 use bytes::Bytes;
 use raftline_kafka::error::ErrorCode;
@@ -41,11 +41,11 @@ async fn decide(
             return Ok(encode(listener, call, told));
         }
     };
-    let FetchRequest { wait_ms_max, bytes_min, bytes_max, isolation, .. } = request;
+    let FetchRequest { wait_ms_max, bytes_min, bytes_max, isolation, rack_id, .. } = request;
     let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
     let wait = Duration::from_millis(bytes(wait_ms_max)).min(limits::FETCH_WAIT_MAX);
     let bytes_max = bytes(bytes_max).min(limits::KAFKA_FETCH_BYTES_MAX);
-    let (topics, mut reads) = reads(listener, version, partitions, bytes_max);
+    let (topics, mut reads) = reads(listener, version, partitions, bytes_max, &rack_id);
     // Whoever is refused a partition is to hear of it at once.
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
     let deadline = waits.then(|| listener.broker.clock.after(wait));
@@ -73,6 +73,7 @@ fn reads(
     version: i16,
     partitions: Vec<sessions::Wanted>,
     bytes_max: u64,
+    rack: &str,
 ) -> (Vec<TopicKey>, Vec<PartitionRead>) {
     let image = listener.broker.view.image();
     let mut last: Option<(TopicKey, Option<Arc<TopicImage>>)> = None;
@@ -88,7 +89,7 @@ fn reads(
                 known
             }
         };
-        (topic, PartitionRead::new(listener, version, (partition, bytes_max), known.as_deref()))
+        (topic, PartitionRead::new(listener, version, (partition, bytes_max, rack), known.as_deref()))
     });
     reads.unzip()
 }
@@ -132,7 +133,7 @@ impl PartitionRead {
     fn new(
         listener: &ListenerState,
         version: i16,
-        (wanted, bytes_max): (FetchPartition, u64),
+        (wanted, bytes_max, rack): (FetchPartition, u64, &str),
         topic: Option<&TopicImage>,
     ) -> Self {
         let Some(topic) = topic else {
@@ -141,7 +142,7 @@ impl PartitionRead {
             return Self { wanted, record: None, fetch: Err(error) };
         };
         let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
-            Ok(record) => (Some(record), Self::begin(listener, record, (wanted, bytes_max))),
+            Ok(record) => (Some(record), Self::begin(listener, record, (wanted, bytes_max, rack))),
             Err(NotHere::Elsewhere(record)) => (Some(record), Err(ErrorCode::NotLeaderOrFollower)),
             Err(NotHere::Unknown) => (None, Err(ErrorCode::UnknownTopicOrPartition)),
         };
@@ -151,13 +152,14 @@ impl PartitionRead {
     fn begin(
         listener: &ListenerState,
         record: &PartitionRecord,
-        (wanted, bytes_max): (FetchPartition, u64),
+        (wanted, bytes_max, rack): (FetchPartition, u64, &str),
     ) -> Result<PartitionFetch, ErrorCode> {
         metadata::check_epoch(listener, record, wanted.current_leader_epoch)?;
         Ok(PartitionFetch {
             group: record.group,
             from: wanted.fetch_offset.ok_or(ErrorCode::OffsetOutOfRange)?,
             bytes_max: u64::try_from(wanted.bytes_max).unwrap_or(0).min(bytes_max).max(1),
+            route: listener.broker.read_route(record, rack),
             found: None,
         })
     }
@@ -169,6 +171,10 @@ impl PartitionRead {
         budget: &mut AnswerBytes,
     ) -> FetchPartitionAnswer {
         let index = self.wanted.index;
+        let preferred_read_replica = match self.fetch {
+            Ok(PartitionFetch { route: ReadRoute::Follower(node), .. }) => Some(metadata::node_id(node)),
+            _ => None,
+        };
         let found = self.fetch.and_then(|fetch| match fetch.found {
             Some(found) => found.map_err(|found| errors::fetch(&found)),
             // The broker is stopping: another will lead.
@@ -180,6 +186,7 @@ impl PartitionRead {
                 last_stable_offset: Some(found.high_watermark),
                 log_start_offset: Some(found.start_offset),
                 aborted_transactions: (isolation == Isolation::ReadCommitted).then(Vec::new),
+                preferred_read_replica,
                 records: budget.take(found.batches),
                 ..FetchPartitionAnswer::of_error(index, ErrorCode::None)
             },

@@ -130,7 +130,8 @@ impl Session {
         let offsets = Offsets { high_watermark: answer.high_watermark, log_start: answer.log_start_offset };
         let is_error = answer.error != ErrorCode::None;
         let has_records = answer.records.iter().any(|records| !records.is_empty());
-        let must_tell = is_error || has_records || known.told != Some(offsets);
+        let is_sent_on = answer.preferred_read_replica.is_some();
+        let must_tell = is_error || is_sent_on || has_records || known.told != Some(offsets);
         // Once the error is over, that is news.
         known.told = (!is_error).then_some(offsets);
         if has_records && let Some(known) = self.partitions.remove(place) {

@@ -6,7 +6,7 @@ use crate::engine::payload::{PeerBody, PeerMessage};
 use bytes::{Bytes, BytesMut};
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{CoordinatorCommand, FetchRequest, LogRead, OpenedGroup, ShardAlarm};
+use raftline_shard::types::{CoordinatorCommand, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm};
 use std::sync::Arc;
 
 /// The group that most tests are about.
@@ -293,7 +293,15 @@ pub fn replicate_effect((from, up_to): (Index, Index), bytes_max: u64, term: Ter
 
 pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Effect<Payload> {
     let (request, deadline, from) = (RequestId(1), Monotonic::ZERO, Offset(from));
-    let fetch = FetchRequest { request, group: GROUP, from, bytes_min, bytes_max, deadline };
+    let fetch = FetchRequest {
+        request,
+        group: GROUP,
+        from,
+        bytes_min,
+        bytes_max,
+        deadline,
+        served_by: ServedBy::Leader,
+    };
     Effect::Read(LogRead { fetch, up_to: Offset(up_to), force: false, start_offset: Offset::ZERO })
 }
 
