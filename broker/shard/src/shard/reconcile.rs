@@ -68,8 +68,16 @@ impl Shard {
                 self.delete_topic(now, topic, effects);
             }
         }
-        for topic in changed.iter().filter_map(|id| image.topics.get(*id)) {
-            if !before.topics.get(topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
+        let own = |image: &MetadataImage| image.brokers.get(&self.config.node).map(|own| own.incarnation);
+        if own(&before) == own(&image) {
+            for topic in changed.iter().filter_map(|id| image.topics.get(*id)) {
+                if !before.topics.get(topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
+                    self.follow_topic(now, topic, effects);
+                }
+            }
+        } else {
+            // An empty disk may get the metadata before it is registered. The replicas that it asked for until then were not given.
+            for topic in image.topics.iter() {
                 self.follow_topic(now, topic, effects);
             }
         }

@@ -3,7 +3,7 @@
 use crate::node::Node;
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Event};
 
 const N4: NodeId = NodeId(4);
 
@@ -15,6 +15,11 @@ impl World {
 
     /// The node comes to the cluster with an empty disk.
     fn come(&mut self, id: NodeId, incarnation: Incarnation) {
+        self.start_empty(id);
+        self.register(id, incarnation).expect("it may come");
+    }
+
+    fn start_empty(&mut self, id: NodeId) {
         let joined = loop {
             match self.command(CoordinatorCommand::AdmitBroker { node: id }) {
                 Ok(CoordinatorReply::Admitted(joined)) => break joined,
@@ -25,7 +30,6 @@ impl World {
         self.joined.extend(joined.map(|joined| (id, joined)));
         self.nodes.insert(id, Node::new(id));
         self.start(id);
-        self.register(id, incarnation).expect("it may come");
     }
 
     pub fn replicas(&mut self, topic: &str) -> Option<Vec<NodeId>> {
@@ -71,6 +75,24 @@ fn a_broker_whose_disk_is_lost_comes_back_with_an_empty_one() {
     assert_eq!(world.read_all(group), ["before", "between", "after"]);
     world.create_topic("later", 1);
     world.assert_no_alarms();
+}
+
+#[test]
+fn an_empty_disk_that_has_the_metadata_before_it_is_registered_gets_its_replicas() {
+    let (mut world, _) = World::with_topic();
+    let lost = world.replicas("orders").expect("settled");
+    world.end(N3, End::Killed);
+    world.until("that it is down", |world| world.remove(N3, true).ok());
+    world.start_empty(N3);
+    // A leader that has just started sends its log to the brokers of an old image.
+    let leader = world.leader(GroupId::COORDINATOR);
+    let image = world.node(leader).process.as_ref().expect("it leads").shards[0].image().clone();
+    for inbox in &mut world.node(N3).process.as_mut().expect("started").inboxes {
+        inbox.push_back(Event::Image(image.clone()));
+    }
+    world.run_for(std::time::Duration::from_secs(1));
+    world.register(N3, Incarnation(33)).expect("it may come");
+    world.until("all its replicas", |world| (world.replicas("orders")? == lost).then_some(()));
 }
 
 #[test]
