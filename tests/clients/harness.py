@@ -38,8 +38,14 @@ def wait_for(what, condition, seconds=30):
         time.sleep(0.05)
 
 
+def plain_environment():
+    """Variables of these scripts are none of Raftline's programs', which would say so."""
+    return {name: value for name, value in os.environ.items() if not name.startswith("RAFTLINE_")}
+
+
 class Cluster:
-    """Three brokers. `kill` and `stop` take a broker's number, from 1. With `http`, each has that listener, too."""
+    """Three brokers. `kill` and `stop` take a broker's number, from 1. With `http`, each has that listener, too. In the
+    value of a flag, `{broker}` stands for its number."""
 
     def __init__(self, http=False, **flags):
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-clients-"))
@@ -58,6 +64,7 @@ class Cluster:
         }
         self.processes = {}
         self.deaths = []
+        self.twins = []
         kinds = 3 if http else 2
         ports = self._free_ports(kinds * BROKERS)
         self.grpc, self.kafka, self.http = (ports[first : first + BROKERS] for first in (0, BROKERS, 2 * BROKERS))
@@ -69,7 +76,7 @@ class Cluster:
     def _free_ports(self, count):
         """Ports that nobody else gets who looks for them so (broker/node/src/free_addresses.rs): the UDP twin is held. Outgoing
         connections take later ones."""
-        self.twins, ports = [], []
+        ports = []
         for port in random.sample(range(10_000, 32_000), 1000):
             twin = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
             try:
@@ -99,8 +106,11 @@ class Cluster:
         """Where a broker reaches the others, and itself."""
         return enumerate(self.grpc, 1)
 
+    def finding(self, broker):
+        """The flags by which a broker finds the others."""
+        return [f"--peer={peer}=127.0.0.1:{port}" for peer, port in self.peers(broker)]
+
     def start(self, broker):
-        peers = [f"--peer={peer}=127.0.0.1:{port}" for peer, port in self.peers(broker)]
         command = [
             self.binary,
             f"--node-id={broker}",
@@ -109,15 +119,13 @@ class Cluster:
             f"--grpc=127.0.0.1:{self.grpc[broker - 1]}",
             f"--kafka=127.0.0.1:{self.kafka[broker - 1]}",
             "--shards=1",
-            *peers,
+            *self.finding(broker),
             *(f"--http=127.0.0.1:{port}" for port in self.http[broker - 1 : broker]),
-            *(f"--{name}={value}" for name, value in self.flags.items()),
+            *(f"--{name}={value}".replace("{broker}", str(broker)) for name, value in self.flags.items()),
         ]
         with open(self.log(broker), "ab") as log:
-            # Variables of these scripts are none of the broker's, which would say so.
-            environment = {name: value for name, value in os.environ.items() if not name.startswith("RAFTLINE_")}
             self.processes[broker] = subprocess.Popen(
-                command, env=environment, stdin=subprocess.DEVNULL, stdout=log, stderr=log
+                command, env=plain_environment(), stdin=subprocess.DEVNULL, stdout=log, stderr=log
             )
 
     def start_all(self):
