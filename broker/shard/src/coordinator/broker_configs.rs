@@ -47,6 +47,13 @@ pub fn is_cordoned(image: &MetadataImage, node: NodeId) -> bool {
     directories.is_some_and(|directories| !directories.trim().is_empty())
 }
 
+/// The record that cordons a broker, unless it is.
+pub(super) fn cordon(image: &MetadataImage, node: NodeId) -> Option<MetadataRecord> {
+    let mut configs = image.broker_configs.get(&node).cloned().unwrap_or_default();
+    configs.insert(CORDONED_LOG_DIRS.name.into(), "*".into());
+    (!is_cordoned(image, node)).then_some(MetadataRecord::BrokerConfigured { node, configs })
+}
+
 /// Resetting what is not set is always taken: Kafka's tools do so after each reassignment.
 pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<String, Option<String>>) -> Plan {
     if !image.brokers.contains_key(&node) {

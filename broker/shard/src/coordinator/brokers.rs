@@ -1,6 +1,7 @@
 //! The cluster's brokers: they register, go for good, and come back with another disk (docs/decisions/0020). And which of them vote in
 //! the coordinator group.
 
+use super::broker_configs::{cordon, is_cordoned};
 use super::levels::raise_first;
 use super::losses;
 use super::plan::{Plan, Situation, at_most};
@@ -80,7 +81,8 @@ fn check_forgotten(
     }
 }
 
-/// A broker goes. If it is lost, its replicas are, and the groups go on without them; else it must have none.
+/// A broker goes. If it is lost, its replicas are, and the groups go on without them; else it must have none, and is refused as busy
+/// until it votes no more ([`step_aside`]).
 pub(super) fn remove(
     situation: Situation<'_>,
     (node, incarnation): (NodeId, Incarnation),
@@ -137,9 +139,35 @@ pub(super) fn remove(
                 stuck.join(", ")
             ));
         }
+    } else {
+        let after = match &change {
+            Some(MetadataRecord::CoordinatorVoters { voters, .. }) => voters,
+            _ => voting,
+        };
+        let down: Vec<String> =
+            after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
+        if down.len() * 2 >= after.len() {
+            return refuse(format!(
+                "without it too few would be up to decide about the metadata: first start, remove or replace node {}",
+                down.join(", ")
+            ));
+        }
+        if is_voter || quorum.settled.is_none_or(|members| members.is_voter(node)) {
+            return Err(CoordinatorError::Busy);
+        }
     }
     let removed = MetadataRecord::BrokerRemoved { node, incarnation };
     Ok((change.into_iter().chain([removed]).collect(), CoordinatorReply::Done))
+}
+
+/// What has to come before a broker that votes can be removed: others vote, and it is cordoned, so that it is not taken in again. A removed
+/// broker is shut out at once, and the group may need its vote to go on without it.
+pub(super) fn step_aside(situation: Situation<'_>, disk: (NodeId, Incarnation)) -> Vec<MetadataRecord> {
+    if remove(situation, disk, false) != Err(CoordinatorError::Busy) {
+        return Vec::new();
+    }
+    let (node, _) = disk;
+    cordon(situation.image, node).into_iter().chain(voters(situation, Change::Goes(node))).collect()
 }
 
 /// So many brokers are to vote in the coordinator group.
@@ -193,7 +221,8 @@ enum Change {
     Counts(u32),
 }
 
-/// Who is to vote after this, if that is news. Whoever votes goes on, unless it goes; others that are up come in if there are too few.
+/// Who is to vote after this, if that is news. Whoever votes goes on, unless it goes; others that are up and not cordoned come in
+/// if there are too few.
 fn voters(situation: Situation<'_>, change: Change) -> Option<MetadataRecord> {
     let Situation { image, alive, quorum, .. } = situation;
     if image.feature_level < MOVES_LEVEL || (image.coordinators.is_none() && quorum.founders.is_empty()) {
@@ -207,7 +236,9 @@ fn voters(situation: Situation<'_>, change: Change) -> Option<MetadataRecord> {
     let count = voters_possible(quorum, wanted, brokers.len().max(1));
     let votes_on = |node: &NodeId| stays(node) && !comes_in_vain(situation, *node);
     let mut voters: Vec<NodeId> = before.voters.iter().copied().filter(votes_on).collect();
-    let others = brokers.iter().copied().filter(|node| !voters.contains(node) && alive.contains(node));
+    let may_come =
+        |node: &NodeId| !voters.contains(node) && alive.contains(node) && !is_cordoned(image, *node);
+    let others = brokers.iter().copied().filter(may_come);
     let mut others: Vec<NodeId> = others.take(count.saturating_sub(voters.len())).collect();
     if (voters.len() + others.len()).is_multiple_of(2) {
         others.pop();

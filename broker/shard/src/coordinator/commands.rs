@@ -1,7 +1,7 @@
 //! What clients, tools and brokers want of the coordinator: planned against the image as it will be, proposed, and answered once
 //! that is committed.
 
-use super::brokers::{Quorum, more_voters};
+use super::brokers::{Quorum, more_voters, step_aside};
 use super::levels;
 use super::plan::{Plan, Situation, plan};
 use super::{Coordinator, answer, at_round};
@@ -30,6 +30,7 @@ impl Coordinator {
         context: &mut Context<'_, '_, P>,
     ) {
         self.propose_first_records(context);
+        self.prepare_removal(command, context);
         match self.plan(command, context) {
             // Whoever leads and has room decides. One that was replaced and has not heard of it would refuse by what was once.
             Err(error @ (CoordinatorError::NotLeader { .. } | CoordinatorError::Busy)) => {
@@ -89,6 +90,16 @@ impl Coordinator {
             max: METADATA_RECORDS_MAX as u64,
         })?;
         Ok((records, reply))
+    }
+
+    fn prepare_removal<P>(&mut self, command: &CoordinatorCommand, context: &mut Context<'_, '_, P>) {
+        let CoordinatorCommand::RemoveBroker { node, incarnation, is_lost: false } = *command else { return };
+        let Some(image) = self.planned() else { return };
+        let records = step_aside(situation(image, context), (node, incarnation));
+        if !records.is_empty() {
+            // The command is refused as busy either way, and comes again.
+            let _proposed = self.propose_records(records, context);
+        }
     }
 
     /// Has others vote in this group, if too few do and there are some.

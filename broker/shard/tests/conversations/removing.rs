@@ -10,7 +10,12 @@ const N4: NodeId = NodeId(4);
 impl World {
     fn remove(&mut self, node: NodeId, is_lost: bool) -> Result<CoordinatorReply, CoordinatorError> {
         let incarnation = Incarnation(u64::from(node.get()));
-        self.command(CoordinatorCommand::RemoveBroker { node, incarnation, is_lost })
+        self.until("a decision", |world| {
+            match world.command(CoordinatorCommand::RemoveBroker { node, incarnation, is_lost }) {
+                Err(CoordinatorError::Busy | CoordinatorError::NotLeader { .. }) => None,
+                decided => Some(decided),
+            }
+        })
     }
 
     /// The node comes to the cluster with an empty disk.
@@ -135,4 +140,32 @@ fn what_would_leave_nobody_to_decide_is_refused() {
     assert!(even.to_string().contains("odd"), "{even}");
     assert_eq!(world.command(CoordinatorCommand::CountVoters { wanted: 1 }), Ok(CoordinatorReply::Done));
     world.until("one that decides alone", |world| (world.coordinators().len() == 1).then_some(()));
+}
+
+#[test]
+fn a_cluster_shrinks_to_any_one_of_its_brokers() {
+    for [first, second, last] in [[N3, N2, N1], [N1, N2, N3], [N1, N3, N2]] {
+        let mut world = World::registered();
+        for node in [first, second] {
+            assert_eq!(world.remove(node, false), Ok(CoordinatorReply::Done));
+            // It is shut out at once.
+            world.end(node, End::Killed);
+        }
+        assert_eq!(world.coordinators(), [last]);
+        assert_eq!(world.command(CoordinatorCommand::CountVoters { wanted: 1 }), Ok(CoordinatorReply::Done));
+    }
+}
+
+#[test]
+fn a_voter_goes_only_if_most_of_those_that_stay_are_up() {
+    let mut world = World::registered();
+    world.end(N3, End::Killed);
+    world.run_for(std::time::Duration::from_secs(3));
+    let refused = world.remove(N2, false).expect_err("one of two would be up");
+    assert!(refused.to_string().contains("replace node 3"), "{refused}");
+    world.come(N4, Incarnation(4));
+    world.until("that the newcomer is up", |world| world.remove(N2, false).ok());
+    world.end(N2, End::Killed);
+    assert_eq!(world.coordinators(), [N1, N3, N4]);
+    assert_eq!(world.command(CoordinatorCommand::CountVoters { wanted: 3 }), Ok(CoordinatorReply::Done));
 }

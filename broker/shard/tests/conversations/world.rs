@@ -309,7 +309,7 @@ impl World {
         self.now + span
     }
 
-    /// The node that leads and is known as the leader by a majority.
+    /// The node that leads and is known as the leader by another one, if another one runs.
     pub fn leader(&mut self, group: GroupId) -> NodeId {
         self.until("a leader", |world| world.find_leader(group))
     }
@@ -319,7 +319,7 @@ impl World {
         let leads = |node: &&Node| views(node).is_some_and(|(role, _)| role == Role::Leader);
         let leader = self.nodes.values().filter(leads).map(|node| node.id).find(|leader| {
             let follows = |node: &&Node| views(node).is_some_and(|(_, known)| known == Some(*leader));
-            self.nodes.values().filter(follows).count() >= 2
+            self.nodes.values().filter(follows).count() >= self.running().len().min(2)
         })?;
         Some(leader)
     }
