@@ -47,15 +47,21 @@ impl Raft {
         learners.sort_unstable();
         let (last, within) = (self.log.last().index, self.config.election_timeout_min);
         let RoleState::Leader(leading) = &mut self.state else { return Pursuit::UnderWay };
-        let keep_up = |node: &NodeId| {
-            leading.progress_mut(*node).is_some_and(|progress| progress.keeps_up(now, last, within))
+        let keeps_up = |node: &NodeId| {
+            *node == self.config.node
+                || leading.progress_mut(*node).is_some_and(|progress| progress.keeps_up(now, last, within))
         };
         let next = if learners != current.learners {
             Membership { learners, wish: target.wish, ..Membership::of_voters(current.voters.clone()) }
-        } else if newcomers.iter().all(keep_up) {
-            target.clone()
         } else {
-            return Pursuit::UnderWay;
+            // There is no way back from the joint membership without a majority of those to come, be they new or not.
+            let ready: Vec<NodeId> = target.voters.iter().copied().filter(keeps_up).collect();
+            let can_decide =
+                target.voters == current.voters || target.is_majority(|node| ready.contains(&node));
+            if !(can_decide && newcomers.iter().all(|node| ready.contains(node))) {
+                return Pursuit::UnderWay;
+            }
+            target.clone()
         };
         // Refused while too much waits, or another one is to lead: then later.
         let _ = self.propose(now, HEADER_BYTES as u64, Some(next), outputs);

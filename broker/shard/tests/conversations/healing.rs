@@ -74,3 +74,18 @@ fn a_report_that_is_heard_twice_does_not_cost_the_new_replica() {
     world.command(CoordinatorCommand::ReportReplica(late)).expect("answered");
     assert_eq!(world.replicas("orders"), Some(replicas));
 }
+
+#[test]
+fn a_group_does_not_move_to_where_it_could_decide_nothing() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "a").expect("written");
+    let closed = world.leader(group);
+    world.fail(closed, group, FailureCause::Other);
+    world.produce(group, "b").expect("written");
+    let leader = world.leader(group);
+    world.place(&[closed, leader]).expect("taken");
+    world.run_for(Duration::from_secs(5));
+    world.produce(group, "c").expect("written");
+    world.place(&[]).expect("called off");
+    world.until("three replicas", |world| (world.replicas("orders")?.len() == 3).then_some(()));
+}

@@ -22,7 +22,7 @@ impl World {
         (world, group)
     }
 
-    fn place(&mut self, replicas: &[NodeId]) -> Result<CoordinatorReply, CoordinatorError> {
+    pub fn place(&mut self, replicas: &[NodeId]) -> Result<CoordinatorReply, CoordinatorError> {
         let (name, index) = (TOPIC.to_owned(), PartitionIndex(0));
         self.command(CoordinatorCommand::PlacePartition { name, index, replicas: replicas.to_vec() })
     }
