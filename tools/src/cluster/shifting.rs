@@ -7,7 +7,7 @@ use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::is_moving;
 use anyhow::{Context as _, bail};
 use raftline_client::Admin;
-use raftline_client::proto::api::{BrokerInfo, MetadataReply, PartitionInfo};
+use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo};
 use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
@@ -103,22 +103,26 @@ pub async fn replicate(
 }
 
 async fn cancel(common: &Common, admin: &Admin, metadata: &MetadataReply, node: u32) -> anyhow::Result<()> {
-    let mut taken_back = Vec::new();
+    let (mut taken_back, mut refused) = (Vec::new(), None);
     for topic in &metadata.topics {
         let of_node = |found: &&PartitionInfo| found.adding.contains(&node) || found.removing.contains(&node);
         for found in topic.partitions.iter().filter(of_node) {
-            admin.move_partition(&topic.name, PartitionIndex(found.partition), &[]).await?;
-            taken_back.push(format!("{}/{}", topic.name, found.partition));
+            match admin.move_partition(&topic.name, PartitionIndex(found.partition), &[]).await {
+                Ok(()) => taken_back.push(format!("{}/{}", topic.name, found.partition)),
+                Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => refused = Some(error),
+                Err(error) => return Err(error.into()),
+            }
         }
     }
     match common.output {
         OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
+        OutputFormat::Text if taken_back.is_empty() && refused.is_some() => {}
         OutputFormat::Text if taken_back.is_empty() => {
             print(&format!("nothing is on its way to node {node}, or from it\n"))?;
         }
         OutputFormat::Text => print(&format!("taken back: {}\n", taken_back.join(", ")))?,
     }
-    Ok(())
+    refused.map_or(Ok(()), |error| Err(error.into()))
 }
 
 /// Moves them; gives them back once they are there, or at once, if nobody waits.

@@ -77,12 +77,7 @@ fn returned(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord
     }
     let mut wanted = changes_of(partition).returning;
     wanted.retain(|other| *other == node || partition.replicas.contains(other));
-    let mut back = placed(partition, &wanted);
-    let changes = back.changes.as_mut()?;
-    if changes.returning == wanted {
-        changes.returning.clear();
-    }
-    Some(back)
+    Some(placed(partition, &wanted))
 }
 
 /// Changes those partitions of the topic that `change` has something for; `None` if it has nothing.

@@ -28,6 +28,13 @@ pub(super) fn place(situation: Situation<'_>, name: &str, index: PartitionIndex,
     }
     let wanted = match wanted {
         [] => match partition.changes.as_deref() {
+            Some(changes) if !changes.returning.is_empty() => {
+                let why = format!(
+                    "a replica of {name}/{index} is being rebuilt, and to call that off would leave a copy fewer: name the brokers that are \
+                     to have it instead (raftline partition move --replicas)"
+                );
+                return Err(CoordinatorError::InvalidAssignment { why });
+            }
             Some(changes) if partition.is_moving() => changes.before.clone(),
             _ => return Err(CoordinatorError::NothingMoves { name: name.to_owned(), index }),
         },
@@ -77,6 +84,7 @@ pub(super) fn settle(
     if changes.wish != wish || !wanted.iter().eq(voters) {
         return done(Vec::new());
     }
+    let is_whole = changes.returning.iter().all(|node| wanted.contains(node));
     let former = changes.former.iter().chain(&changes.leaving).chain(&changes.lost);
     let former: BTreeSet<NodeId> = former.copied().collect();
     let changes = ReplicaChanges {
@@ -84,7 +92,7 @@ pub(super) fn settle(
         before: Vec::new(),
         leaving: Vec::new(),
         lost: Vec::new(),
-        returning: changes.returning.clone(),
+        returning: if is_whole { Vec::new() } else { changes.returning.clone() },
         former: former.into_iter().collect(),
         settled: changes.settled.max(term),
         wish,

@@ -89,3 +89,16 @@ fn a_group_does_not_move_to_where_it_could_decide_nothing() {
     world.place(&[]).expect("called off");
     world.until("three replicas", |world| (world.replicas("orders")?.len() == 3).then_some(()));
 }
+
+#[test]
+fn a_rebuild_is_not_called_off_as_a_move_is() {
+    let (mut world, group) = World::with_topic();
+    let replicas = world.replicas("orders").expect("settled");
+    world.fail(N2, group, FailureCause::Damage);
+    world.until("a new replica", |world| world.describe(N2, group)?.failure.is_none().then_some(()));
+    world.end(N2, End::Killed);
+    let refused = world.place(&[]).expect_err("a copy fewer");
+    assert!(refused.to_string().contains("being rebuilt"), "{refused}");
+    world.start(N2);
+    world.rebuilt(N2, group, &replicas);
+}
