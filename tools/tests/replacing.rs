@@ -21,7 +21,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     };
     assert!(given_up.contains("start node 3 with an empty one"), "{given_up}");
     let health = three.text(&["cluster", "health"]);
-    assert!(health.contains("lack the replica that was lost with node 3"), "{health}");
+    assert!(health.contains("was lost with node 3"), "{health}");
 
     let mut waiting = three.spawn(&["cluster", "replace", "3"]);
     let mut progress = BufReader::new(waiting.stderr.take().expect("piped")).lines();

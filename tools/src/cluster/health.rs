@@ -228,8 +228,8 @@ fn out_of_sync(sight: &Sight) -> Vec<String> {
     let line = |(node, places): (u32, Vec<String>)| match (is_there(node), named(&places)) {
         (true, places) => format!("node {node} is not in sync in {places}"),
         (false, places) => format!(
-            "{places} lack the replica that was lost with node {node}: start node {node} with an empty data directory, or give them to \
-             another (raftline partition move)"
+            "a replica of {places} was lost with node {node}: start node {node} with an empty data directory and --join, or have others \
+             take its place (raftline cluster drain {node})"
         ),
     };
     lacking.into_iter().map(line).collect()

@@ -33,8 +33,8 @@ pub async fn remove(common: &Common, node: u32) -> anyhow::Result<()> {
     let moved = drain(&admin, &metadata, node).await?;
     admin.remove_broker(broker, false).await?;
     let said = format!(
-        "node {node} is no part of the cluster any more: its process ends, and its data directory is not needed (moved before: {moved} \
-         partitions)"
+        "node {node} is no part of the cluster any more: its process ends, and its data directory is not needed (partitions moved \
+         before: {moved})"
     );
     tell(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
 }
@@ -57,7 +57,7 @@ pub async fn replace(common: &Common, node: u32, no_wait: bool) -> anyhow::Resul
     }
     if no_wait {
         let said = format!(
-            "node {node}'s data directory is given up: start node {node} with an empty one, and its replicas are made anew"
+            "node {node}'s data directory is given up: start node {node} with an empty one, {JOIN}, and its replicas are made anew"
         );
         return tell(common, &json!({ "node": node, "done": false }), &said);
     }
@@ -71,7 +71,10 @@ pub async fn replace(common: &Common, node: u32, no_wait: bool) -> anyhow::Resul
         }
         if !is_up && !asked {
             asked = true;
-            let _ = writeln!(io::stderr(), "waiting for node {node}: start it with an empty data directory");
+            let _ = writeln!(
+                io::stderr(),
+                "waiting for node {node}: start it with an empty data directory, {JOIN}"
+            );
         } else if is_up && said.elapsed() >= SAY_EVERY {
             said = Instant::now();
             let held = partitions(&metadata).filter(|found| found.replicas.contains(&node)).count();
@@ -91,7 +94,9 @@ pub async fn count_voters(common: &Common, count: u32) -> anyhow::Result<()> {
     tell(
         common,
         &json!({ "voters": count }),
-        &format!("{count} brokers decide about the metadata from now on"),
+        &format!(
+            "brokers that are to decide about the metadata: {count}, as soon as so many are up and not cordoned"
+        ),
     )
 }
 
@@ -112,6 +117,9 @@ fn tell(common: &Common, document: &Value, text: &str) -> anyhow::Result<()> {
     }
     Ok(())
 }
+
+/// Without it, a broker that reaches nobody who knows it begins a cluster of its own.
+const JOIN: &str = "with --join HOST:PORT of a running broker and no --peer";
 
 /// How often it is looked whether the replicas are there, and how often something is said.
 const POLL: Duration = Duration::from_millis(200);

@@ -33,10 +33,14 @@ pub async fn run(common: &Common, shift: Shift, node: u32, no_wait: bool) -> any
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     formed(&metadata)?;
-    let broker = find_broker(&metadata, node)?;
+    // One whose disk is given up is no broker any more, but partitions wait for it.
+    let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    if !partitions.any(|found| found.replicas.contains(&node)) {
+        find_broker(&metadata, node)?;
+    }
     let layout = Layout::of(&metadata);
     let (moves, said) = match shift {
-        Shift::Add if !broker.alive => {
+        Shift::Add if !find_broker(&metadata, node)?.alive => {
             bail!("node {node} does not answer: start it first, with --join if it is new")
         }
         Shift::Add => (layout.with_share(node), format!("node {node} has its share")),
@@ -195,7 +199,7 @@ fn tell(
             "{} partitions move: `raftline partition list` tells when they are there\n",
             moved.len()
         ))?,
-        OutputFormat::Text => print(&format!("{said} now; moved: {} partitions\n", moved.len()))?,
+        OutputFormat::Text => print(&format!("{said} now; partitions moved: {}\n", moved.len()))?,
     }
     Ok(())
 }
