@@ -11,7 +11,7 @@
 use crate::disk::{Disk, DiskFile};
 use crate::segment::{crc32, u32_at, u64_at};
 use raftline_proto::ids::{GroupId, Position};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -68,6 +68,8 @@ pub(super) struct Floors<D: Disk> {
     changed: Option<(usize, usize)>,
     /// A group begins anew here. What was written of its floor before is to be gone, though the machine dies: the next file is another one.
     is_outdated: bool,
+    /// Groups that are gone, and whose floors a power cut may bring back. The journal goes on saying that they are gone.
+    pub(super) stale: BTreeSet<GroupId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -76,6 +78,8 @@ enum FloorSlot {
     Floor(GroupId, Position),
 }
 
+/// With more stale groups than this the file is made anew.
+const STALE_MAX: usize = 4096;
 const SLOT_BYTES: usize = 32;
 const MAGIC: u16 = 0x4c46;
 const KIND_JOURNAL: u8 = 1;
@@ -113,6 +117,7 @@ impl<D: Disk> Floors<D> {
         dir: &Path,
         journal: Synced,
         floors: impl Iterator<Item = (GroupId, Position)>,
+        stale: BTreeSet<GroupId>,
     ) -> io::Result<Self> {
         let mut begun = Self {
             disk,
@@ -123,6 +128,7 @@ impl<D: Disk> Floors<D> {
             places: BTreeMap::new(),
             changed: None,
             is_outdated: false,
+            stale,
         };
         for (group, floor) in floors {
             begun.note(group, floor);
@@ -154,6 +160,7 @@ impl<D: Disk> Floors<D> {
         file.sync_data()?;
         self.disk.rename(&aside, &path(&self.dir))?;
         self.disk.sync_dir(&self.dir)?;
+        self.stale.clear();
         Ok(file)
     }
 
@@ -170,6 +177,8 @@ impl<D: Disk> Floors<D> {
     pub(super) fn forget(&mut self, group: GroupId) {
         if let Some(place) = self.places.remove(&group) {
             self.put(place, None);
+            self.stale.insert(group);
+            self.is_outdated |= self.stale.len() > STALE_MAX;
         }
     }
 

@@ -214,6 +214,8 @@ pub(super) fn encode(bodies: &[StateChange], generation: u64, first: u64, synced
 #[derive(Default)]
 pub(super) struct Content {
     pub(super) groups: BTreeMap<GroupId, GroupState>,
+    /// Groups that are gone, though the floors name them.
+    pub(super) stale: BTreeSet<GroupId>,
     /// See [`StateChange::Followed`].
     pub(super) followed: Index,
     pub(super) recovery: StateRecovery,
@@ -260,7 +262,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
             at: (slot + 1) * SLOT_BYTES as u64,
             reason,
         })?;
-    // One whose removal is not noted here any more is gone for good all the same: nobody opens it again.
+    let stale = found.floors.keys().copied().filter(|group| removed.contains(group)).collect();
     for (group, floor) in found.floors.into_iter().filter(|(group, _)| !removed.contains(group)) {
         let state = groups.entry(group).or_default();
         state.floor = state.floor.max(floor);
@@ -268,7 +270,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
     // Those that the file began with are counted already.
     let appended = (header.first + recovery.records).saturating_sub(header.synced_through + 1);
     let recorded = header.recorded + appended;
-    Ok(Content { groups, followed, recovery, generation: header.generation, recorded })
+    Ok(Content { groups, stale, followed, recovery, generation: header.generation, recorded })
 }
 
 /// What a file's records say.

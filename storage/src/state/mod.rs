@@ -176,8 +176,9 @@ impl<D: Disk> StateFile<D> {
             disk.create_dir_all(dir).map_err(failed)?;
         }
         let mut journal = Journal::after(&content, disk.clone(), dir.to_path_buf(), shard);
-        let journal::Content { groups, followed, recovery, .. } = content;
+        let journal::Content { groups, stale, followed, recovery, .. } = content;
         let states = groups.iter().map(|(group, state)| StateChange::State(*group, *state));
+        let states = states.chain(stale.iter().copied().map(StateChange::Removed));
         let states: Vec<StateChange> = states.chain(followed_body(followed)).collect();
         // What was read may have come from the page cache, not synced, or marked clean by a failed sync. Written anew
         // and synced, it may be acted on.
@@ -189,7 +190,7 @@ impl<D: Disk> StateFile<D> {
         let last_vital = journal.last_sequence();
         let known = groups.iter().filter(|(_, state)| state.floor > Position::ZERO);
         let known = known.map(|(group, state)| (*group, state.floor));
-        let floors = Floors::begin(disk, dir, journal.known_synced(), known).map_err(failed)?;
+        let floors = Floors::begin(disk, dir, journal.known_synced(), known, stale).map_err(failed)?;
         Ok(Self {
             journal,
             floors,
@@ -387,8 +388,9 @@ impl<D: Disk> StateFile<D> {
         self.followed_due = false;
         self.lazily_due.retain(|group| !writing.contains(group));
         let written = self.journal.written();
-        let work = if self.journal.wants_rewrite(self.groups.len()) {
-            let mut everything = self.bodies(&self.groups.keys().copied().collect());
+        let work = if self.journal.wants_rewrite(self.groups.len() + self.floors.stale.len()) {
+            let mut everything =
+                self.bodies(&self.groups.keys().chain(&self.floors.stale).copied().collect());
             everything.extend(followed_body(self.followed));
             StateWork::Rewrite(self.journal.begin_rewrite(everything))
         } else {

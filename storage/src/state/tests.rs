@@ -494,3 +494,22 @@ fn what_was_put_on_record_never_falls_and_starts_alone_do_not_raise_it() {
         }
     }
 }
+
+#[test]
+fn the_floor_of_a_removed_group_does_not_come_back_with_a_power_cut() {
+    let (gone, other) = (GroupId(1), GroupId(2));
+    let disk = disk();
+    let mut state = open(&disk);
+    state.note_floor(gone, Position(1562));
+    flush(&mut state, Lazy::Flush);
+    // A start syncs the floors.
+    let disk = disk.kill();
+    let mut state = open(&disk).rewritten_from(4);
+    state.remove(gone, Index(24));
+    for term in 1..40 {
+        state.set_hard_state(other, vote(term, 1));
+        flush(&mut state, Lazy::Hold);
+        state.write_floors().unwrap();
+        assert_eq!(open(&disk.durable()).get(gone), GroupState::default(), "after term {term}");
+    }
+}
