@@ -1,8 +1,9 @@
 //! The sparse index of one segment: a point each 16 KiB, found by entry index, record offset or time.
 //!
-//! It lives in memory and is made anew by the scan at start. A search gives a point at or before the place; the
+//! It lives in memory and comes from the footer at start, or from a scan. A search gives a point at or before the place; the
 //! caller walks the entry headers from there.
 
+use raftline_proto::cursor::{CursorError, Reader, Writer};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::time::Timestamp;
@@ -89,10 +90,50 @@ impl SparseIndex {
         point
     }
 
+    /// As it stands in a footer.
+    pub(crate) fn encode(&self, writer: &mut Writer) {
+        put_timed(writer, self.time_first);
+        writer.u64(self.points.len() as u64);
+        for Point { index, offset, at, time_max } in &self.points {
+            [index.0, offset.0, *at].into_iter().for_each(|field| writer.u64(field));
+            put_time(writer, *time_max);
+        }
+    }
+
+    pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, CursorError> {
+        let (time_first, count) = (get_timed(reader)?, reader.u64()?);
+        let point = |_| {
+            let (index, offset, at) = (Index(reader.u64()?), Offset(reader.u64()?), reader.u64()?);
+            Ok(Point { index, offset, at, time_max: get_time(reader)? })
+        };
+        Ok(Self { points: (0..count).map(point).collect::<Result<_, CursorError>>()?, time_first })
+    }
+
     fn last_where(&self, holds: impl Fn(&Point) -> bool) -> Option<Point> {
         let count = self.points.partition_point(holds);
         count.checked_sub(1).map(|last| self.points[last])
     }
+}
+
+fn put_time(writer: &mut Writer, time: Option<Timestamp>) {
+    writer.u8(time.is_some().into());
+    writer.u64(time.map_or(0, |time| time.get().cast_unsigned()));
+}
+
+fn get_time(reader: &mut Reader<'_>) -> Result<Option<Timestamp>, CursorError> {
+    let (is_some, time) = (reader.u8()? != 0, Timestamp(reader.u64()?.cast_signed()));
+    Ok(is_some.then_some(time))
+}
+
+/// An entry and its time, or none, as that stands in a footer.
+pub(crate) fn put_timed(writer: &mut Writer, timed: Option<(Index, Timestamp)>) {
+    writer.u64(timed.map_or(0, |(index, _)| index.0));
+    put_time(writer, timed.map(|(_, time)| time));
+}
+
+pub(crate) fn get_timed(reader: &mut Reader<'_>) -> Result<Option<(Index, Timestamp)>, CursorError> {
+    let index = Index(reader.u64()?);
+    Ok(get_time(reader)?.map(|time| (index, time)))
 }
 
 /// The greatest timestamp of a data entry, read from its record batch: `max_timestamp` stands at bytes 35..43 of a

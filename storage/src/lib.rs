@@ -10,7 +10,7 @@
 //! [`compact`] makes a log smaller the same way: a job to run, and its result to adopt.
 //!
 //! In reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`, `recover`, [`log`],
-//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `mend`, `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`state`], [`error`]. The
+//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`state`], [`error`]. The
 //! byte layouts are in `FORMAT.md`.
 mod allocate;
 mod bytes_in_memory;
@@ -21,11 +21,13 @@ pub mod disk;
 mod durable;
 pub mod error;
 mod files;
+mod footer;
 mod index;
 pub mod log;
 mod map;
 mod memberships;
 mod mend;
+mod outline;
 pub mod read;
 pub mod real;
 mod recover;
@@ -45,9 +47,11 @@ pub use demand::{Demand, Room};
 pub use disk::{DirHold, Disk, DiskFile, is_shortage};
 pub use error::{AdoptError, AppendError, CompactionError, Damage, OpenError, PUT_IT_BACK, ReadError};
 pub use files::OPEN_FILES_MAX;
+pub use footer::FooterJob;
 pub use log::{Log, LogOptions};
 pub use map::pages_lost;
 pub use mend::{Mended, mend};
+pub use outline::Outline;
 pub use read::{BatchesRead, EntriesRead};
 pub use real::RealDisk;
 pub use recover::{Recovery, SegmentFacts};

@@ -9,7 +9,8 @@ use crate::disk::{DirHold, Disk, DiskFile};
 use crate::error::{AppendError, OpenError};
 use crate::files::OpenFiles;
 use crate::memberships::Memberships;
-use crate::recover::{self, Recovery};
+use crate::outline::Outline;
+use crate::recover::{self, Footers, Recovery};
 use crate::roll::{NEW_LOG_DIRS, grow};
 use crate::segment::{Segment, SegmentStart};
 use crate::trim::{Beginning, LetGo};
@@ -49,6 +50,8 @@ pub struct Log<D: Disk> {
     /// The first entry of each term. Invariant: strictly ascending in term and index.
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
+    /// Of the segments that opening did not read, until they are taken.
+    pub(crate) outlines: VecDeque<Outline>,
     pub(crate) write_buffer: WriteBuffer,
     pub(crate) durability: Durability<D>,
     /// It was cut, or thrown away, and there was no room for the segment that goes on from there.
@@ -97,7 +100,8 @@ impl<D: Disk> Log<D> {
     /// is durable.
     ///
     /// # Errors
-    /// [`OpenError::Corrupt`] if anything below the floor is not as it was written; nothing is changed then.
+    /// [`OpenError::Corrupt`] if anything below the floor is not as it was written; nothing is changed then. A segment that
+    /// has a footer is not read: damage in it is found by who reads it, or by a scrub.
     pub fn open(
         disk: D,
         dir: &Path,
@@ -105,7 +109,8 @@ impl<D: Disk> Log<D> {
         options: LogOptions,
         floor: Position,
     ) -> Result<Self, OpenError> {
-        let (mut log, dead) = Self::scan(disk, dir, group, options, floor)?;
+        let footers = Footers { below: floor, except: None };
+        let (mut log, dead) = Self::scan(disk, dir, group, options, floor, footers)?;
         log.settle(floor).map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
         compact::remove_leftovers(&log.files)
             .map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
@@ -131,14 +136,14 @@ impl<D: Disk> Log<D> {
         Ok(log)
     }
 
-    /// Opens the log for reading only: changes nothing, cuts nothing, syncs nothing. For offline tools, and for
+    /// Opens the log for reading only: reads every byte, changes nothing, cuts nothing, syncs nothing. For offline tools, and for
     /// checkers that look into a disk's durable image.
     ///
     /// # Errors
     /// As [`Log::open`].
     pub fn inspect(disk: D, dir: &Path, group: GroupId, floor: Position) -> Result<Self, OpenError> {
         let options = LogOptions { segment_bytes: u64::MAX, segment_ms: i64::MAX };
-        let (mut log, _) = Self::scan(disk, dir, group, options, floor)?;
+        let (mut log, _) = Self::scan(disk, dir, group, options, floor, Footers::NONE)?;
         log.read_only = true;
         Ok(log)
     }
@@ -149,8 +154,9 @@ impl<D: Disk> Log<D> {
         group: GroupId,
         options: LogOptions,
         floor: Position,
+        footers: Footers,
     ) -> Result<(Self, Vec<u64>), OpenError> {
-        let recovered = recover::recover(&disk, dir, group, floor)?;
+        let recovered = recover::recover(&disk, dir, group, floor, footers)?;
         let start = recovered
             .segments
             .first()
@@ -165,6 +171,7 @@ impl<D: Disk> Log<D> {
             start,
             terms: recovered.terms,
             memberships: recovered.memberships,
+            outlines: recovered.outlines,
             write_buffer: WriteBuffer::default(),
             durability: Durability {
                 last: EntryId::ZERO,

@@ -1,4 +1,4 @@
-//! What a log's directory holds: every segment scanned and checked, and the chain of those that make up the log.
+//! What a log's directory holds: every segment scanned and checked, or known by its footer, and the chain of those that make up the log.
 //!
 //! Reads only. [`crate::Log::open`] acts on the result; the offline tools and the simulator's checkers only look.
 //!
@@ -11,16 +11,20 @@ mod damaged;
 mod scan;
 
 pub(crate) use damaged::{Damaged, find_damaged};
-pub(crate) use scan::{Expected, Frame, Reader, gap_in, next_entry, truncate};
+pub(crate) use scan::{
+    Expected, Footers, Frame, Reader, Scanned, gap_in, next_entry, scan_all, scan_entries, truncate,
+};
 
 use crate::allocate::BlankFile;
 use crate::disk::Disk;
 use crate::error::{Damage, OpenError};
 use crate::memberships::Memberships;
+use crate::outline::Outline;
 use crate::segment::{Segment, SegmentHeader, file_name};
 use chain::{chain, check_floor};
 use raftline_proto::ids::{EntryId, GroupId, Index, Position};
-use scan::{Scan, Scanned, scan_all};
+use scan::Scan;
+use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -61,6 +65,8 @@ pub(crate) struct Recovered {
     /// The first entry of each term.
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
+    /// Of the segments that were not read.
+    pub(crate) outlines: VecDeque<Outline>,
     /// Sequences of the files that are not part of the log.
     pub(crate) dead: Vec<u64>,
     /// A file that was made ahead and never used: the last one.
@@ -78,14 +84,16 @@ pub(crate) fn recover<D: Disk>(
     dir: &Path,
     group: GroupId,
     floor: Position,
+    footers: Footers,
 ) -> Result<Recovered, OpenError> {
-    let scans = scan_all(disk, dir, group)?;
+    let scans = scan_all(disk, dir, group, footers)?;
     let live = chain(&scans);
     check_floor(&scans, &live, dir, floor)?;
     let mut recovered = Recovered {
         segments: Vec::with_capacity(live.len()),
         terms: Vec::new(),
         memberships: Memberships::default(),
+        outlines: VecDeque::new(),
         dead: Vec::new(),
         blank: None,
         next_sequence: scans.iter().map(last_sequence).max().unwrap_or(0) + 1,
@@ -161,7 +169,8 @@ fn push_live<D: Disk>(
     }
     // Nothing is ever written behind a compacted segment's entries: its header says where they end.
     let is_compacted = scanned.header.compacted.is_some();
-    recovered.tail_is_zero = scanned.tail_used == 0 && !is_compacted;
+    recovered.tail_is_zero = scanned.tail_used == 0 && !is_compacted && !scanned.has_footer;
+    recovered.outlines.extend(Some(scanned.outline).filter(|outline| !outline.is_empty()));
     recovered.facts.bytes_cut = scanned.tail_used;
     recovered.segments.push(Segment {
         header: scanned.header,
@@ -174,6 +183,7 @@ fn push_live<D: Disk>(
         index: scanned.index,
         dirty: scanned.dirty,
         is_snapshot: scanned.is_snapshot,
+        has_footer: scanned.has_footer,
     });
     Ok(())
 }

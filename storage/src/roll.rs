@@ -119,6 +119,7 @@ impl<D: Disk> Log<D> {
             index: SparseIndex::default(),
             dirty: Dirty::default(),
             is_snapshot: false,
+            has_footer: false,
         });
         self.sealed = false;
         self.durability.note_written(&file, position);

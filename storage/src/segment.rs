@@ -384,6 +384,8 @@ pub(crate) struct Segment {
     pub(crate) dirty: Dirty,
     /// Whether its entries are those of a snapshot.
     pub(crate) is_snapshot: bool,
+    /// Whether it has a footer, or somebody was asked to write one.
+    pub(crate) has_footer: bool,
 }
 
 /// The part of a segment after the entry that it is compacted through.

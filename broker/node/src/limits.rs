@@ -166,6 +166,12 @@ pub const READ_BYTES_HELD_MAX: u64 = 512 << 20;
 /// How much of the logs the scrub reads in each [`SCRUB_INTERVAL`]: 2.5 MiB a second.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
 
+/// The same in its first pass, 40 MiB a second: a start has not read the segments that have footers.
+pub const SCRUB_FIRST_STEP_BYTES: u64 = 4 << 20;
+
+/// Sealed segments get a footer from this size on. A smaller one takes a start one read, too.
+pub const FOOTER_FROM_BYTES: u64 = 256 << 10;
+
 /// How many files it opens in each interval at most.
 pub const SCRUB_STEP_FILES: usize = 16;
 

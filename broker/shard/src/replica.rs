@@ -161,6 +161,9 @@ impl Replica {
             if !self.group.replaying(entry) {
                 return;
             }
+            if entry.header.id.index <= commit_hint {
+                self.group.tail.skip_to(&entry.header);
+            }
             if let Err(error) = self.group.tail.push(entry) {
                 self.fail(error.into(), turn);
                 return;

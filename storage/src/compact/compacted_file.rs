@@ -182,6 +182,7 @@ impl<D: Disk> CompactedFile<D> {
             index: self.index,
             dirty: self.dirty,
             is_snapshot: false,
+            has_footer: false,
         };
         Ok((MadeSegment { segment, replaced: self.replaced }, self.path))
     }

@@ -246,6 +246,7 @@ impl Piece {
             index,
             dirty,
             is_snapshot: false,
+            has_footer: false,
         };
         Some((MadeSegment { segment, replaced: self.replaced }, self.file))
     }

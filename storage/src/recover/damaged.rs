@@ -1,7 +1,7 @@
 //! What of a damaged log a snapshot makes up for.
 
 use super::chain::chain;
-use super::scan::{Scan, Scanned, scan_all};
+use super::scan::{Footers, Scan, Scanned, scan_all};
 use crate::disk::Disk;
 use crate::error::OpenError;
 use crate::segment::SegmentHeader;
@@ -40,7 +40,7 @@ pub(crate) fn find_damaged<D: Disk>(
     group: GroupId,
     committed: Index,
 ) -> Result<Option<Damaged>, OpenError> {
-    let scans = scan_all(disk, dir, group)?;
+    let scans = scan_all(disk, dir, group, Footers::NONE)?;
     let live = chain(&scans);
     let behind = live.last().map_or(0, |last| last + 1);
     for (nth, scan) in scans.iter().enumerate().skip(behind) {

@@ -4,52 +4,99 @@ use super::newer;
 use crate::allocate::BLANK_BYTES_MAX;
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, HeaderError, OpenError};
+use crate::footer;
 use crate::index::{SparseIndex, batch_time_max};
+use crate::outline::Outline;
 use crate::segment::{
     Dirty, HEAD_BYTES_MAX, SEGMENT_VERSION, Segment, SegmentHeader, crc32, sequence_of, u32_at,
 };
 use bytes::Bytes;
 use raftline_proto::entry::gap::Gap;
 use raftline_proto::entry::{self, EntryError, EntryHeader, EntryKind};
-use raftline_proto::ids::{EntryId, GroupId, Index, Offset};
+use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position};
 use raftline_proto::snapshot::SnapshotPart;
 use std::io;
 use std::path::Path;
 
 /// One segment file as found.
-pub(super) struct Scan {
-    pub(super) sequence: u64,
-    pub(super) len: u64,
+pub(crate) struct Scan {
+    pub(crate) sequence: u64,
+    pub(crate) len: u64,
     /// Nothing but zeros, and the last: a file that was made ahead.
-    pub(super) is_blank: bool,
-    pub(super) state: Result<Scanned, Damage>,
+    pub(crate) is_blank: bool,
+    pub(crate) state: Result<Scanned, Damage>,
 }
 
 /// A segment with a good header.
-pub(super) struct Scanned {
-    pub(super) header: SegmentHeader,
-    pub(super) up_to: Index,
-    pub(super) end: u64,
-    pub(super) next_offset: Offset,
-    pub(super) index: SparseIndex,
-    pub(super) dirty: Dirty,
+pub(crate) struct Scanned {
+    pub(crate) header: SegmentHeader,
+    pub(crate) up_to: Index,
+    pub(crate) end: u64,
+    pub(crate) next_offset: Offset,
+    pub(crate) index: SparseIndex,
+    pub(crate) dirty: Dirty,
     /// Whether its entries are those of a snapshot.
-    pub(super) is_snapshot: bool,
+    pub(crate) is_snapshot: bool,
     /// Whether that is there from its first entry to its last.
-    pub(super) is_whole_snapshot: bool,
+    pub(crate) is_whole_snapshot: bool,
     /// The first entry of each term in this segment, the first entry's always among them.
-    pub(super) terms: Vec<EntryId>,
+    pub(crate) terms: Vec<EntryId>,
     /// The membership behind the header.
-    pub(super) membership: Option<Bytes>,
+    pub(crate) membership: Option<Bytes>,
     /// Those in entries.
-    pub(super) memberships: Vec<(Index, Bytes)>,
-    pub(super) stop: Damage,
+    pub(crate) memberships: Vec<(Index, Bytes)>,
+    pub(crate) stop: Damage,
     /// How far behind the last entry bytes other than zero reach.
-    pub(super) tail_used: u64,
+    pub(crate) tail_used: u64,
+    pub(crate) has_footer: bool,
+    /// Empty, unless all this is from its footer.
+    pub(crate) outline: Outline,
+}
+
+impl Scanned {
+    /// Before its first entry.
+    pub(crate) fn empty(header: SegmentHeader, membership: Option<Bytes>) -> Self {
+        Self {
+            header,
+            up_to: header.base_index(),
+            end: header.entries_at(),
+            next_offset: header.base_offset,
+            index: SparseIndex::default(),
+            dirty: Dirty { at: header.entries_at(), time: None },
+            is_snapshot: false,
+            is_whole_snapshot: false,
+            terms: Vec::new(),
+            membership,
+            memberships: Vec::new(),
+            stop: Damage::Entry(EntryError::Empty),
+            tail_used: 0,
+            has_footer: false,
+            outline: Outline::new(),
+        }
+    }
+}
+
+/// Which segments are known by their footers, and not read.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Footers {
+    /// Those that end below this durable floor: a log cannot end with one of them.
+    pub(crate) below: Position,
+    /// But for the one of this sequence.
+    pub(crate) except: Option<u64>,
+}
+
+impl Footers {
+    /// Every byte is read.
+    pub(crate) const NONE: Self = Self { below: Position::ZERO, except: None };
 }
 
 /// Opens and scans every segment file, in order of sequence.
-pub(super) fn scan_all<D: Disk>(disk: &D, dir: &Path, group: GroupId) -> Result<Vec<Scan>, OpenError> {
+pub(crate) fn scan_all<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    group: GroupId,
+    footers: Footers,
+) -> Result<Vec<Scan>, OpenError> {
     let names = match disk.list(dir) {
         Ok(names) => names,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
@@ -58,7 +105,7 @@ pub(super) fn scan_all<D: Disk>(disk: &D, dir: &Path, group: GroupId) -> Result<
     let mut scans = Vec::new();
     for name in names {
         if let Some(sequence) = sequence_of(&name) {
-            scans.push(scan_file(disk, &dir.join(name), sequence, group)?);
+            scans.push(scan_file(disk, &dir.join(name), sequence, group, footers)?);
         }
     }
     if let Some((_, before)) = scans.split_last_mut() {
@@ -67,12 +114,19 @@ pub(super) fn scan_all<D: Disk>(disk: &D, dir: &Path, group: GroupId) -> Result<
     Ok(scans)
 }
 
-fn scan_file<D: Disk>(disk: &D, path: &Path, sequence: u64, group: GroupId) -> Result<Scan, OpenError> {
+fn scan_file<D: Disk>(
+    disk: &D,
+    path: &Path,
+    sequence: u64,
+    group: GroupId,
+    footers: Footers,
+) -> Result<Scan, OpenError> {
     let failed = |source| OpenError::Io { file: path.to_path_buf(), source };
     let file = disk.open(path).map_err(failed)?;
     let len = file.len().map_err(failed)?;
     let mut reader = Reader::new(&*file, len);
-    let head = reader.bytes(0, len.min(HEAD_BYTES_MAX)).map_err(failed)?.unwrap_or(&[]);
+    let mut first_bytes = Reader::new(&*file, len.min(HEAD_BYTES_MAX));
+    let head = first_bytes.bytes(0, first_bytes.len).map_err(failed)?.unwrap_or(&[]);
     let found = SegmentHeader::decode(head).and_then(|header| Ok((header, header.membership(head)?)));
     let (header, membership) = match found {
         Ok((header, membership)) => (header, membership.map(Bytes::copy_from_slice)),
@@ -93,7 +147,19 @@ fn scan_file<D: Disk>(disk: &D, path: &Path, sequence: u64, group: GroupId) -> R
         let error = HeaderError::Sequence { expected: sequence, found: header.sequence };
         return Ok(Scan { sequence, len, is_blank: false, state: Err(error.into()) });
     }
-    let scanned = scan_entries(&mut reader, header, membership).map_err(failed)?;
+    if let Some((footer_at, told)) = footer::read(&*file, len, header).map_err(failed)? {
+        if header.position(told.end) < footers.below && footers.except != Some(sequence) {
+            return Ok(Scan {
+                sequence,
+                len,
+                is_blank: false,
+                state: Ok(Scanned { membership, has_footer: true, ..told }),
+            });
+        }
+        reader.len = footer_at;
+    }
+    let mut scanned = scan_entries(&mut reader, header, membership, |_| {}).map_err(failed)?;
+    scanned.has_footer = reader.len < len;
     if let Damage::NewerEntry { found } = scanned.stop {
         return Err(newer(path, "entry", found.into(), entry::VERSION.into()));
     }
@@ -101,26 +167,13 @@ fn scan_file<D: Disk>(disk: &D, path: &Path, sequence: u64, group: GroupId) -> R
 }
 
 /// Reads entries until something is not the next entry.
-fn scan_entries<F: DiskFile>(
+pub(crate) fn scan_entries<F: DiskFile>(
     reader: &mut Reader<'_, F>,
     header: SegmentHeader,
     membership: Option<Bytes>,
+    mut seen: impl FnMut(&Frame<'_>),
 ) -> io::Result<Scanned> {
-    let mut scanned = Scanned {
-        header,
-        up_to: header.base_index(),
-        end: header.entries_at(),
-        next_offset: header.base_offset,
-        index: SparseIndex::default(),
-        dirty: Dirty { at: header.entries_at(), time: None },
-        is_snapshot: false,
-        is_whole_snapshot: false,
-        terms: Vec::new(),
-        membership,
-        memberships: Vec::new(),
-        stop: Damage::Entry(EntryError::Empty),
-        tail_used: 0,
-    };
+    let mut scanned = Scanned::empty(header, membership);
     let mut expected = Expected::after(header.group, header.previous, header.base_offset);
     let mut begins = false;
     loop {
@@ -143,6 +196,7 @@ fn scan_entries<F: DiskFile>(
                 }
                 scanned.end += header.entry_bytes();
                 scanned.dirty.note(&scanned.header, header.id.index, scanned.end, time_max);
+                seen(&frame);
                 expected.advance(&frame);
             }
             Err(damage) => {
@@ -162,7 +216,9 @@ fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u
     while at < reader.len {
         let step = (reader.len - at).min(READ_BYTES);
         let Some(bytes) = reader.bytes(at, step)? else { break };
-        if let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
+        // Without an early end the compiler looks at many bytes at once, and as a rule all are zero.
+        let is_used = bytes.iter().fold(0, |all, byte| all | byte) != 0;
+        if is_used && let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
             used = at + last as u64 + 1 - from;
         }
         at += step;

@@ -8,6 +8,7 @@ mod common;
 mod compacting;
 mod compacting_crash;
 mod crash;
+mod footers;
 mod full;
 mod keyed;
 mod mending;

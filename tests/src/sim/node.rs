@@ -243,7 +243,10 @@ impl Node {
         for number in 0..plan.shards {
             let executor =
                 Executor::new(self.disk.clone(), &dir, number).map_err(|error| error.to_string())?;
-            let executor = executor.holding(plan.files_open_max).rewriting_state_from(STATE_RECORDS);
+            let executor = executor
+                .holding(plan.files_open_max)
+                .rewriting_state_from(STATE_RECORDS)
+                .with_footers_from(0);
             promised.push(executor.state_generation());
             let config = ShardConfig {
                 shard: number,

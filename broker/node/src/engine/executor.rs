@@ -23,7 +23,6 @@ use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::payload::encode_membership;
 use raftline_proto::time::{Monotonic, Now};
-use raftline_raft::types::LogStart;
 use raftline_shard::types::{Effect, Event, FailureCause, LogConfig};
 use raftline_storage::{Allocation, Disk, Lazy, Log, LogOptions, StateError, StateFile};
 
@@ -49,7 +48,7 @@ mod tests;
 use admitting::HeldBack;
 use compacting::Compactions;
 pub use compacting::{CompactionDone, CompactionJob};
-use filing::Departure;
+use filing::{Departure, FootersDue};
 pub use filing::{FileWork, FileWorkDone};
 pub use opening::{OpenJob, OpenedLog};
 pub use outside::{Lacks, Outside};
@@ -97,6 +96,7 @@ pub struct Executor<D: Disk> {
     nameless: Vec<Arc<D::File>>,
     /// Whether a [`FileWork`] is under way.
     filing: bool,
+    footers: FootersDue,
     resting: Resting,
     spare: Spare<D>,
     /// Lines about what all groups may lack at once.
@@ -178,6 +178,7 @@ impl<D: Disk> Executor<D> {
             old_files: Vec::new(),
             nameless: Vec::new(),
             filing: false,
+            footers: FootersDue::default(),
             resting: Resting::new(usize::MAX),
             spare,
             shortages: LogLimit::once_in(limits::SHORTAGE_LINE_EVERY),
@@ -257,58 +258,6 @@ impl<D: Disk> Executor<D> {
             self.put_away(outside, answers);
         }
         self.rest_some(now.monotonic);
-    }
-
-    /// A round came back.
-    pub fn sync_done(
-        &mut self,
-        round: SyncRound<D>,
-        result: &io::Result<()>,
-        outside: &mut impl Outside<D>,
-        answers: &mut Vec<Event<Payload>>,
-    ) {
-        if self.sync == SyncState::Failed {
-            // Another sync failed meanwhile: nothing that this one says counts.
-            return;
-        }
-        assert!(self.sync == SyncState::InFlight, "a round came back that was not in flight");
-        if let Err(error) = result {
-            self.sync = SyncState::Failed;
-            outside.sync_failed(error);
-            return;
-        }
-        self.sync = SyncState::Idle;
-        self.forgotten.append(&mut self.forgetting);
-        for (group, ticket) in round.logs {
-            // It may have been deleted, or have failed, meanwhile.
-            if let Some(open) = self.groups.get_mut(&group) {
-                let last = open.log.durable_through(ticket.through());
-                self.state.note_floor(group, open.log.durable_position());
-                if let Some(let_go) = open.log.take_let_go() {
-                    let offsets = (let_go.before.1, let_go.start.1);
-                    outside.let_go(group, offsets, let_go.bytes, open.trim_reason);
-                    let start = LogStart { previous: let_go.start.0, offset: let_go.start.1 };
-                    answers.push(Event::Trimmed { group, start });
-                }
-                self.note_lazy();
-                answers.push(Event::LogDurable { group, last });
-                self.gather(group);
-            }
-        }
-        if let Some(ticket) = round.state {
-            for &(group, hard_state) in ticket.hard_states() {
-                if self.groups.contains_key(&group) {
-                    answers.push(Event::HardStateDurable { group, hard_state });
-                }
-            }
-            self.nameless.extend(self.state.done(ticket));
-            if self.state.is_due(Lazy::Flush) {
-                // No record says yet that these hard states are synced: if nothing else is flushed, one has to be
-                // written for that alone, or damage to the last of them would look like a torn tail.
-                self.note_lazy();
-            }
-        }
-        self.write_floors();
     }
 
     /// An allocation came back.
@@ -467,6 +416,7 @@ impl<D: Disk> Executor<D> {
             }
             Effect::NoteCommit { group, commit } => {
                 self.state.note_commit(group, commit);
+                self.footers.look_at(group);
                 self.note_lazy();
             }
             Effect::Append { entry, payload } => self.append(&entry, payload),
@@ -551,39 +501,6 @@ impl<D: Disk> Executor<D> {
             LazyState::ChangedSince(since) if now >= since + limits::LAZY_FLUSH_INTERVAL => Lazy::Flush,
             _ => Lazy::Hold,
         }
-    }
-
-    /// Everything written and not yet covered, as one round; `None` if there is nothing.
-    fn begin_round(
-        &mut self,
-        now: Monotonic,
-        lazy: Lazy,
-        outside: &mut impl Outside<D>,
-    ) -> Option<SyncRound<D>> {
-        let state = self.begin_state(now, lazy);
-        let mut logs = Vec::new();
-        for group in std::mem::take(&mut self.dirty) {
-            let Some(open) = self.groups.get_mut(&group) else { continue };
-            if let Some(ticket) = open.log.begin_sync() {
-                logs.push((group, ticket));
-            }
-            if !open.allocating
-                && let Some(allocation) = open.log.allocation_wanted()
-            {
-                open.allocating = true;
-                open.allocations += 1;
-                outside.allocate(group, allocation);
-            }
-        }
-        if !self.state.is_due(Lazy::Hold) {
-            // What is due of the state file is in this round, or was in an earlier one.
-            self.forgetting.append(&mut self.doomed);
-        }
-        if state.is_none() && logs.is_empty() {
-            self.forgotten.append(&mut self.forgetting);
-            return None;
-        }
-        Some(SyncRound { disk: self.disk.clone(), logs, state })
     }
 }
 

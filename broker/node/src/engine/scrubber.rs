@@ -32,9 +32,12 @@ impl Scrubber {
         let builder = Builder::new().name("scrub".into()).stack_size(limits::SMALL_STACK_BYTES);
         let thread = builder.spawn(move || {
             let _guard = AbortOnPanic;
-            let mut wait = limits::SCRUB_INTERVAL;
+            let (mut wait, mut step_bytes) = (limits::SCRUB_INTERVAL, limits::SCRUB_FIRST_STEP_BYTES);
             while stopped.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-                wait = some(&mut scrub, &tell);
+                wait = some(&mut scrub, step_bytes, &tell);
+                if wait == limits::SCRUB_REST {
+                    step_bytes = limits::SCRUB_STEP_BYTES;
+                }
             }
         })?;
         Ok(Self { stop, thread })
@@ -48,8 +51,7 @@ impl Scrubber {
 }
 
 /// Looks at as much as an interval may take; says how long to wait then.
-fn some<D: Disk>(scrub: &mut Scrub<D>, tell: &impl Fn(Suspect)) -> Duration {
-    let mut bytes_left = limits::SCRUB_STEP_BYTES;
+fn some<D: Disk>(scrub: &mut Scrub<D>, mut bytes_left: u64, tell: &impl Fn(Suspect)) -> Duration {
     for _ in 0..limits::SCRUB_STEP_FILES {
         match scrub.step(bytes_left) {
             Ok(seen) if seen.is_end => return limits::SCRUB_REST,

@@ -4,7 +4,7 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use raftline_proto::command::Command;
-use raftline_proto::entry::{BatchInfo, EntryBody, EntryInfo};
+use raftline_proto::entry::{BatchInfo, EntryBody, EntryHeader, EntryInfo};
 use raftline_proto::ids::{EntryId, Index, Offset};
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::snapshot::SnapshotPart;
@@ -74,6 +74,14 @@ impl Tail {
         let (applied, trimmed_to) = (self.applied.max(start.previous.index), self.trimmed_to);
         self.begin(start);
         (self.applied, self.trimmed_to) = (applied, trimmed_to);
+    }
+
+    /// A replay has left out what is before this entry: that is committed, and changes nothing that is remembered.
+    pub fn skip_to(&mut self, header: &EntryHeader) {
+        if self.pending.is_empty() && header.id.index > self.last.index.next() {
+            self.applied = Index(header.id.index.get() - 1);
+            (self.last.index, self.end_offset) = (self.applied, header.base_offset);
+        }
     }
 
     /// Takes the next entry of the log.

@@ -105,7 +105,8 @@ pub enum Event<P> {
     /// Entries found in the log while a group opens, in order; any number of times before [`Event::Opened`].
     Replay {
         group: GroupId,
-        /// As in [`OpenedGroup`]: entries up to it are applied at once and not kept.
+        /// As in [`OpenedGroup`]: entries up to it are applied at once and not kept. Of these, batches may be left out
+        /// that are not among the last ones of an idempotent producer.
         commit_hint: Index,
         entries: Vec<EntryInfo>,
     },

@@ -43,13 +43,16 @@ impl World {
         let Some(file) = self.rng.pick(&files).cloned() else { return };
         let Ok(bytes) = disk.read(&file) else { return };
         // The last sector may be written on, and the first one when the log lets go of what is before.
+        // Without its footer: nobody would notice that go bad.
+        let entries = &bytes[..bytes.len() / PAGE * PAGE];
+        let bytes = if entries.is_empty() { &bytes[..] } else { entries };
         let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0) as u64 / SECTOR * SECTOR;
         if used <= SECTOR {
             return;
         }
         let at = self.rng.between(SECTOR, used - 1);
         // What an entry says of itself is little of it, and decides more than the rest.
-        let at = if self.rng.coin() { at } else { self.header_near(&bytes, at, used) };
+        let at = if self.rng.coin() { at } else { self.header_near(bytes, at, used) };
         let is_last = files.last() == Some(&file);
         let rot = match self.rng.between(0, 2) {
             0 if !is_last => Rot::Shortened { len: at },
@@ -233,6 +236,7 @@ fn segments(disk: &SimDisk, dir: &Path) -> Vec<PathBuf> {
 }
 
 const SECTOR: u64 = 512;
+const PAGE: usize = 4096;
 
 /// Between two passes of a node's scrub.
 const SCRUB_MEAN: Duration = Duration::from_millis(1500);

@@ -2,20 +2,23 @@
 //! segments take the places of others. That waits for the file system's journal, and unlinking frees extents, so it is done
 //! on another thread, one job at a time.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use raftline_proto::ids::{GroupId, Index};
 use raftline_shard::types::{Event, FailureCause, LogConfig};
-use raftline_storage::{AdoptError, Disk, Placement, is_shortage};
+use raftline_storage::{AdoptError, Disk, FooterJob, Placement, is_shortage};
 
 use super::{Executor, Outside, SyncState};
 use crate::engine::payload::Payload;
+use crate::limits;
 
 /// Files and directories to be renamed and removed.
 pub struct FileWork<D: Disk> {
     disk: D,
+    footer: Option<FooterJob<D>>,
     /// A compacted segment that is to take its place.
     placement: Option<(GroupId, Placement<D>)>,
     groups_dir: PathBuf,
@@ -56,7 +59,10 @@ impl<D: Disk> FileWork<D> {
     /// Does it. The groups' new names are durable before anything of them goes: no crash brings them back half empty.
     #[must_use]
     pub fn run(self) -> FileWorkDone<D> {
-        let Self { disk, placement, groups_dir, mut groups, mut trash, files, nameless } = self;
+        let Self { disk, footer, placement, groups_dir, mut groups, mut trash, files, nameless } = self;
+        if let Some(Err(error)) = footer.map(|footer| footer.run()) {
+            tracing::debug!(%error, "a segment got no footer: the next start reads it");
+        }
         let placed = placement.map(|(group, placement)| {
             let result = placement.run();
             Placed { group, placement, result }
@@ -108,6 +114,27 @@ impl<D: Disk> FileWork<D> {
     }
 }
 
+/// Logs that may have a sealed segment without a footer.
+pub(super) struct FootersDue {
+    groups: BTreeSet<GroupId>,
+    segment_bytes_min: u64,
+}
+
+impl Default for FootersDue {
+    fn default() -> Self {
+        Self { groups: BTreeSet::new(), segment_bytes_min: limits::FOOTER_FROM_BYTES }
+    }
+}
+
+impl FootersDue {
+    /// A start needs all of the coordinator's log anyway.
+    pub(super) fn look_at(&mut self, group: GroupId) {
+        if group != GroupId::COORDINATOR {
+            self.groups.insert(group);
+        }
+    }
+}
+
 /// A deleted group, until nothing of it is left but files under another name.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Departure {
@@ -120,6 +147,26 @@ pub(super) struct Departure {
 }
 
 impl<D: Disk> Executor<D> {
+    /// Segments get footers from this size on: for worlds whose segments are tiny.
+    #[must_use]
+    pub fn with_footers_from(mut self, bytes: u64) -> Self {
+        self.footers.segment_bytes_min = bytes;
+        self
+    }
+
+    fn next_footer(&mut self) -> Option<FooterJob<D>> {
+        loop {
+            let group = *self.footers.groups.first()?;
+            let (committed, bytes_min) = (self.state.get(group).commit_hint, self.footers.segment_bytes_min);
+            let job =
+                self.groups.get_mut(&group).and_then(|open| open.log.footer_wanted(committed, bytes_min));
+            if job.is_some() {
+                return job;
+            }
+            self.footers.groups.pop_first();
+        }
+    }
+
     /// Closes a group. Its directory is put away by [`Executor::put_away`], once the state file says that it is gone: else a
     /// start in between would look for a log that had something durable, and find none.
     pub(super) fn delete(&mut self, group: GroupId, followed: Index) {
@@ -189,9 +236,13 @@ impl<D: Disk> Executor<D> {
 
     /// The next job, if there is any and none is under way.
     pub(super) fn next_file_work(&mut self) -> Option<FileWork<D>> {
-        let has_files = !(self.old_files.is_empty() && self.nameless.is_empty());
+        if self.filing {
+            return None;
+        }
+        let footer = self.next_footer();
+        let has_files = footer.is_some() || !(self.old_files.is_empty() && self.nameless.is_empty());
         let is_idle = self.forgotten.is_empty() && self.trash.is_empty() && !has_files;
-        if is_idle && !self.compactions.places() || self.filing {
+        if is_idle && !self.compactions.places() {
             return None;
         }
         // The files of a log that is being compacted are read by their names. It comes back, and then they go.
@@ -202,6 +253,7 @@ impl<D: Disk> Executor<D> {
         let groups = now.into_iter().map(|group| (group, self.group_dir(group), self.trash_dir(group)));
         let work = FileWork {
             disk: self.disk.clone(),
+            footer,
             placement,
             groups_dir: self.groups_dir.clone(),
             groups: groups.collect(),
@@ -225,6 +277,7 @@ impl<D: Disk> Executor<D> {
             return;
         }
         if let Some(placed) = done.placed {
+            self.footers.look_at(placed.group);
             self.placed(placed, outside, answers);
         }
         for (group, outcome) in done.groups {

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use raftline_proto::entry::EntryInfo;
+use raftline_proto::entry::{EntryHeader, EntryInfo};
 use raftline_proto::ids::{GroupId, Index, Position};
 use raftline_proto::payload::decode_membership;
 use raftline_proto::time::Monotonic;
@@ -93,6 +93,7 @@ impl<D: Disk> Executor<D> {
                 };
                 self.groups.insert(group, open);
                 self.opening.push_back((group, first));
+                self.footers.look_at(group);
                 self.touch(group);
             }
             // Others may let go of theirs. Nothing is wrong with the log.
@@ -177,8 +178,16 @@ impl<D: Disk> Executor<D> {
             let state = self.state.get(group);
             let Some(open) = self.touch(group) else { continue };
             let last = open.log.last();
-            let commit_hint = state.commit_hint.min(last.index);
-            match replay_chunk(&open.log, from, &mut budget) {
+            let outline = open.log.take_outline(from);
+            let outlined = outline.as_ref().and_then(|outline| outline.last()).map(|(last, _)| last.id.index);
+            let commit_hint = state.commit_hint.min(last.index).max(outlined.unwrap_or_default());
+            let chunk = match outline {
+                Some(outline) => {
+                    outline.iter().map(|(header, payload)| budget.decode(*header, payload)).collect()
+                }
+                None => replay_chunk(&open.log, from, &mut budget),
+            };
+            match chunk {
                 Ok(entries) => {
                     let next = entries.last().map_or(from, |entry| entry.header.id.index.next());
                     if !entries.is_empty() {
@@ -274,7 +283,7 @@ fn cause_of(error: &OpenError, floor: Position) -> FailureCause {
     }
 }
 
-/// A log to be opened. That reads all of it, or makes its first file, so it is best done on another thread.
+/// A log to be opened. That reads its footers and its last segments, or makes its first file, so it is best done on another thread.
 pub struct OpenJob<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -321,6 +330,17 @@ struct ReplayBudget {
 }
 
 impl ReplayBudget {
+    /// One more entry is replayed.
+    fn decode(&mut self, header: EntryHeader, payload: &[u8]) -> Result<EntryInfo, Unreplayed> {
+        self.entries = self.entries.saturating_sub(1);
+        self.bytes = self.bytes.saturating_sub(payload.len() as u64);
+        EntryInfo::decode(header, payload).map_err(|error| {
+            let id = header.id;
+            let reason = format!("entry {id} has a valid checksum and cannot be understood: {error}");
+            Unreplayed::Broken(FailureCause::Other, reason)
+        })
+    }
+
     const fn is_spent(&self) -> bool {
         self.entries == 0 || self.bytes == 0
     }
@@ -346,15 +366,8 @@ fn replay_chunk<D: Disk>(
             ReadError::Io { .. } => Unreplayed::Short(error),
             error => Unreplayed::Broken(FailureCause::Damage, error.to_string()),
         })?;
-        let entry = EntryInfo::decode(header, &payload).map_err(|error| {
-            let id = header.id;
-            let reason = format!("entry {id} has a valid checksum and cannot be understood: {error}");
-            Unreplayed::Broken(FailureCause::Other, reason)
-        })?;
-        entries.push(entry);
-        budget.entries -= 1;
-        budget.bytes = budget.bytes.saturating_sub(header.entry_bytes());
-        if budget.is_spent() {
+        entries.push(budget.decode(header, &payload)?);
+        if budget.is_spent() || log.next_outline() == Some(header.id.index.next()) {
             break;
         }
     }

@@ -4,9 +4,12 @@ use std::io;
 
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
+use raftline_raft::types::LogStart;
+use raftline_shard::types::Event;
 use raftline_storage::{Disk, Lazy, StateTicket, SyncPart, SyncSet, SyncTicket, is_shortage};
 
-use super::{Executor, LazyState};
+use super::{Executor, LazyState, Outside, SyncState};
+use crate::engine::payload::Payload;
 
 /// What one round makes durable. Comes back through [`super::Executor::sync_done`].
 pub struct SyncRound<D: Disk> {
@@ -50,6 +53,91 @@ impl<D: Disk> SyncRound<D> {
 }
 
 impl<D: Disk> Executor<D> {
+    /// Everything written and not yet covered, as one round; `None` if there is nothing.
+    pub(super) fn begin_round(
+        &mut self,
+        now: Monotonic,
+        lazy: Lazy,
+        outside: &mut impl Outside<D>,
+    ) -> Option<SyncRound<D>> {
+        let state = self.begin_state(now, lazy);
+        let mut logs = Vec::new();
+        for group in std::mem::take(&mut self.dirty) {
+            let Some(open) = self.groups.get_mut(&group) else { continue };
+            if let Some(ticket) = open.log.begin_sync() {
+                logs.push((group, ticket));
+            }
+            if !open.allocating
+                && let Some(allocation) = open.log.allocation_wanted()
+            {
+                open.allocating = true;
+                open.allocations += 1;
+                outside.allocate(group, allocation);
+            }
+        }
+        if !self.state.is_due(Lazy::Hold) {
+            // What is due of the state file is in this round, or was in an earlier one.
+            self.forgetting.append(&mut self.doomed);
+        }
+        if state.is_none() && logs.is_empty() {
+            self.forgotten.append(&mut self.forgetting);
+            return None;
+        }
+        Some(SyncRound { disk: self.disk.clone(), logs, state })
+    }
+
+    /// A round came back.
+    pub fn sync_done(
+        &mut self,
+        round: SyncRound<D>,
+        result: &io::Result<()>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        if self.sync == SyncState::Failed {
+            // Another sync failed meanwhile: nothing that this one says counts.
+            return;
+        }
+        assert!(self.sync == SyncState::InFlight, "a round came back that was not in flight");
+        if let Err(error) = result {
+            self.sync = SyncState::Failed;
+            outside.sync_failed(error);
+            return;
+        }
+        self.sync = SyncState::Idle;
+        self.forgotten.append(&mut self.forgetting);
+        for (group, ticket) in round.logs {
+            // It may have been deleted, or have failed, meanwhile.
+            if let Some(open) = self.groups.get_mut(&group) {
+                let last = open.log.durable_through(ticket.through());
+                self.state.note_floor(group, open.log.durable_position());
+                if let Some(let_go) = open.log.take_let_go() {
+                    let offsets = (let_go.before.1, let_go.start.1);
+                    outside.let_go(group, offsets, let_go.bytes, open.trim_reason);
+                    let start = LogStart { previous: let_go.start.0, offset: let_go.start.1 };
+                    answers.push(Event::Trimmed { group, start });
+                }
+                self.note_lazy();
+                answers.push(Event::LogDurable { group, last });
+                self.gather(group);
+            }
+        }
+        if let Some(ticket) = round.state {
+            for &(group, hard_state) in ticket.hard_states() {
+                if self.groups.contains_key(&group) {
+                    answers.push(Event::HardStateDurable { group, hard_state });
+                }
+            }
+            self.nameless.extend(self.state.done(ticket));
+            if self.state.is_due(Lazy::Flush) {
+                // No record says yet that these hard states are synced: if nothing else is flushed, one has to be
+                // written for that alone, or damage to the last of them would look like a torn tail.
+                self.note_lazy();
+            }
+        }
+        self.write_floors();
+    }
+
     /// Writes what is due of the state file.
     pub(super) fn begin_state(&mut self, now: Monotonic, lazy: Lazy) -> Option<StateTicket<D>> {
         match self.state.begin_sync(lazy) {

@@ -1,0 +1,174 @@
+//! The footer of a sealed segment: all that a start would learn by reading the segment (docs/decisions/0022). `FORMAT.md` has the bytes.
+//!
+//! A footer is a cache. It is written some time after the segment's last entry is committed, and never synced. One that is missing, torn or
+//! of another segment is ignored, and the segment is read.
+
+use crate::allocate::whole_pages;
+use crate::disk::{Disk, DiskFile};
+use crate::index::{SparseIndex, get_timed, put_timed};
+use crate::log::Log;
+use crate::outline::{Outline, Outliner};
+use crate::recover::{Reader, Scanned, scan_entries};
+use crate::segment::{Segment, SegmentHeader, SegmentStart, crc32, u32_at, u64_at};
+use bytes::Bytes;
+use raftline_proto::cursor::{self, Writer};
+use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
+use raftline_proto::ids::{EntryId, Index, Offset, Term};
+use std::io::{self, IoSlice};
+use std::path::PathBuf;
+
+/// A footer to be written. That reads the segment, so it belongs on another thread than the log's.
+pub struct FooterJob<D: Disk> {
+    disk: D,
+    path: PathBuf,
+    header: SegmentHeader,
+    /// Where the log's entries end in the file. Truncated ones may follow.
+    end: u64,
+}
+
+impl<D: Disk> Log<D> {
+    /// The next footer to write: that of a sealed segment of at least `bytes_min` whose entries are `committed`. Each segment is given out once.
+    pub fn footer_wanted(&mut self, committed: Index, bytes_min: u64) -> Option<FooterJob<D>> {
+        let durable = self.durability.through;
+        let wants = |pair: &[Segment]| {
+            let (segment, next) = (&pair[0], &pair[1]);
+            // Until the next one is durable, a power cut may make this one the last again.
+            let is_final = segment.up_to <= committed.next() && next.header.base_position < durable;
+            !segment.has_footer && segment.end >= bytes_min && is_final
+        };
+        let nth = self.segments.windows(2).position(wants)?;
+        self.segments[nth].has_footer = true;
+        let Segment { header, end, .. } = self.segments[nth];
+        Some(FooterJob { disk: self.files.disk.clone(), path: self.files.path(header.sequence), header, end })
+    }
+
+    /// In place of [`Log::replay`] for the segment that begins with `from`, if opening has found its footer. Given once, in log order.
+    pub fn take_outline(&mut self, from: Index) -> Option<Outline> {
+        let (first, _) = self.outlines.front()?.first()?;
+        if first.id.index == from { self.outlines.pop_front() } else { None }
+    }
+
+    /// Where the next outline begins.
+    #[must_use]
+    pub fn next_outline(&self) -> Option<Index> {
+        self.outlines.front()?.first().map(|(first, _)| first.id.index)
+    }
+}
+
+impl<D: Disk> FooterJob<D> {
+    /// Reads and checks the segment, and appends the footer. A segment that is damaged, or another one by now, gets none.
+    ///
+    /// # Errors
+    /// As the disk says. No harm is done: the next start reads the segment.
+    pub fn run(&self) -> io::Result<()> {
+        let file = self.disk.open(&self.path)?;
+        let mut reader = Reader::new(&*file, self.end);
+        let found = SegmentHeader::decode(reader.bytes(0, self.header.entries_at())?.unwrap_or(&[]));
+        if found.map(identity) != Ok(identity(self.header)) {
+            return Ok(());
+        }
+        let mut outliner = Outliner::default();
+        let scanned = scan_entries(&mut reader, self.header, None, |frame| outliner.note(frame))?;
+        let body = encode(&scanned, &outliner.finish());
+        if scanned.end != self.end || body.len() as u64 > BODY_BYTES_MAX {
+            return Ok(());
+        }
+        let mut trailer = Writer::new();
+        trailer.u64(body.len() as u64);
+        trailer.u32(crc32(&body));
+        trailer.u32(MAGIC);
+        // In pages of its own: a torn write touches no entry.
+        let mut at = whole_pages(file.len()?);
+        // The file's length tells that there is a footer: see `may_have_one`.
+        at += u64::from(!may_have_one(at + body.len() as u64 + TRAILER_BYTES, self.header));
+        file.reserve(at, at + body.len() as u64 + TRAILER_BYTES)?;
+        file.write_at(&[IoSlice::new(&body), IoSlice::new(&trailer.into_bytes())], at)
+    }
+}
+
+/// The footer of a file of `len` bytes: where it begins, and what it says. `None` if there is no valid one.
+pub(crate) fn read<F: DiskFile>(
+    file: &F,
+    len: u64,
+    header: SegmentHeader,
+) -> io::Result<Option<(u64, Scanned)>> {
+    let Some(trailer_at) = len.checked_sub(TRAILER_BYTES).filter(|_| may_have_one(len, header)) else {
+        return Ok(None);
+    };
+    let mut trailer = [0; 16];
+    file.read_at(&mut trailer, trailer_at)?;
+    let body_bytes = u64_at(&trailer, 0);
+    if u32_at(&trailer, 12) != MAGIC || body_bytes > trailer_at.min(BODY_BYTES_MAX) {
+        return Ok(None);
+    }
+    let at = trailer_at - body_bytes;
+    let mut body = vec![0; usize::try_from(body_bytes).map_err(io::Error::other)?];
+    file.read_at(&mut body, at)?;
+    let is_sound = crc32(&body) == u32_at(&trailer, 8);
+    let scanned = is_sound.then(|| decode(&body, header)).flatten();
+    Ok(scanned.filter(|scanned| scanned.end <= at).map(|scanned| (at, scanned)))
+}
+
+/// Whether a file's last bytes cannot be those of a record: a producer could make that look like a footer. Room for entries is made in whole
+/// pages, and a compacted segment says where its entries end.
+fn may_have_one(len: u64, header: SegmentHeader) -> bool {
+    header.compacted.map_or(len != whole_pages(len), |range| len > range.end)
+}
+
+/// A header without the one byte of it that changes.
+fn identity(header: SegmentHeader) -> Vec<u8> {
+    SegmentHeader { start: SegmentStart::Continues, ..header }.encode()
+}
+
+fn encode(scanned: &Scanned, outline: &Outline) -> Vec<u8> {
+    let mut writer = Writer::after(identity(scanned.header));
+    for field in [scanned.up_to.0, scanned.end, scanned.next_offset.0, scanned.dirty.at] {
+        writer.u64(field);
+    }
+    put_timed(&mut writer, scanned.dirty.time);
+    scanned.index.encode(&mut writer);
+    writer.u64(scanned.terms.len() as u64);
+    for start in &scanned.terms {
+        writer.u64(start.term.0);
+        writer.u64(start.index.0);
+    }
+    for (header, payload) in outline {
+        // As an entry of its own, with as much payload as is kept, and then how much it really has.
+        let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
+        writer.bytes(&EntryHeader { payload_bytes, ..*header }.encode(&[payload]));
+        writer.bytes(payload);
+        writer.u32(header.payload_bytes);
+    }
+    writer.into_bytes()
+}
+
+fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
+    let mut reader = cursor::Reader::new(body.strip_prefix(&identity(header)[..])?);
+    let mut scanned = Scanned::empty(header, None);
+    scanned.up_to = Index(reader.u64().ok()?);
+    scanned.end = reader.u64().ok()?;
+    scanned.next_offset = Offset(reader.u64().ok()?);
+    scanned.dirty.at = reader.u64().ok()?;
+    scanned.dirty.time = get_timed(&mut reader).ok()?;
+    scanned.index = SparseIndex::decode(&mut reader).ok()?;
+    for _ in 0..reader.u64().ok()? {
+        scanned.terms.push(EntryId::new(Term(reader.u64().ok()?), Index(reader.u64().ok()?)));
+    }
+    while !reader.is_empty() {
+        let mut entry = EntryHeader::decode(reader.bytes(HEADER_BYTES).ok()?).ok()?;
+        let payload_bytes = usize::try_from(entry.payload_bytes).ok()?;
+        let payload = Bytes::copy_from_slice(reader.bytes(payload_bytes).ok()?);
+        entry.payload_bytes = reader.u32().ok()?;
+        if entry.kind == EntryKind::Membership {
+            scanned.memberships.push((entry.id.index, payload.clone()));
+        }
+        scanned.outline.push((entry, payload));
+    }
+    Some(scanned)
+}
+
+/// "RFT1". Another layout gets another magic, and older versions read its segment.
+const MAGIC: u32 = 0x3154_4652;
+const TRAILER_BYTES: u64 = 16;
+/// A segment with so much to tell is as quickly read itself.
+const BODY_BYTES_MAX: u64 = 16 << 20;

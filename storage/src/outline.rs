@@ -1,0 +1,57 @@
+//! The few entries of a segment that say all that a replica remembers of it.
+
+use crate::recover::Frame;
+use bytes::Bytes;
+use raftline_proto::batch::{self, BatchHeader};
+use raftline_proto::entry::{EntryHeader, EntryKind};
+use raftline_proto::ids::{Index, ProducerId};
+use raftline_proto::limits::BATCHES_REMEMBERED;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Of a segment's entries, ascending: the first and the last, all commands and memberships, and the last batches of each idempotent producer.
+/// Of a batch there is its header alone. All entries through the last one are committed.
+pub type Outline = Vec<(EntryHeader, Bytes)>;
+
+/// Picks an outline from a segment's frames.
+#[derive(Default)]
+pub(crate) struct Outliner {
+    kept: Outline,
+    producers: BTreeMap<ProducerId, VecDeque<(EntryHeader, Bytes)>>,
+    last: Option<(EntryHeader, Bytes)>,
+}
+
+impl Outliner {
+    pub(crate) fn note(&mut self, frame: &Frame<'_>) {
+        let Some(gap) = &frame.gap else { return self.note_entry(frame.header, frame.payload()) };
+        for end in [gap.first().index, Index(gap.up_to().0 - 1)] {
+            if let Some(header) = gap.entries(end).next() {
+                self.note_entry(header, &[]);
+            }
+        }
+    }
+
+    fn note_entry(&mut self, header: EntryHeader, payload: &[u8]) {
+        let is_batch = header.kind == EntryKind::Data;
+        let needed = if is_batch { payload.len().min(batch::HEADER_BYTES) } else { payload.len() };
+        let entry = (header, Bytes::copy_from_slice(&payload[..needed]));
+        if self.last.is_none() || !matches!(header.kind, EntryKind::Data | EntryKind::NoOp | EntryKind::Gap) {
+            self.kept.push(entry.clone());
+        }
+        if is_batch && let Ok(BatchHeader { producer: Some(stamp), .. }) = BatchHeader::decode(payload) {
+            let batches = self.producers.entry(stamp.id).or_default();
+            if batches.len() == BATCHES_REMEMBERED {
+                batches.pop_front();
+            }
+            batches.push_back(entry.clone());
+        }
+        self.last = Some(entry);
+    }
+
+    pub(crate) fn finish(self) -> Outline {
+        let mut outline = self.kept;
+        outline.extend(self.producers.into_values().flatten().chain(self.last));
+        outline.sort_unstable_by_key(|(header, _)| header.id.index);
+        outline.dedup_by_key(|(header, _)| header.id.index);
+        outline
+    }
+}
