@@ -302,8 +302,12 @@ impl Admin {
             StartAt::Timestamp(timestamp) => At::TimestampMs(timestamp.get()),
             StartAt::Offset(offset) => return Ok(offset),
         };
-        let request =
-            api::ListOffsetRequest { topic: topic.to_owned(), partition: partition.0, at: Some(at) };
+        let request = api::ListOffsetRequest {
+            topic: topic.to_owned(),
+            partition: partition.0,
+            at: Some(at),
+            consistency: 0,
+        };
         let question = format!("offset of topic `{topic}` partition {partition}");
         let reply = self
             .ask_within(waited, &question, Whom::Leader { topic, partition }, |mut stub| {

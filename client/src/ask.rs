@@ -23,7 +23,8 @@ impl Cluster {
         for address in knowing_more(&reply) {
             let cluster = self.clone();
             // What is missing may not be made by this question.
-            let request = api::MetadataRequest { topics: request.topics.clone(), auto_create: false };
+            let request =
+                api::MetadataRequest { topics: request.topics.clone(), auto_create: false, consistency: 0 };
             asked.spawn(async move { cluster.ask(&address, request).await });
         }
         let complete = async {
@@ -70,7 +71,11 @@ impl Cluster {
         let mut pause = METADATA_PATIENCE;
         loop {
             tokio::time::sleep(pause).await;
-            let request = api::MetadataRequest { topics: vec![NO_TOPIC.to_owned()], auto_create: false };
+            let request = api::MetadataRequest {
+                topics: vec![NO_TOPIC.to_owned()],
+                auto_create: false,
+                consistency: 0,
+            };
             let Ok(mut stub) = self.connections.stub(Use::Requests, address) else { return };
             // An error is an answer, too: whoever waits for this broker gets it as well.
             if tokio::time::timeout(SILENCE_MAX, stub.metadata(request)).await.is_err() {

@@ -113,7 +113,8 @@ impl Cluster {
         // With no topic of interest an empty list would mean "all": brokers alone are asked for by a topic
         // that cannot exist.
         let topics = if topics.is_empty() { vec![NO_TOPIC.to_owned()] } else { topics };
-        let request = api::MetadataRequest { topics, auto_create: missing == MissingTopic::Create };
+        let request =
+            api::MetadataRequest { topics, auto_create: missing == MissingTopic::Create, consistency: 0 };
         let (reply, address) = self.ask_metadata_of(request, preferred.as_deref()).await?;
         *preferred = Some(address);
         let next = Arc::new(merge(&view, reply));
@@ -126,7 +127,7 @@ impl Cluster {
         self: &Arc<Self>,
         topics: Vec<String>,
     ) -> Result<api::MetadataReply, Attempts> {
-        let request = api::MetadataRequest { topics, auto_create: false };
+        let request = api::MetadataRequest { topics, auto_create: false, consistency: 0 };
         Ok(self.ask_metadata_of(request, None).await?.0)
     }
 

@@ -81,6 +81,8 @@ pub struct FetchRequest {
     /// How long to wait for min_bytes. 0: answer at once with what there is, be it nothing. Subscribe pays no heed to it.
     #[prost(uint32, tag = "9")]
     pub max_wait_ms: u32,
+    #[prost(enumeration = "Consistency", tag = "10")]
+    pub consistency: i32,
     #[prost(oneof = "fetch_request::From", tags = "3, 4, 5, 6")]
     pub from: ::core::option::Option<fetch_request::From>,
 }
@@ -120,6 +122,9 @@ pub struct FetchReply {
     /// If set, the other fields say nothing.
     #[prost(message, optional, tag = "5")]
     pub error: ::core::option::Option<Error>,
+    /// Which consistency the answer has; of a subscription, as of its beginning.
+    #[prost(enumeration = "Consistency", tag = "6")]
+    pub freshness: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOffsetRequest {
@@ -127,6 +132,8 @@ pub struct ListOffsetRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
+    #[prost(enumeration = "Consistency", tag = "6")]
+    pub consistency: i32,
     #[prost(oneof = "list_offset_request::At", tags = "3, 4, 5")]
     pub at: ::core::option::Option<list_offset_request::At>,
 }
@@ -152,6 +159,9 @@ pub struct ListOffsetReply {
     pub offset: u64,
     #[prost(message, optional, tag = "2")]
     pub error: ::core::option::Option<Error>,
+    /// Which consistency the answer has.
+    #[prost(enumeration = "Consistency", tag = "3")]
+    pub freshness: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetadataRequest {
@@ -161,6 +171,8 @@ pub struct MetadataRequest {
     /// Make topics that are asked for by name and do not exist, where the broker's config allows it.
     #[prost(bool, tag = "2")]
     pub auto_create: bool,
+    #[prost(enumeration = "Consistency", tag = "3")]
+    pub consistency: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MetadataReply {
@@ -182,6 +194,9 @@ pub struct MetadataReply {
     /// The coordinator's entry through which it knows the topics, at least.
     #[prost(uint64, tag = "7")]
     pub applied: u64,
+    /// Which consistency the answer has.
+    #[prost(enumeration = "Consistency", tag = "8")]
+    pub freshness: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct BrokerInfo {
@@ -1216,6 +1231,44 @@ impl Durability {
             "MEMORY" => Some(Self::Memory),
             "LEADER" => Some(Self::Leader),
             "NONE" => Some(Self::None),
+            _ => None,
+        }
+    }
+}
+/// How new a read has to be. Whatever is read is committed. With any but the default, followers and learners answer too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Consistency {
+    /// Records and offsets from the leader; metadata as the broker knows them.
+    Default = 0,
+    /// Sees all that was acknowledged before the request came, whatever clocks do. Costs a round trip to a majority, and at a follower one
+    /// to the leader.
+    Linearizable = 1,
+    /// The same without a round trip while a leader's lease runs (raftlined --lease-clock-drift-percent); else LINEARIZABLE.
+    Lease = 2,
+    /// What this replica has, which may be behind.
+    Local = 3,
+}
+impl Consistency {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Default => "CONSISTENCY_DEFAULT",
+            Self::Linearizable => "CONSISTENCY_LINEARIZABLE",
+            Self::Lease => "CONSISTENCY_LEASE",
+            Self::Local => "CONSISTENCY_LOCAL",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "CONSISTENCY_DEFAULT" => Some(Self::Default),
+            "CONSISTENCY_LINEARIZABLE" => Some(Self::Linearizable),
+            "CONSISTENCY_LEASE" => Some(Self::Lease),
+            "CONSISTENCY_LOCAL" => Some(Self::Local),
             _ => None,
         }
     }

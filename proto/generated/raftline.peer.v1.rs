@@ -502,7 +502,7 @@ pub struct GroupMessage {
     pub group: u64,
     #[prost(
         oneof = "group_message::Message",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 20, 21"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 20, 21"
     )]
     pub message: ::core::option::Option<group_message::Message>,
 }
@@ -536,6 +536,9 @@ pub mod group_message {
         Leads(super::Leads),
         #[prost(message, tag = "13")]
         Vouched(super::Vouched),
+        /// Only to a broker that knows feature level 7.
+        #[prost(message, tag = "14")]
+        Side(super::Side),
         /// Node-level too; the group is 0.
         #[prost(message, tag = "20")]
         Closed(super::Closed),
@@ -1196,6 +1199,34 @@ pub struct MetadataPart {
     /// An entry of a snapshot (proto/src/snapshot.rs).
     #[prost(bytes = "bytes", tag = "2")]
     pub part: ::prost::bytes::Bytes,
+}
+/// What replicas of a group ask each other beside Raft.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Side {
+    /// Whole entries, back to back.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub entries: ::prost::bytes::Bytes,
+    #[prost(oneof = "side::Message", tags = "1, 2")]
+    pub message: ::core::option::Option<side::Message>,
+}
+/// Nested message and enum types in `Side`.
+pub mod side {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Message {
+        /// To the leader: how much is committed by now? The number comes back with the answer.
+        #[prost(fixed64, tag = "1")]
+        ReadIndex(u64),
+        #[prost(message, tag = "2")]
+        ReadIndexReply(super::ReadIndexReply),
+    }
+}
+/// A majority has confirmed the sender as their leader since it was asked.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadIndexReply {
+    #[prost(fixed64, tag = "1")]
+    pub ticket: u64,
+    #[prost(uint64, tag = "2")]
+    pub commit: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

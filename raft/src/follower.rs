@@ -86,6 +86,9 @@ impl Raft {
             return;
         }
         if let RoleState::Follower(following) = &mut self.state {
+            if append.round > following.round {
+                self.grants_from = now + self.config.election_timeout_min;
+            }
             following.round = following.round.max(append.round);
         }
         match self.compare(append.previous) {

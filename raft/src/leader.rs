@@ -72,7 +72,7 @@ impl Raft {
         matches!(&self.state, RoleState::Leader(leading) if leading.has_quorum())
     }
 
-    fn advance_confirmed(&mut self, outputs: &mut Vec<Output>) {
+    pub(crate) fn advance_confirmed(&mut self, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leading) = &mut self.state else { return };
         if let Some(through) = leading.newly_confirmed(self.log.membership(), self.config.node) {
             outputs.push(Output::Confirmed { through });
@@ -336,12 +336,12 @@ impl Raft {
     }
 
     /// Orders what is to be sent to each peer.
-    pub(crate) fn flush_leader(&mut self, outputs: &mut Vec<Output>) {
+    pub(crate) fn flush_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         let (term, ack_wanted) = (self.hard_state.term, self.ack_wanted);
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.state else { return };
         leading.held = last;
-        let round = leading.round_leaves();
+        let round = leading.round_leaves(now);
         for progress in &mut leading.peers {
             let Some(order) = progress.order(last, (self.commit, round), &self.config) else { continue };
             let before = Index(order.from.get() - 1);

@@ -1,6 +1,7 @@
 //! What a leader keeps in mind, in its term.
 
 use crate::config::Config;
+use crate::lease::Lease;
 use crate::limits;
 use crate::log::LogView;
 use crate::progress::{BareAppend, Phase, ProbeContent, Progress, Sent};
@@ -29,7 +30,8 @@ pub(crate) struct Leading {
     /// The latest round of asking whether this replica still leads, and whether it has left already.
     round: (Round, RoundStage),
     /// The latest round that a majority has answered.
-    confirmed: Round,
+    pub(crate) confirmed: Round,
+    pub(crate) lease: Lease,
     /// A hand-over under way.
     pub(crate) hand_over: Option<HandOver>,
     /// By when the live voters must be a majority, if they are not yet: it was elected by nodes that are not known to
@@ -57,7 +59,7 @@ enum RoundStage {
 
 impl Leading {
     /// At the beginning of a term of leadership: `first` will be its first entry.
-    pub(crate) const fn new(first: Index, commit: Index) -> Self {
+    pub(crate) fn new(first: Index, commit: Index) -> Self {
         Self {
             peers: Vec::new(),
             uncommitted: VecDeque::new(),
@@ -67,6 +69,7 @@ impl Leading {
             held: Index::ZERO,
             round: (Round(0), RoundStage::Left),
             confirmed: Round(0),
+            lease: Lease::default(),
             hand_over: None,
             quorum_by: None,
         }
@@ -89,6 +92,7 @@ impl Leading {
 
     /// Follows a change of the membership: new peers are probed from the log's end.
     pub(crate) fn adopt(&mut self, membership: &Membership, own: NodeId, log: &LogView, up: &[NodeId]) {
+        self.lease.end();
         self.peers.retain(|progress| membership.contains(progress.node));
         for node in membership.all().filter(|node| *node != own) {
             if self.progress(node).is_none() {
@@ -119,7 +123,10 @@ impl Leading {
     }
 
     /// The latest round, which leaves now.
-    pub(crate) fn round_leaves(&mut self) -> Round {
+    pub(crate) fn round_leaves(&mut self, now: Monotonic) -> Round {
+        if self.round.1 == RoundStage::Gathering {
+            self.lease.round_leaves(self.round.0, now);
+        }
         self.round.1 = RoundStage::Left;
         self.round.0
     }
@@ -133,6 +140,7 @@ impl Leading {
         });
         let news = confirmed > self.confirmed;
         self.confirmed = self.confirmed.max(confirmed);
+        self.lease.confirmed(confirmed);
         news.then_some(confirmed)
     }
 

@@ -27,6 +27,7 @@ mod election;
 mod follower;
 mod leader;
 mod leading;
+mod lease;
 mod log;
 mod membership;
 mod progress;

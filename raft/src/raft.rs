@@ -42,7 +42,7 @@ pub struct Raft {
     pub(crate) election: Option<ElectionTimer>,
     /// A vote given in this term is told once it is durable.
     pub(crate) grant: Grant,
-    /// After a restart no vote is given before this: see `grants_from` in [`Raft::new`].
+    /// No vote is given before this: a leader's lease may run.
     pub(crate) grants_from: Monotonic,
     /// Nodes that answer, sorted.
     pub(crate) up: Vec<NodeId>,
@@ -202,12 +202,12 @@ impl Raft {
 
     /// Ends a batch of inputs: replication, acknowledgements and commit news of the whole batch leave now, at most
     /// one [`Output::Replicate`] a peer. Whatever comes back (as [`Input::Replicated`]) belongs to the next batch.
-    pub fn flush(&mut self, _now: Monotonic, outputs: &mut Vec<Output>) {
+    pub fn flush(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         self.save_hard_state(outputs);
         match self.state {
             RoleState::Follower(_) => self.flush_follower(outputs),
             RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
-            RoleState::Leader(_) => self.flush_leader(outputs),
+            RoleState::Leader(_) => self.flush_leader(now, outputs),
         }
     }
 
@@ -298,6 +298,8 @@ impl Raft {
             RoleState::Leader(leading) => {
                 leading.adopt(self.log.membership(), self.config.node, &self.log, &self.up);
                 leading.check_quorum(now, self.log.membership(), &self.config);
+                // Fewer may be a majority now.
+                self.advance_confirmed(outputs);
             }
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
                 let waits = self.leader.is_none_or(|leader| !self.is_up(leader));

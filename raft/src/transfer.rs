@@ -61,6 +61,7 @@ impl Raft {
         let has_all = leading.progress(hand_over.to).is_some_and(|progress| progress.matched == last);
         if has_all && !hand_over.asked {
             leading.hand_over = Some(HandOver { asked: true, ..hand_over });
+            leading.lease.forfeit();
             let message = Message::TimeoutNow { term: self.hard_state.term };
             outputs.push(Output::Send { to: hand_over.to, message });
         }

@@ -286,6 +286,25 @@ pub enum Message {
     },
 }
 
+impl Message {
+    /// The term that it speaks of.
+    #[must_use]
+    pub const fn term(&self) -> Term {
+        match self {
+            Self::PreVote { term, .. }
+            | Self::PreVoteReply { term, .. }
+            | Self::Vote { term, .. }
+            | Self::VoteReply { term, .. }
+            | Self::Append { term, .. }
+            | Self::AppendReply { term, .. }
+            | Self::TimeoutNow { term }
+            | Self::SteppedDown { term }
+            | Self::Vouched { term, .. }
+            | Self::Reset { term, .. } => *term,
+        }
+    }
+}
+
 /// How an append went.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendResult {

@@ -423,6 +423,7 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
             retention_interval: config.timings.cleanup,
             drain_limit: config.timings.drain,
             preferred_after: config.timings.preferred_leader,
+            clock_drift_percent: config.timings.clock_drift_percent,
             ..Timings::default()
         },
         in_flight_bytes_max: raftline_shard::limits::IN_FLIGHT_BYTES_MAX,

@@ -34,7 +34,7 @@ async fn fetch(client: &mut Client, topic: &str, from: From) -> FetchReply {
 }
 
 async fn list_offset(client: &mut Client, topic: &str, at: At) -> u64 {
-    let request = ListOffsetRequest { topic: topic.to_owned(), partition: 0, at: Some(at) };
+    let request = ListOffsetRequest { topic: topic.to_owned(), partition: 0, at: Some(at), consistency: 0 };
     let reply = client.list_offset(request).await.unwrap().into_inner();
     assert_eq!(reply.error, None);
     reply.offset
@@ -168,7 +168,8 @@ async fn topics_are_made_changed_described_and_deleted() {
     let again = client.delete_topic(delete()).await.unwrap().into_inner().error.unwrap();
     assert_eq!(again.code(), ErrorCode::UnknownTopicOrPartition);
 
-    let wanted = MetadataRequest { topics: vec!["made.on.use".to_owned()], auto_create: true };
+    let wanted =
+        MetadataRequest { topics: vec!["made.on.use".to_owned()], auto_create: true, consistency: 0 };
     let metadata = client.metadata(wanted).await.unwrap().into_inner();
     assert_eq!(metadata.topics[0].error, None);
     assert!(metadata.topics[0].partitions.iter().all(|partition| partition.leader_node == Some(1)));
@@ -246,7 +247,7 @@ async fn bad_requests_are_refused_by_what_is_wrong_with_them() {
         let create = CreateTopicRequest { name: name.to_owned(), ..CreateTopicRequest::default() };
         let error = client.create_topic(create).await.unwrap().into_inner().error.unwrap();
         assert_eq!(error.code(), ErrorCode::InvalidTopicName, "{name:?}: {}", error.message);
-        let wanted = MetadataRequest { topics: vec![name.to_owned()], auto_create: true };
+        let wanted = MetadataRequest { topics: vec![name.to_owned()], auto_create: true, consistency: 0 };
         let topic = client.metadata(wanted).await.unwrap().into_inner().topics.pop().unwrap();
         assert_eq!(topic.error.unwrap().code(), ErrorCode::InvalidTopicName, "{name:?}");
     }

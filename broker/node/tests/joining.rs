@@ -30,7 +30,8 @@ async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
     assert_eq!(reply.error, None);
     let moved = async {
         loop {
-            let request = MetadataRequest { topics: vec![topic.to_owned()], auto_create: false };
+            let request =
+                MetadataRequest { topics: vec![topic.to_owned()], auto_create: false, consistency: 0 };
             let found = client.metadata(request).await.unwrap().into_inner().topics.remove(0);
             if found.partitions[0].replicas == replicas {
                 return;

@@ -22,7 +22,8 @@ async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), Str
 async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) -> bool) {
     let looking = async {
         loop {
-            let request = MetadataRequest { topics: vec![topic.to_owned()], auto_create: false };
+            let request =
+                MetadataRequest { topics: vec![topic.to_owned()], auto_create: false, consistency: 0 };
             let found = client.metadata(request).await.unwrap().into_inner().topics.remove(0);
             if is_so(&found.partitions[0]) {
                 return;

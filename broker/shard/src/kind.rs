@@ -1,6 +1,6 @@
 //! What groups are for. Each kind of group hears here what happens to its log and its leadership: a new kind is a new case in
 //! each of these. Besides, it is made in `shard/reconcile.rs`, and what only it can be asked is an event in
-//! `shard/mod.rs`, which reaches it through `Replica::ask_partition` or its like.
+//! `shard/events.rs`, which reaches it through `Replica::ask_partition` or its like.
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::configs::Settings;

@@ -55,7 +55,7 @@ pub const PREFERRED_AT_ONCE: usize = 16;
 
 /// The highest feature level that this version knows. docs/decisions/0013 says what belongs to each: nothing of it is written, to disk
 /// or to a peer, before the cluster has that level.
-pub const FEATURE_LEVEL_MAX: u32 = 6;
+pub const FEATURE_LEVEL_MAX: u32 = 7;
 
 /// From this level on the coordinator group's log has snapshots, and lets go of what is below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -68,6 +68,9 @@ pub const SCHEMAS_LEVEL: u32 = 5;
 
 /// From this level on the replicas of partitions can be moved.
 pub const MOVES_LEVEL: u32 = 6;
+
+/// From this level on groups can be recovered without a majority. A broker that knows it takes side messages, and honours leases.
+pub const RECOVERY_LEVEL: u32 = 7;
 
 /// So many brokers vote in the coordinator group, where there are as many and nobody wanted it otherwise.
 pub const COORDINATOR_VOTERS: usize = 3;

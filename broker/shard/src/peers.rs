@@ -37,6 +37,11 @@ impl Peers {
         self.alive.contains(&node) && !self.conditions.get(&node).is_some_and(is_stuck)
     }
 
+    /// Whether the node has said that it knows a feature level.
+    pub fn knows(&self, node: NodeId, level: u32) -> bool {
+        self.conditions.get(&node).is_some_and(|condition| condition.feature_level_max >= level)
+    }
+
     /// Whether the node's disk takes records, as far as is known.
     pub fn has_room(&self, node: NodeId) -> bool {
         self.conditions.get(&node).is_none_or(|condition| !condition.full)

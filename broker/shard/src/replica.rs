@@ -10,7 +10,7 @@ use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::types::{
     CoordinatorCommand, Effect, FailureCause, OpenedGroup, RebuildStep, ReplicaDescription, ReplicaFate,
-    ShardAlarm,
+    ShardAlarm, SideMessage,
 };
 use alloc::boxed::Box;
 use raftline_proto::entry::EntryInfo;
@@ -95,6 +95,20 @@ impl Replica {
         }
     }
 
+    /// Another replica asks or answers something beside Raft.
+    pub fn side_message<P>(
+        &mut self,
+        from: NodeId,
+        message: SideMessage,
+        _payload: Option<P>,
+        turn: &mut Turn<'_, P>,
+    ) {
+        match message {
+            SideMessage::ReadIndex { ticket } => self.group.asked_read_index(from, ticket, turn),
+            SideMessage::ReadIndexReply { ticket, commit } => self.group.told_read_index(ticket, commit),
+        }
+    }
+
     /// Gives leadership up, to nobody in particular.
     pub fn resign<P>(&mut self, turn: &mut Turn<'_, P>) {
         self.group.resign(turn);
@@ -126,8 +140,10 @@ impl Replica {
             let report = CoordinatorCommand::SettlePartition { id, index, voters, term, wish };
             turn.effects.push(Effect::Report(Box::new(report)));
         }
+        self.group.ask_for_reads(turn);
         self.group.flush(turn);
         self.settle(None, turn);
+        self.group.answer_reads(turn);
         self.tell(turn, Kind::end_turn);
         if feature_level >= MOVES_LEVEL
             && let Some(wish) = self.group.take_damage()

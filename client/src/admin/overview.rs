@@ -19,7 +19,7 @@ impl Admin {
         let mut asked = JoinSet::new();
         for broker in first.brokers.iter().filter(|broker| broker.node != first.answering_node) {
             let (cluster, address) = (self.cluster.clone(), broker.grpc_address.clone());
-            let request = MetadataRequest { topics: topics.clone(), auto_create: false };
+            let request = MetadataRequest { topics: topics.clone(), auto_create: false, consistency: 0 };
             asked.spawn(async move { cluster.ask(&address, request).await });
         }
         let mut answers = vec![first];

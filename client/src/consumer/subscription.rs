@@ -120,6 +120,7 @@ impl Subscription {
             topic: self.topic.to_string(),
             partition: self.partition.0,
             at: Some(api::list_offset_request::At::End(true)),
+            consistency: 0,
         };
         let reply = stub.list_offset(request).await.map_err(|status| self.not_answered(&status))?;
         let reply = reply.into_inner();
@@ -154,6 +155,7 @@ impl Subscription {
             min_bytes: 1,
             max_bytes: SUBSCRIPTION_MESSAGE_BYTES,
             max_wait_ms: 0,
+            consistency: 0,
         };
         let mut replies = match stub.subscribe(request).await {
             Ok(response) => response.into_inner(),

@@ -81,9 +81,9 @@ impl Broker for Node {
             Ok(partition) => {
                 let end = matches!(request.at, Some(list_offset_request::At::End(_)));
                 let offset = if end { partition.end } else { partition.start };
-                ListOffsetReply { offset, error: None }
+                ListOffsetReply { offset, error: None, freshness: 0 }
             }
-            Err(error) => ListOffsetReply { offset: 0, error: Some(error) },
+            Err(error) => ListOffsetReply { offset: 0, error: Some(error), freshness: 0 },
         }))
     }
 
@@ -373,5 +373,15 @@ fn read(
     }
     *next = Some(partition.end);
     let (start_offset, high_watermark) = range;
-    (Some(FetchReply { batches, start_offset, high_watermark, from_offset: from, error: None }), false)
+    (
+        Some(FetchReply {
+            batches,
+            start_offset,
+            high_watermark,
+            from_offset: from,
+            error: None,
+            freshness: 0,
+        }),
+        false,
+    )
 }

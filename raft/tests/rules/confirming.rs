@@ -6,6 +6,7 @@ use raftline_proto::ids::{EntryId, Index, NodeId, Term};
 use raftline_raft::types::{
     AckWanted, AppendResult, Input, Message, Output, ProposeError, Recovered, Role, Round,
 };
+use std::time::Duration;
 
 /// A leader of three whose first entry is committed, and whose followers wait for nothing.
 fn leader() -> Tested {
@@ -160,4 +161,51 @@ fn a_follower_tells_the_round_that_it_has_heard_of_once_its_term_is_durable() {
     };
     assert_eq!(told(&tested.hear(B, later)), None);
     assert_eq!(told(&tested.saved()), Some(Round(1)));
+}
+
+/// A leader whose round has just left, and was answered `after` that.
+fn leased(after: Duration) -> Tested {
+    let mut tested = leader();
+    ask(&mut tested);
+    tested.tell(Input::Tick);
+    assert!(!tested.raft.has_lease(tested.now, 0));
+    tested.now = tested.now + after;
+    answer(&mut tested, A, 1);
+    tested
+}
+
+#[test]
+fn a_lease_runs_from_when_its_round_left_less_the_drift() {
+    let timeout = config(3).election_timeout_min;
+    let tested = leased(timeout / 2);
+    assert!(tested.raft.has_lease(tested.now + timeout / 4, 25));
+    assert!(!tested.raft.has_lease(tested.now + timeout / 4, 50));
+    assert!(!tested.raft.has_lease(tested.now + timeout / 2, 0));
+    let paused = leased(timeout);
+    assert!(!paused.raft.has_lease(paused.now, 0));
+}
+
+#[test]
+fn a_hand_over_that_was_given_up_leaves_no_lease_for_the_term() {
+    let mut tested = leased(Duration::ZERO);
+    tested.tell(Input::Transfer { to: Some(A) });
+    assert!(!tested.raft.has_lease(tested.now, 0));
+    tested.now = tested.now + config(3).election_timeout_max;
+    ask(&mut tested);
+    tested.tell(Input::Tick);
+    assert_eq!((confirmed(&answer(&mut tested, A, 2)), tested.raft.transferring()), (Some(Round(2)), None));
+    assert!(!tested.raft.has_lease(tested.now, 0), "its request to campaign may still arrive");
+}
+
+#[test]
+fn a_follower_keeps_its_promise_though_the_leader_seems_dead() {
+    let mut tested = Tested::fresh();
+    let (previous, commit, ack) = (EntryId::ZERO, Index::ZERO, AckWanted::Durable);
+    tested.hear(A, Message::Append { term: Term(1), previous, commit, ack, round: Round(1) });
+    tested.tell(Input::PeerDown { node: A });
+    tested.vote(B, 2, id(1, 1));
+    assert_eq!(tested.raft.hard_state().voted_for, None);
+    tested.now = tested.now + config(3).election_timeout_min;
+    tested.vote(B, 2, id(1, 1));
+    assert_eq!(tested.raft.hard_state().voted_for, Some(B));
 }

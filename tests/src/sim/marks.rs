@@ -115,12 +115,16 @@ pub enum Mark {
     DiskReplaced,
     /// A rotten replica made way for a new one.
     RotReplaced,
+    /// A replica that does not lead answered a linearizable read.
+    FollowerReadIndex,
+    /// A leader answered a read by its lease.
+    LeaseRead,
     /// A consumer got records from a replica that does not lead.
     FollowerServed,
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 56] = [
+pub const ALL: [Mark; 58] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -176,6 +180,8 @@ pub const ALL: [Mark; 56] = [
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::RotReplaced,
+    Mark::FollowerReadIndex,
+    Mark::LeaseRead,
     Mark::FollowerServed,
 ];
 

@@ -34,6 +34,8 @@ pub struct Node {
     pub process: Option<Process>,
     /// How far the wall clock is off, in milliseconds.
     pub wall_skew: i64,
+    /// How fast its monotonic clock runs, in percent of virtual time.
+    pub clock_rate: u64,
     /// The process is stopped until then.
     pub paused_until: Monotonic,
     /// Syncs are slow until then.
@@ -193,6 +195,7 @@ impl Node {
             starts: 0,
             process: None,
             wall_skew: 0,
+            clock_rate: 100,
             paused_until: Monotonic::ZERO,
             slow_until: Monotonic::ZERO,
             hangs_until: Monotonic::ZERO,
@@ -233,6 +236,7 @@ impl Node {
         make_dirs(&self.disk, &dir).map_err(|error| format!("the data directory: {error}"))?;
         let life = Life { node: self.id, start: self.starts };
         self.starts += 1;
+        self.clock_rate = 100 + seed % 2 * u64::from(plan.timings.clock_drift_percent.unwrap_or(0));
         self.papers.starts += 1;
         shard_dirs::check_promised(&self.disk, &dir, &self.papers.promised, Copies::Refused)
             .map_err(|error| error.to_string())?;
@@ -327,14 +331,14 @@ impl Node {
     fn clocks_since(&self, born: Monotonic, now: Monotonic) -> Now {
         let millis = i64::try_from(now.0 / 1000).expect("virtual time is short");
         let wall = Timestamp(WALL_START + millis + self.wall_skew);
-        Now { monotonic: Monotonic(now.0.saturating_sub(born.0)), wall }
+        Now { monotonic: Monotonic(now.0.saturating_sub(born.0) * self.clock_rate / 100), wall }
     }
 
     /// A moment of the process's clock, in virtual time.
     #[must_use]
     pub fn virtual_time(&self, local: Monotonic) -> Monotonic {
         let born = self.process.as_ref().map_or(Monotonic::ZERO, |process| process.born);
-        born + Duration::from_micros(local.0)
+        born + Duration::from_micros((local.0 * 100).div_ceil(self.clock_rate))
     }
 
     /// The life that runs now.

@@ -251,6 +251,7 @@ impl Plan {
         plan.draw_preference(&mut Random::from_seed(seed ^ 0x9efe));
         plan.draw_joining(&mut Random::from_seed(seed ^ 0x7014));
         plan.draw_lost_disks(&mut Random::from_seed(seed ^ 0x1057));
+        plan.draw_leases(&mut Random::from_seed(seed ^ 0x1ea5));
         plan
     }
 
@@ -334,6 +335,7 @@ impl Plan {
                 retention_interval: Duration::from_secs(2),
                 drain_limit: millis(500),
                 preferred_after: None,
+                ..Timings::default()
             },
             segment_bytes: 4096,
             network: Rules { delay_max: millis(8), spike_max: millis(250), ..plain.network },

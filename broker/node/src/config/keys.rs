@@ -250,6 +250,12 @@ pub const KEYS: &[Key] = &[
         "30000",
         "How long a broker has to be well before it leads again what it is preferred for; 0: never by itself",
     ),
+    one(
+        "lease-clock-drift-percent",
+        "PERCENT",
+        "0",
+        "Lets leaders answer by lease: how much faster one broker's clock may run than another's; 0: no leases",
+    ),
     one("drain-timeout-ms", "MS", "5000", "How long a stop may take to hand leadership over"),
     one("log-format", "text|json", "text", "How log lines look"),
     Key {

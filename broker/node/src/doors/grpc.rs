@@ -5,6 +5,7 @@
 //! `metadata`, `admin` (what the coordinator decides), `groups` (consumer groups), `schemas`, `status`, `health`.
 
 mod admin;
+mod consistency;
 pub(crate) mod errors;
 mod fetch;
 pub(crate) mod gated;
@@ -101,7 +102,7 @@ impl pb::broker_server::Broker for BrokerService {
         // It may make several topics, and none is left out since the client does not wait for the answer.
         let asked = async move { metadata::metadata(&broker, &context, request.into_inner()).await };
         let told = tokio::spawn(asked).await;
-        told.map(Response::new).map_err(|_| Status::internal("the answer was lost"))
+        told.map_err(|_| Status::internal("the answer was lost"))?.map(Response::new)
     }
 
     async fn init_producer(

@@ -438,6 +438,9 @@ impl<D: Disk> Executor<D> {
                 self.replicate(Replicate { group, to, from, up_to, bytes_max, message }, outside, answers);
             }
             Effect::Send { group, to, message } => self.say(group, to, message, outside),
+            Effect::SendSide { group, to, message } => {
+                serving::send_side(group, to, message, Vec::new(), outside)
+            }
             Effect::Reply { request, reply } => {
                 let reply: OutReply = self.completed(reply);
                 outside.reply(request, reply);

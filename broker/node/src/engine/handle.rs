@@ -270,6 +270,9 @@ fn route(event: &Event<Payload>) -> Route {
         Event::Produce { produce: ProduceRequest { group, .. }, .. }
         | Event::Fetch(FetchRequest { group, .. })
         | Event::ListOffset { group, .. }
+        | Event::PeekOffset { group, .. }
+        | Event::Barrier { group, .. }
+        | Event::Side { group, .. }
         | Event::WriteSnapshot(SnapshotWrite { group, .. })
         | Event::ReadSnapshot { group, .. }
         | Event::Describe { group, .. }
@@ -303,12 +306,14 @@ fn weigh(event: &Event<Payload>) -> (Class, usize) {
         Event::WriteSnapshot(write) => (Class::Client, write.state.len()),
         Event::Fetch(_)
         | Event::ListOffset { .. }
+        | Event::PeekOffset { .. }
+        | Event::Barrier { .. }
         | Event::ReadSnapshot { .. }
         | Event::DeleteRecords { .. }
         | Event::Coordinate { .. }
         | Event::Describe { .. }
         | Event::Transfer { .. } => (Class::Client, 0),
-        Event::Peer { payload, .. } => {
+        Event::Peer { payload, .. } | Event::Side { payload, .. } => {
             (Class::Peer, payload.as_ref().map_or(0, |payload| payload.bytes().len()))
         }
         _ => (Class::Peer, 0),

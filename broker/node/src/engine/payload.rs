@@ -5,7 +5,7 @@ use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::time::Timestamp;
 use raftline_raft::types::Message;
 use raftline_shard::pulse::Sign;
-use raftline_shard::types::{ReplicaDescription, Reply};
+use raftline_shard::types::{ReplicaDescription, Reply, SideMessage};
 use std::sync::Arc;
 
 /// Record bytes on their way through a shard, which never looks at them.
@@ -60,6 +60,8 @@ pub enum PeerBody {
     },
     /// The sender's doors know the metadata through this entry of the coordinator group.
     Applied(Index),
+    /// What replicas ask each other beside Raft, and the entries that go with it.
+    Side { message: SideMessage, entries: Vec<Bytes> },
     /// A Raft message.
     Raft {
         message: Message,
@@ -75,7 +77,9 @@ impl PeerMessage {
         match &self.body {
             PeerBody::Alive(_) | PeerBody::Leads(_) | PeerBody::Applied(_) => 0,
             PeerBody::Closed { groups } => 8 * groups.len() as u64,
-            PeerBody::Raft { entries, .. } => entries.iter().map(|part| part.len() as u64).sum(),
+            PeerBody::Raft { entries, .. } | PeerBody::Side { entries, .. } => {
+                entries.iter().map(|part| part.len() as u64).sum()
+            }
         }
     }
 }

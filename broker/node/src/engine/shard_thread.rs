@@ -1,6 +1,6 @@
 //! A shard's thread: the turn loop, and the world as its executor sees it.
 //!
-//! A turn: read the clock once → answers of the last turn → completions → a bounded batch from the inbox → due deadlines
+//! A turn: a bounded batch from the inbox → read the clock once → answers of the last turn → completions → the batch → due deadlines
 //! → effects in order → one write a group, one sync round, one wake a socket → park until the inbox rings or the next
 //! deadline. If a turn gave answers, the next one follows without parking.
 
@@ -146,6 +146,8 @@ impl<S: PeerSender> ShardThread<S> {
 
     /// A turn, with its beginning and end shown to the pulse.
     fn timed_turn(&mut self) {
+        self.inbox.take(limits::TURN_EVENTS_MAX, &mut self.submissions, &mut self.completions);
+        // Only now: after a pause between the two, a request would be judged by a lease that had ended before it came.
         let now = self.clock.now();
         let (shard, busy) = (self.world.links.shard, Arc::clone(&self.world.links.busy));
         busy.begin_turn(shard, now.monotonic);
@@ -163,7 +165,6 @@ impl<S: PeerSender> ShardThread<S> {
     }
 
     fn turn(&mut self, now: Now) {
-        self.inbox.take(limits::TURN_EVENTS_MAX, &mut self.submissions, &mut self.completions);
         let mut events = Vec::new();
         for completion in self.completions.drain(..) {
             match completion {

@@ -268,6 +268,9 @@ async fn receive(
                     service.pulse.tell(PulseEvent::Sign { from: remote.node, boot, sign, at });
                     continue;
                 }
+                Inbound::Side { group, message, payload } => {
+                    Event::Side { from: remote.node, group, message, payload: payload.map(Payload::Entries) }
+                }
                 Inbound::Raft { group, message, entries, payload } => Event::Peer {
                     from: remote.node,
                     group,

@@ -1,5 +1,7 @@
 //! Between the engine's messages and their protobuf form, with every bound checked on the way in.
 
+mod side;
+
 use crate::engine::payload::{LeaderNews, PeerBody, PeerMessage};
 use bytes::{Bytes, BytesMut};
 use raftline_proto::entry::{EntryError, EntryHeader, EntryInfo, HEADER_BYTES, begins_whole, decode_run};
@@ -12,7 +14,7 @@ use raftline_proto::peer::group_message::Message as Body;
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, Round};
 use raftline_shard::pulse::{Echo, Sign};
-use raftline_shard::types::Condition;
+use raftline_shard::types::{Condition, SideMessage};
 use std::time::Duration;
 
 /// A peer's message, decoded and checked.
@@ -26,6 +28,8 @@ pub(super) enum Inbound {
     Closed { groups: Vec<GroupId> },
     /// The sender's doors know the metadata through this entry.
     Applied { index: Index },
+    /// To a replica, beside Raft.
+    Side { group: GroupId, message: SideMessage, payload: Option<Bytes> },
     /// To a group.
     Raft { group: GroupId, message: Message, entries: Vec<EntryInfo>, payload: Option<Bytes> },
 }
@@ -106,6 +110,7 @@ pub(super) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
             Body::Closed(pb::Closed { groups: groups.iter().map(|group| group.0).collect() })
         }
         PeerBody::Applied(index) => Body::Applied(pb::Applied { index: index.0 }),
+        PeerBody::Side { message, entries } => Body::Side(side::encode(message, entries)),
         PeerBody::Raft { message, entries } => encode_raft(message, entries),
     };
     pb::GroupMessage { group, message: Some(message) }
@@ -242,6 +247,7 @@ pub(super) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
         Body::VoteReply(body) => {
             raft(Message::VoteReply { term: fields.term(body.term)?, granted: body.granted })
         }
+        Body::Side(body) => side::decode(&fields, body)?,
         Body::Append(body) => fields.append(body)?,
         Body::AppendReply(body) => {
             let result = body.result.ok_or(Malformed::Missing { group, field: "result" })?;

@@ -26,7 +26,9 @@ impl ConnectionClass {
     const fn of(body: &PeerBody) -> Self {
         match body {
             PeerBody::Raft { message: Message::Append { .. } | Message::Reset { .. }, .. } => Self::Bulk,
+            PeerBody::Side { entries, .. } if !entries.is_empty() => Self::Bulk,
             PeerBody::Raft { .. }
+            | PeerBody::Side { .. }
             | PeerBody::Alive(_)
             | PeerBody::Leads(_)
             | PeerBody::Closed { .. }

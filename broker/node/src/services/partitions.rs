@@ -15,8 +15,8 @@ use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_shard::coordinator::internal::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{
-    DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery, ProduceError,
-    ProduceRequest, Produced, Reply, RequestId, ServedBy,
+    Assurance, DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery,
+    ProduceError, ProduceRequest, Produced, Reply, RequestId, ServedBy,
 };
 
 /// The way to the partitions.
@@ -216,16 +216,30 @@ impl Partitions {
         group: GroupId,
         query: OffsetQuery,
     ) -> Result<Result<FoundOffset, FetchError>, Busy> {
-        Ok(match self.ask(group, query).await? {
-            OutReply::Shard(Reply::Offset(Ok(offset))) => Ok(FoundOffset::End(offset)),
-            OutReply::FoundOffset { found: Some((offset, time)), .. } => {
-                Ok(FoundOffset::Record(offset, time))
-            }
-            OutReply::FoundOffset { found: None, high_watermark } => {
-                Ok(FoundOffset::None { next: high_watermark })
-            }
-            other => Err(not_found(other)),
-        })
+        self.ask(group, query).await.map(found_offset)
+    }
+
+    /// Finds an offset as the replica here knows it, whether that leads or not.
+    pub(crate) async fn peek_offset(
+        &self,
+        group: GroupId,
+        query: OffsetQuery,
+    ) -> Result<FoundOffset, FetchError> {
+        let reply = self.shards.ask(|request| Event::PeekOffset { request, group, query }).await;
+        found_offset(reply.map_err(|Busy| FetchError::Busy)?)
+    }
+
+    /// Waits until the replica here has all that is committed by now, and says how that is known. Of the coordinator group, too.
+    pub(crate) async fn barrier(
+        &self,
+        group: GroupId,
+        assurance: Assurance,
+    ) -> Result<Assurance, FetchError> {
+        match self.shards.ask(|request| Event::Barrier { request, group, assurance }).await {
+            Ok(OutReply::Shard(Reply::Assured(assured))) => assured,
+            Ok(other) => Err(not_found(other)),
+            Err(Busy) => Err(FetchError::Busy),
+        }
     }
 
     /// Finds where the part of the log ends that the leader of a term has written, or is refused it by the partition.
@@ -268,6 +282,17 @@ impl Partitions {
 
     async fn ask(&self, group: GroupId, query: OffsetQuery) -> Result<OutReply, Busy> {
         self.shards.ask(|request| Event::ListOffset { request, group, query }).await
+    }
+}
+
+fn found_offset(reply: OutReply) -> Result<FoundOffset, FetchError> {
+    match reply {
+        OutReply::Shard(Reply::Offset(Ok(offset))) => Ok(FoundOffset::End(offset)),
+        OutReply::FoundOffset { found: Some((offset, time)), .. } => Ok(FoundOffset::Record(offset, time)),
+        OutReply::FoundOffset { found: None, high_watermark } => {
+            Ok(FoundOffset::None { next: high_watermark })
+        }
+        other => Err(not_found(other)),
     }
 }
 

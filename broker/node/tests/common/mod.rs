@@ -128,7 +128,8 @@ pub async fn create(client: &mut Client, name: &str, partitions: u32, configs: &
 pub async fn leaders(client: &mut Client, topic: &str) -> Vec<u32> {
     let known = async {
         loop {
-            let request = MetadataRequest { topics: vec![topic.to_owned()], auto_create: false };
+            let request =
+                MetadataRequest { topics: vec![topic.to_owned()], auto_create: false, consistency: 0 };
             let mut reply = client.metadata(request).await.unwrap().into_inner();
             let topic = reply.topics.pop().unwrap();
             let leaders: Option<Vec<u32>> = topic.partitions.iter().map(|found| found.leader_node).collect();

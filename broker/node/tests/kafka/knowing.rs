@@ -459,7 +459,7 @@ async fn a_broker_that_was_away_knows_what_was_made_meanwhile() {
         if round % 2 == 0 {
             let told = cluster.connect(away).await.described(&topic).await;
             assert_ne!(told.error_code, 3, "round {round}: unknown to broker {away}");
-            let request = api::MetadataRequest { topics: vec![topic], auto_create: false };
+            let request = api::MetadataRequest { topics: vec![topic], auto_create: false, consistency: 0 };
             let broker = cluster.brokers[away - 1].as_mut().unwrap();
             let told = broker.client.metadata(request).await.unwrap().into_inner().topics.remove(0);
             assert_eq!(told.error, None, "round {round}");

@@ -123,6 +123,11 @@ impl<'a, 't, P> Context<'a, 't, P> {
         raft.confirm(self.turn.outputs).ok()
     }
 
+    /// Whether this replica may answer as the leader without [`Context::confirm`].
+    pub fn has_lease(&self) -> bool {
+        self.group.has_lease(self.turn)
+    }
+
     /// When followers are to answer: before their sync as well, or after it alone.
     pub fn want_acks(&mut self, wanted: AckWanted) {
         if let Stage::Open(raft) = &mut self.group.stage {

@@ -8,6 +8,7 @@
 pub(crate) mod context;
 pub(crate) mod outputs;
 pub(crate) mod parking;
+mod reads;
 pub(crate) mod status;
 pub(crate) mod tail;
 
@@ -26,6 +27,7 @@ use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::Raft;
 use raftline_raft::config::{Config, FirstCampaign};
 use raftline_raft::types::{LogStart, Message, Output, Recovered, Role};
+use reads::Barrier;
 use status::RaftStatus;
 use tail::Tail;
 
@@ -57,6 +59,8 @@ pub(crate) struct Group {
     wish: Option<u64>,
     /// The term in which this replica reported that it is.
     reported: Option<Term>,
+    /// Reads that wait, the oldest first. Invariant: none unless the group is open.
+    barriers: Vec<Barrier>,
 }
 
 /// How far the group is.
@@ -130,6 +134,7 @@ impl Group {
             left: None,
             wanted: None,
             wish: None,
+            barriers: Vec::new(),
             reported: None,
             id,
             node,
@@ -322,6 +327,7 @@ impl Group {
             Stage::Opening(_) => (Term::ZERO, self.bootstrap()),
             Stage::Closed(_) => return,
         };
+        self.refuse_reads(turn);
         let again = (turn.now.monotonic, turn.config.timings.election_min);
         self.stage = Stage::Closed(Closed {
             cause,
@@ -368,7 +374,9 @@ impl Group {
     /// When the engine wants to be looked at next.
     pub fn deadline(&self) -> Option<Monotonic> {
         match &self.stage {
-            Stage::Open(raft) => raft.deadline(),
+            Stage::Open(raft) => {
+                raft.deadline().into_iter().chain(self.barriers.first().map(|first| first.deadline)).min()
+            }
             Stage::Closed(closed) => closed.led.map(|_| closed.again.0),
             Stage::Opening(_) => None,
         }

@@ -145,6 +145,11 @@ impl Partition {
             context.effect(question.refuse(why));
             return;
         }
+        if context.has_lease() {
+            self.questions.park(question, self.questions.confirmed, context.now().monotonic);
+            self.answer_questions(context);
+            return;
+        }
         let Some(round) = context.confirm() else {
             let why = FetchError::NotLeader { leader: context.leader(), term: context.term() };
             context.effect(question.refuse(why));
@@ -180,6 +185,15 @@ impl Partition {
                 }
             }
         }
+    }
+}
+
+/// An offset as this replica knows it.
+pub(crate) fn peek_offset<P>(request: RequestId, query: OffsetQuery, context: &mut Context<'_, '_, P>) {
+    let group = context.id();
+    match context.served() {
+        Ok((status, tail, effects)) => effects.push(offset(group, request, query, status.term(), tail)),
+        Err(why) => context.effect(Question::Offset(request, query).refuse(why)),
     }
 }
 

@@ -1,8 +1,9 @@
-//! The shard itself: who gets which event, the turn, and the deadlines.
+//! The shard itself: its groups, the turn, and the deadlines.
 
 pub mod footprint;
 
 mod drain;
+mod events;
 mod liveness;
 mod preferred;
 mod reconcile;
@@ -10,23 +11,17 @@ mod room;
 mod timers;
 
 use crate::config::ShardConfig;
-use crate::coordinator::Coordinator;
 use crate::coordinator::configs::Settings;
 use crate::group::context::Context;
 use crate::group::{Group, Turn, WriteAdmission};
 use crate::image::MetadataImage;
 use crate::kind::Kind;
 use crate::limits::{IN_SYNC_LOOK_INTERVAL, RETAINED_AT_ONCE, RETENTION_PACE};
-use crate::partition::fetch::refuse_fetch;
-use crate::partition::produce::refuse;
+use crate::partition::Partition;
 use crate::partition::retention::Look;
-use crate::partition::{Partition, delete_records};
 use crate::peers::Peers;
 use crate::replica::Replica;
-use crate::types::{
-    CoordinatorError, DeleteError, DiskSpace, Effect, Event, FetchError, LogRead, ProduceError,
-    ReplicaDescription, Reply, RequestId,
-};
+use crate::types::{DiskSpace, Effect, Event, ReplicaDescription, Reply, RequestId};
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
@@ -36,7 +31,7 @@ use preferred::StandIns;
 use raftline_proto::entry::ProducerBatch;
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::{Monotonic, Now};
-use raftline_raft::types::{Input, Message, Output};
+use raftline_raft::types::Output;
 use timers::Timers;
 
 /// Many groups as one function of what happens to them.
@@ -153,155 +148,6 @@ impl Shard {
             self.handle(now, Event::Tick, effects);
         }
         self.end_turn(now, effects);
-    }
-
-    /// Takes in what happened.
-    fn handle<P>(&mut self, now: Now, event: Event<P>, effects: &mut Vec<Effect<P>>) {
-        self.peers.note_clock(now);
-        match event {
-            Event::Tick => self.tick(now, effects),
-            Event::Produce { produce, payload } => {
-                let ask = |partition: &mut Partition, context: &mut Context<'_, '_, P>| {
-                    partition.produce(produce, payload, context);
-                };
-                if !self.ask_partition(now, produce.group, effects, ask) {
-                    effects.push(refuse(produce.request, ProduceError::UnknownGroup));
-                }
-            }
-            Event::Fetch(fetch) => {
-                if !self.ask_partition(now, fetch.group, effects, |partition, context| {
-                    partition.fetch(fetch, context);
-                }) {
-                    effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
-                }
-            }
-            Event::ListOffset { request, group, query } => {
-                if !self.ask_partition(now, group, effects, |partition, context| {
-                    partition.list_offset(request, query, context);
-                }) {
-                    let reply = Reply::Offset(Err(FetchError::UnknownGroup));
-                    effects.push(Effect::Reply { request, reply });
-                }
-            }
-            Event::DeleteRecords { request, group, up_to, deadline } => {
-                if !self.ask_partition(now, group, effects, |partition, context| {
-                    partition.delete_records(request, up_to, deadline, context);
-                }) {
-                    effects.push(delete_records::answer(request, Err(DeleteError::UnknownGroup)));
-                }
-            }
-            Event::WriteSnapshot(write) => {
-                let (request, feature_level) = (write.request, self.image.feature_level);
-                if !self.ask_partition(now, write.group, effects, |partition, context| {
-                    partition.write_snapshot(write, feature_level, context);
-                }) {
-                    effects.push(refuse(request, ProduceError::UnknownGroup));
-                }
-            }
-            Event::ReadSnapshot { request, group, part } => {
-                if !self.ask_partition(now, group, effects, |partition, context| {
-                    partition.read_snapshot(request, part, context);
-                }) {
-                    effects.push(Effect::Reply { request, reply: Reply::NoSnapshot });
-                }
-            }
-            Event::Coordinate { request, command, deadline } => {
-                let coordinate = |coordinator: &mut Coordinator, context: &mut Context<'_, '_, P>| {
-                    coordinator.coordinate(request, &command, deadline, context);
-                };
-                let mut is_here = false;
-                self.touch(now, GroupId::COORDINATOR, effects, |replica, turn| {
-                    is_here = replica.ask_coordinator(turn, coordinate);
-                });
-                if !is_here {
-                    let error = CoordinatorError::NotLeader { leader: None };
-                    effects.push(crate::coordinator::answer(request, Err(error)));
-                }
-            }
-            Event::Describe { request, group } => {
-                let described = self.describe(group);
-                effects.push(Effect::Reply { request, reply: Reply::Described(described.map(Box::new)) });
-            }
-            Event::Transfer { request, group, to } => self.transfer(now, request, group, to, effects),
-            Event::Peer { from, group, message, entries, payload } => {
-                self.count_dropped(group, message_term(&message));
-                self.touch(now, group, effects, |replica, turn| {
-                    replica.message(from, message, entries, payload, turn);
-                });
-            }
-            Event::Liveness { peer, change } => self.follow_liveness(now, peer, change, effects),
-            Event::Replay { group, commit_hint, entries } => {
-                self.touch(now, group, effects, |replica, turn| {
-                    replica.replay(&entries, commit_hint, turn);
-                });
-            }
-            Event::Opened { group, recovered } => {
-                self.touch(now, group, effects, |replica, turn| replica.opened(recovered, turn));
-            }
-            Event::Failed { group, cause, reason } => {
-                self.touch(now, group, effects, |replica, turn| replica.close(cause, &reason, turn));
-            }
-            Event::LogDurable { group, last } => {
-                let input = Input::LogDurable { last };
-                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
-            }
-            Event::HardStateDurable { group, hard_state } => {
-                let input = Input::HardStateDurable { hard_state };
-                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
-            }
-            Event::Replicated { group, replicated } => {
-                let input = Input::Replicated(replicated);
-                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
-            }
-            Event::AppendFailed { group, last, next_offset } => {
-                self.touch(now, group, effects, |replica, turn| {
-                    replica.append_failed(last, next_offset, turn);
-                });
-            }
-            Event::CompleteFetch { group, request } => {
-                // A group that is not here has no fetch that waits.
-                let _ = self.ask_partition(now, group, effects, |partition, context| {
-                    partition.complete_fetch(request, context);
-                });
-            }
-            Event::ReadShort { read, bytes } => {
-                let LogRead { fetch, .. } = read;
-                if !self.ask_partition(now, fetch.group, effects, |partition, context| {
-                    partition.read_short(&read, bytes, context);
-                }) {
-                    effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
-                }
-            }
-            Event::Trimmed { group, start } => {
-                self.touch(now, group, effects, |replica, turn| replica.trimmed(start, turn));
-            }
-            Event::Appraised { group, outlived } => {
-                self.partition_answered(now, group, effects, |partition, context| {
-                    partition.appraised(outlived, context);
-                });
-            }
-            Event::TrimHeld { group, up_to } => {
-                self.partition_answered(now, group, effects, |partition, context| {
-                    partition.trim_held(up_to, context);
-                });
-            }
-            Event::Surveyed { group, facts } => {
-                self.partition_answered(now, group, effects, |partition, context| {
-                    partition.surveyed(&facts, context);
-                });
-            }
-            Event::Compacted { group, rule } => {
-                self.partition_answered(now, group, effects, |partition, _| partition.compacted(rule));
-            }
-            Event::CompactionFailed { group } => {
-                self.partition_answered(now, group, effects, |partition, context| {
-                    partition.compaction_failed(context);
-                });
-            }
-            Event::DiskSpace(disk) => self.disk_space(now, disk, effects),
-            Event::Image(image) => self.follow_image(now, image, effects),
-            Event::Drain => self.begin_drain(now, effects),
-        }
     }
 
     /// Ends a batch of events: what the batch brought leaves now, and deadlines are set.
@@ -570,21 +416,5 @@ impl Shard {
             self.touch(now, id, effects, |replica, turn| begun += usize::from(replica.hand_over(to, turn)));
         }
         effects.push(Effect::Reply { request, reply: Reply::Transferring(begun) });
-    }
-}
-
-/// The term that a message speaks of.
-fn message_term(message: &Message) -> Term {
-    match message {
-        Message::PreVote { term, .. }
-        | Message::PreVoteReply { term, .. }
-        | Message::Vote { term, .. }
-        | Message::VoteReply { term, .. }
-        | Message::Append { term, .. }
-        | Message::AppendReply { term, .. }
-        | Message::TimeoutNow { term }
-        | Message::SteppedDown { term }
-        | Message::Vouched { term, .. }
-        | Message::Reset { term, .. } => *term,
     }
 }

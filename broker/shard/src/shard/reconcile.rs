@@ -104,6 +104,7 @@ impl Shard {
     fn delete_group<P>(&mut self, now: Now, group: GroupId, effects: &mut Vec<Effect<P>>) {
         let known = self.touch(now, group, effects, |replica, turn| {
             replica.tell(turn, Kind::refuse_all);
+            replica.group.refuse_reads(turn);
         });
         if !known {
             return;

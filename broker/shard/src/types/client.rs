@@ -1,6 +1,6 @@
 //! What clients ask of a partition, and what they are told.
 
-use super::{CoordinatorError, CoordinatorReply};
+use super::{Assurance, CoordinatorError, CoordinatorReply};
 #[cfg(doc)]
 use super::{Effect, Event};
 use alloc::boxed::Box;
@@ -149,6 +149,8 @@ pub enum Reply {
     Fetched(Result<EmptyFetch, FetchError>),
     /// To [`Event::ListOffset`] for the ends.
     Offset(Result<Offset, FetchError>),
+    /// To [`Event::Barrier`].
+    Assured(Result<Assurance, FetchError>),
     /// To [`Event::Coordinate`].
     Coordinated(Result<CoordinatorReply, CoordinatorError>),
     /// To [`Event::DeleteRecords`]: the first offset that is left.

@@ -3,7 +3,8 @@
 #[cfg(doc)]
 use super::Event;
 use super::{
-    CompactionRule, CoordinatorCommand, FindBy, LogConfig, LogRead, Reply, RequestId, ShardAlarm, Trim,
+    CompactionRule, CoordinatorCommand, FindBy, LogConfig, LogRead, Reply, RequestId, ShardAlarm,
+    SideMessage, Trim,
 };
 use crate::image::MetadataImage;
 use alloc::boxed::Box;
@@ -102,6 +103,8 @@ pub enum Effect<P> {
     /// [`AppendReply`](Message::AppendReply) that says "matched" vouches for the entries of every earlier effect: they
     /// are in the log, if not on stable storage, before it leaves; if the disk refused them, it does not leave.
     Send { group: GroupId, to: NodeId, message: Message },
+    /// Send a side message to a peer's replica of the group.
+    SendSide { group: GroupId, to: NodeId, message: SideMessage },
     /// Answer a client.
     Reply { request: RequestId, reply: Reply },
     /// Answer a fetch with the bytes of whole entries from the one that holds `from` up to the last entry that ends

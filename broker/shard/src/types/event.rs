@@ -3,8 +3,9 @@
 #[cfg(doc)]
 use super::Effect;
 use super::{
-    CompactionFacts, CompactionRule, CoordinatorCommand, DeleteUpTo, DiskSpace, FetchRequest, LivenessChange,
-    LogRead, OffsetQuery, OpenedGroup, Outlived, ProduceRequest, RequestId, SnapshotWrite,
+    Assurance, CompactionFacts, CompactionRule, CoordinatorCommand, DeleteUpTo, DiskSpace, FetchRequest,
+    LivenessChange, LogRead, OffsetQuery, OpenedGroup, Outlived, ProduceRequest, RequestId, SideMessage,
+    SnapshotWrite,
 };
 use crate::image::MetadataImage;
 use alloc::string::String;
@@ -35,6 +36,15 @@ pub enum Event<P> {
         /// The partition's group.
         group: GroupId,
         query: OffsetQuery,
+    },
+    /// The same as this replica knows it, whether it leads or not.
+    PeekOffset { request: RequestId, group: GroupId, query: OffsetQuery },
+    /// A client is about to read here. Answered [`Reply::Assured`](super::Reply::Assured) once this replica has applied all that is committed by now.
+    Barrier {
+        request: RequestId,
+        group: GroupId,
+        /// The weakest that will do.
+        assurance: Assurance,
     },
     /// A client wants the oldest records of a partition gone. Answered [`Reply::RecordsDeleted`] once a majority of the
     /// replicas knows; every replica follows.
@@ -90,6 +100,8 @@ pub enum Event<P> {
         /// Their encoded bytes, back to back.
         payload: Option<P>,
     },
+    /// Another replica asks or answers something beside Raft.
+    Side { from: NodeId, group: GroupId, message: SideMessage, payload: Option<P> },
     /// What this node's pulse ([`crate::pulse::Pulse`]) found out about a peer: to every shard.
     Liveness {
         peer: NodeId,

@@ -8,6 +8,7 @@ mod condition;
 mod coordinator;
 mod effect;
 mod event;
+mod side;
 mod storage;
 
 pub use client::{
@@ -22,6 +23,7 @@ pub use coordinator::{
 };
 pub use effect::Effect;
 pub use event::{Event, FailureCause};
+pub use side::{Assurance, SideMessage};
 pub use storage::{
     CompactionFacts, CompactionRule, DiskSpace, LivenessChange, LogConfig, OpenedGroup, Outlived, ShardAlarm,
     Trim,

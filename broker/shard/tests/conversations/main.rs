@@ -19,5 +19,6 @@ mod joining;
 mod leading;
 mod moving;
 mod producing;
+mod reading;
 mod remembering;
 mod removing;

@@ -134,6 +134,9 @@ impl Node {
             Event::Produce { produce: ProduceRequest { group, .. }, .. }
             | Event::Fetch(FetchRequest { group, .. })
             | Event::ListOffset { group, .. }
+            | Event::PeekOffset { group, .. }
+            | Event::Barrier { group, .. }
+            | Event::Side { group, .. }
             | Event::WriteSnapshot(SnapshotWrite { group, .. })
             | Event::ReadSnapshot { group, .. }
             | Event::Describe { group, .. }
@@ -370,6 +373,9 @@ impl Node {
             Effect::Send { group, to, message } => {
                 let message = PeerMessage::Raft { group, message, entries: Vec::new() };
                 out.messages.push((to, message));
+            }
+            Effect::SendSide { group, to, message } => {
+                out.messages.push((to, PeerMessage::Side { group, message }))
             }
             Effect::PublishImage(image) => {
                 process.pulse.learn(image.brokers.keys().copied());

@@ -14,6 +14,7 @@ use raftline_shard::pulse::Sign;
 use raftline_shard::types::{
     CoordinatorCommand, CoordinatorError, CoordinatorReply, Durability, Event, FetchError, FetchRequest,
     ProduceError, ProduceRequest, Produced, ReplicaDescription, Reply, RequestId, ServedBy, ShardAlarm,
+    SideMessage,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -24,6 +25,7 @@ pub const SHARDS: u32 = 2;
 /// What travels between nodes.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
+    Side { group: GroupId, message: SideMessage },
     Alive { boot: BootId, sign: Sign },
     Raft { group: GroupId, message: Message, entries: Vec<Stored> },
 }
@@ -272,6 +274,7 @@ impl World {
                 self.node(to).hear(|pulse, beats| pulse.heard(from, boot, sign, now, beats));
                 return;
             }
+            PeerMessage::Side { group, message } => Event::Side { from, group, message, payload: None },
             PeerMessage::Raft { group, message, entries } => Event::Peer {
                 from,
                 group,

@@ -16,6 +16,14 @@ impl Plan {
         self.timings.preferred_after = rng.coin().then(|| rng.span(scale, scale * 10));
     }
 
+    /// In half of the runs leaders have leases, and clocks drift as far as these allow.
+    pub(super) fn draw_leases(&mut self, rng: &mut Random) {
+        // Where records go by age, a monotonic clock that leaves the wall clock behind is taken for a jump of that.
+        let drift_max = if self.upkeep.retention_ms_max().is_some() || self.is_watched { 0 } else { 20 };
+        self.timings.clock_drift_percent =
+            rng.coin().then(|| u8::try_from(rng.between(0, drift_max)).expect("small"));
+    }
+
     /// In some runs the cluster begins with fewer nodes.
     pub(super) fn draw_joining(&mut self, rng: &mut Random) {
         if self.nodes > 1 && rng.hit(Odds::percent(25)) {

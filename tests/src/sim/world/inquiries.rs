@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use raftline_broker::engine::payload::OutReply;
+use raftline_broker::engine::payload::{OutReply, Payload};
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
-use raftline_shard::types::{OffsetQuery, Reply, RequestId};
+use raftline_shard::types::{Assurance, Event, OffsetQuery, Reply, RequestId};
 
 use super::World;
 use crate::sim::facts::{Answered, Fact, Life, Queried};
@@ -14,10 +14,20 @@ use crate::sim::trace::{Place, mix};
 
 impl World {
     /// A question arrives at a node: from now on its answer may not go back.
-    pub(super) fn ask_offset(&mut self, request: RequestId, group: GroupId, query: OffsetQuery) {
+    pub(super) fn ask_offset(
+        &mut self,
+        request: RequestId,
+        group: GroupId,
+        query: OffsetQuery,
+    ) -> Event<Payload> {
         if let Some(query) = queried(query) {
             self.judge.fact(&Fact::Asked { question: request.0, group, query });
         }
+        // Half of those who ask for the end read it where they are, behind a barrier.
+        if query == OffsetQuery::Latest && self.rng.coin() {
+            return Event::Barrier { request, group, assurance: Assurance::Lease };
+        }
+        Event::ListOffset { request, group, query }
     }
 
     /// An answer leaves a node.
@@ -30,6 +40,17 @@ impl World {
         reply: &OutReply,
     ) {
         let answer = match (query, reply) {
+            (_, OutReply::Shard(Reply::Assured(Ok(assurance)))) => {
+                let Some(replica) = self.describe(life, self.shard_of(group), group) else { return };
+                match assurance {
+                    Assurance::Lease => self.mark(Mark::LeaseRead),
+                    Assurance::ReadIndex if replica.leader != Some(life.node) => {
+                        self.mark(Mark::FollowerReadIndex)
+                    }
+                    Assurance::ReadIndex => {}
+                }
+                Answered::End(replica.high_watermark)
+            }
             (OffsetQuery::Earliest, OutReply::Shard(Reply::Offset(Ok(start)))) => Answered::Start(*start),
             (OffsetQuery::Latest, OutReply::Shard(Reply::Offset(Ok(end)))) => Answered::End(*end),
             (OffsetQuery::EndOfTerm(_), OutReply::EndOfTerm { found: Some((term, end)), .. }) => {

@@ -91,6 +91,13 @@ impl World {
             // Said by the node around the shard, which is not simulated.
             PeerBody::Leads(_) | PeerBody::Closed { .. } | PeerBody::Applied(_) => {}
             PeerBody::Alive(sign) => self.news(to, News::Sign(from, boot, sign)),
+            PeerBody::Side { message, entries } => {
+                self.trace(Place::at(to, group), "arrive", u64::from(from.0), || {
+                    format!("from n{from} {message:?}")
+                });
+                let payload = (!entries.is_empty()).then(|| Payload::Entries(entries.concat().into()));
+                self.deliver(to, self.shard_of(group), Event::Side { from, group, message, payload });
+            }
             PeerBody::Raft { message, entries } => {
                 self.trace(
                     Place::at(to, group),

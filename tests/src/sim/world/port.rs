@@ -131,7 +131,9 @@ fn weigh(message: &PeerMessage) -> (Class, u64) {
     const ENVELOPE_BYTES: u64 = 40;
     let class = match &message.body {
         PeerBody::Raft { message: Message::Append { .. } | Message::Reset { .. }, .. } => Class::Bulk,
+        PeerBody::Side { entries, .. } if !entries.is_empty() => Class::Bulk,
         PeerBody::Raft { .. }
+        | PeerBody::Side { .. }
         | PeerBody::Alive(_)
         | PeerBody::Leads(_)
         | PeerBody::Closed { .. }

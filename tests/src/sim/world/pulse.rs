@@ -85,14 +85,14 @@ impl World {
             return;
         }
         let clocks = node.clocks(now);
-        let full = node.is_full;
+        let (full, clock_rate) = (node.is_full, node.clock_rate);
         let Some(process) = &mut node.process else { return };
         if process.beat_at != Some(at) {
             return;
         }
         process.beat_at = None;
         let born = process.born;
-        let local = |at: Monotonic| Monotonic(at.0.saturating_sub(born.0));
+        let local = |at: Monotonic| Monotonic(at.0.saturating_sub(born.0) * clock_rate / 100);
         let shards: Vec<ShardVitals> = process.shards.iter().map(|unit| unit.vitals(local)).collect();
         let synced = process.synced.map(local);
         let mut beats = Vec::new();

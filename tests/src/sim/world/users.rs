@@ -420,8 +420,7 @@ impl World {
                 (self.shard_of(group), Asked::Fetch { group, from, served_by }, event)
             }
             Ask::Offset { group, query } => {
-                self.ask_offset(request, group, query);
-                let event = Event::ListOffset { request, group, query };
+                let event = self.ask_offset(request, group, query);
                 (self.shard_of(group), Asked::Offset { group, query }, event)
             }
             Ask::Coordinate(command) => (0, Asked::Other, Event::Coordinate { request, command, deadline }),

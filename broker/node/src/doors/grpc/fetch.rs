@@ -1,6 +1,7 @@
 //! Fetch, subscribe and offset queries.
 
 use super::Broker;
+use super::consistency::reach;
 use super::errors::{self, PartitionName};
 use crate::engine::payload::FetchedBatches;
 use crate::limits;
@@ -9,7 +10,9 @@ use crate::services::partitions::{Fetch, FoundOffset};
 use bytes::Bytes;
 use raftline_proto::api::fetch_request::From as FetchFrom;
 use raftline_proto::api::list_offset_request::At;
-use raftline_proto::api::{Error, ErrorCode, FetchReply, FetchRequest, ListOffsetReply, ListOffsetRequest};
+use raftline_proto::api::{
+    Consistency, Error, ErrorCode, FetchReply, FetchRequest, ListOffsetReply, ListOffsetRequest,
+};
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, Offset};
 use raftline_proto::time::Timestamp;
@@ -27,6 +30,7 @@ struct ResolvedFetch {
     bytes_min: u64,
     bytes_max: u64,
     wait: Duration,
+    freshness: Consistency,
 }
 
 /// Answers once.
@@ -34,7 +38,7 @@ pub(super) async fn fetch(broker: &Broker, request: FetchRequest) -> FetchReply 
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     match resolve(broker, place, &request).await {
         Ok(resolved) => match read(broker, place, resolved).await {
-            Ok(batches) => reply(broker, resolved.from, &batches).await,
+            Ok(batches) => reply(broker, resolved, &batches).await,
             Err(error) => failed(error),
         },
         Err(error) => failed(error),
@@ -87,7 +91,7 @@ pub(super) async fn subscribe(
                     admitted
                 }
             };
-            let reply = reply(&broker, resolved.from, &batches).await;
+            let reply = reply(&broker, resolved, &batches).await;
             if replies.send(Ok(reply)).await.is_err() {
                 return;
             }
@@ -102,17 +106,21 @@ pub(super) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> 
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     let found = async {
         let group = broker.group(place)?;
+        let freshness =
+            reach(broker, group, request.consistency).await.map_err(|why| errors::fetch(place, &why))?;
         let query = match request.at {
             Some(At::Start(_)) => OffsetQuery::Earliest,
             Some(At::End(_)) => OffsetQuery::Latest,
             Some(At::TimestampMs(ms)) => OffsetQuery::AtOrAfter(Timestamp(ms)),
             None => return Err(missing("at", "start, end or timestamp_ms")),
         };
-        offset(broker, place, group, query).await
+        offset(broker, place, group, freshness, query).await.map(|offset| (offset, freshness))
     };
     match found.await {
-        Ok(offset) => ListOffsetReply { offset: offset.0, error: None },
-        Err(error) => ListOffsetReply { offset: 0, error: Some(error) },
+        Ok((offset, freshness)) => {
+            ListOffsetReply { offset: offset.0, freshness: freshness.into(), error: None }
+        }
+        Err(error) => ListOffsetReply { offset: 0, error: Some(error), freshness: 0 },
     }
 }
 
@@ -122,13 +130,15 @@ async fn resolve(
     request: &FetchRequest,
 ) -> Result<ResolvedFetch, Error> {
     let group = broker.group(place)?;
+    let freshness =
+        reach(broker, group, request.consistency).await.map_err(|why| errors::fetch(place, &why))?;
     let from = match request.from {
         Some(FetchFrom::Offset(offset)) => Offset(offset),
         Some(FetchFrom::TimestampMs(ms)) => {
-            offset(broker, place, group, OffsetQuery::AtOrAfter(Timestamp(ms))).await?
+            offset(broker, place, group, freshness, OffsetQuery::AtOrAfter(Timestamp(ms))).await?
         }
-        Some(FetchFrom::Start(_)) => offset(broker, place, group, OffsetQuery::Earliest).await?,
-        Some(FetchFrom::End(_)) => offset(broker, place, group, OffsetQuery::Latest).await?,
+        Some(FetchFrom::Start(_)) => offset(broker, place, group, freshness, OffsetQuery::Earliest).await?,
+        Some(FetchFrom::End(_)) => offset(broker, place, group, freshness, OffsetQuery::Latest).await?,
         None => return Err(missing("from", "offset, timestamp_ms, start or end")),
     };
     let bytes_max = match request.max_bytes {
@@ -137,7 +147,7 @@ async fn resolve(
     };
     let bytes_min = u64::from(request.min_bytes).clamp(1, bytes_max);
     let wait = Duration::from_millis(u64::from(request.max_wait_ms)).min(limits::FETCH_WAIT_MAX);
-    Ok(ResolvedFetch { group, from, bytes_min, bytes_max, wait })
+    Ok(ResolvedFetch { group, from, bytes_min, bytes_max, wait, freshness })
 }
 
 async fn read(
@@ -145,14 +155,14 @@ async fn read(
     place: PartitionName<'_>,
     resolved: ResolvedFetch,
 ) -> Result<FetchedBatches, Error> {
-    let ResolvedFetch { group, from, bytes_min, bytes_max, wait } = resolved;
+    let ResolvedFetch { group, from, bytes_min, bytes_max, wait, freshness } = resolved;
     let fetch = Fetch {
         group,
         from,
         bytes_min,
         bytes_max,
         deadline: broker.clock.after(wait),
-        served_by: ServedBy::Leader,
+        served_by: if freshness == Consistency::Default { ServedBy::Leader } else { ServedBy::AnyReplica },
     };
     let found = tokio::select! {
         found = broker.partitions.fetch(fetch) => found,
@@ -166,9 +176,14 @@ async fn offset(
     broker: &Broker,
     place: PartitionName<'_>,
     group: GroupId,
+    freshness: Consistency,
     query: OffsetQuery,
 ) -> Result<Offset, Error> {
-    match broker.partitions.settled_offset(group, query).await {
+    let found = match freshness {
+        Consistency::Default => broker.partitions.settled_offset(group, query).await,
+        _ => broker.partitions.peek_offset(group, query).await,
+    };
+    match found {
         Ok(FoundOffset::End(offset) | FoundOffset::Record(offset, _)) => Ok(offset),
         // Every record is older: what comes next will be the first that is not.
         Ok(FoundOffset::None { next }) => Ok(next),
@@ -185,12 +200,13 @@ fn next_offset(place: PartitionName<'_>, batches: &FetchedBatches) -> Result<Opt
     Ok(Some(header.next_offset()))
 }
 
-async fn reply(broker: &Broker, from: Offset, batches: &FetchedBatches) -> FetchReply {
+async fn reply(broker: &Broker, resolved: ResolvedFetch, batches: &FetchedBatches) -> FetchReply {
     FetchReply {
         batches: joined(&broker.budgets.fetch, &batches.batches).await,
         start_offset: batches.start_offset.0,
         high_watermark: batches.high_watermark.0,
-        from_offset: from.0,
+        from_offset: resolved.from.0,
+        freshness: resolved.freshness.into(),
         error: None,
     }
 }

@@ -1,6 +1,7 @@
 //! Metadata: the image as this broker has it, and who leads as far as it knows.
 
 use super::Broker;
+use super::consistency::reach;
 use super::errors;
 use crate::limits;
 use crate::services::gate::RequestContext;
@@ -14,14 +15,17 @@ use raftline_proto::metadata::PLAINTEXT;
 use raftline_shard::coordinator::broker_configs::is_cordoned;
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
 use raftline_shard::image::TopicImage;
+use tonic::Status;
 
 /// Answers; topics that are asked for and do not exist are made first, where that is allowed and wanted.
 pub(super) async fn metadata(
     broker: &Broker,
     context: &RequestContext,
     request: MetadataRequest,
-) -> MetadataReply {
+) -> Result<MetadataReply, Status> {
     broker.view.current().await;
+    let freshness = reach(broker, GroupId::COORDINATOR, request.consistency).await.map_err(|_| {
+Status::unavailable("no majority confirms this broker's metadata: ask again, or another broker, or for CONSISTENCY_LOCAL") })?;
     let applied = broker.view.image().applied.0;
     let mut topics = Vec::new();
     if request.topics.is_empty() {
@@ -58,8 +62,9 @@ pub(super) async fn metadata(
         rack: record.rack.clone(),
         cordoned: is_cordoned(&image, record.node),
     });
-    MetadataReply {
+    Ok(MetadataReply {
         applied,
+        freshness: freshness.into(),
         cluster_id: image.cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default(),
         cluster_name: broker.identity.cluster_name(),
         brokers: brokers.collect(),
@@ -70,7 +75,7 @@ pub(super) async fn metadata(
             .and_then(|leader| leader.leader)
             .map(|node| node.0),
         answering_node: own.0,
-    }
+    })
 }
 
 /// Every config of a topic, with its default and what it means.

@@ -1,12 +1,13 @@
 //! Effects that read a group's log: for followers, for consumers.
 
+use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryBody, EntryInfo, decode_run};
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated};
 use raftline_shard::types::{
-    Event, FailureCause, FetchError, FetchRequest, FindBy, LogRead, Reply, RequestId,
+    Event, FailureCause, FetchError, FetchRequest, FindBy, LogRead, Reply, RequestId, SideMessage,
 };
 use raftline_storage::{BatchesRead, Disk, EntriesRead, Log, PUT_IT_BACK, ReadError, Suspect};
 
@@ -241,6 +242,17 @@ impl<D: Disk> Executor<D> {
         self.touch(group)
             .ok_or_else(|| FetchError::Storage(format!("the replica of group {group} is not open")))
     }
+}
+
+/// Who gets no answer asks again.
+pub(super) fn send_side<D: Disk>(
+    group: GroupId,
+    to: NodeId,
+    message: SideMessage,
+    entries: Vec<Bytes>,
+    outside: &mut impl Outside<D>,
+) {
+    let _ = outside.send(to, PeerMessage { group, body: PeerBody::Side { message, entries } });
 }
 
 /// What a consumer is told. The shard let the read pass by the start that it knew; retention may have moved it since,

@@ -1,0 +1,19 @@
+//! The consistency that a request asks for, and the one that its answer has.
+
+use super::Broker;
+use raftline_proto::api::Consistency;
+use raftline_proto::ids::GroupId;
+use raftline_shard::types::{Assurance, FetchError};
+
+/// Waits until this broker's replica of the group may be read as `asked`, a [`Consistency`]. One that is unknown here gets the strongest.
+pub(super) async fn reach(broker: &Broker, group: GroupId, asked: i32) -> Result<Consistency, FetchError> {
+    let assurance = match Consistency::try_from(asked) {
+        Ok(asked @ (Consistency::Default | Consistency::Local)) => return Ok(asked),
+        Ok(Consistency::Lease) => Assurance::Lease,
+        Ok(Consistency::Linearizable) | Err(_) => Assurance::ReadIndex,
+    };
+    Ok(match broker.partitions.barrier(group, assurance).await? {
+        Assurance::ReadIndex => Consistency::Linearizable,
+        Assurance::Lease => Consistency::Lease,
+    })
+}

@@ -1,0 +1,30 @@
+//! Side messages, to protobuf and back.
+
+use super::{Fields, Inbound, Malformed, joined};
+use bytes::Bytes;
+use raftline_proto::peer as pb;
+use raftline_proto::peer::side::Message as Body;
+use raftline_shard::types::SideMessage;
+
+pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
+    let body = match message {
+        SideMessage::ReadIndex { ticket } => Body::ReadIndex(ticket),
+        SideMessage::ReadIndexReply { ticket, commit } => {
+            Body::ReadIndexReply(pb::ReadIndexReply { ticket, commit: commit.0 })
+        }
+    };
+    pb::Side { message: Some(body), entries: joined(entries) }
+}
+
+/// The entries are verified by who writes them.
+pub(super) fn decode(fields: &Fields, side: pb::Side) -> Result<Inbound, Malformed> {
+    let group = fields.group;
+    let message = match side.message.ok_or(Malformed::NoBody { group })? {
+        Body::ReadIndex(ticket) => SideMessage::ReadIndex { ticket },
+        Body::ReadIndexReply(reply) => SideMessage::ReadIndexReply {
+            ticket: reply.ticket,
+            commit: fields.index("commit", reply.commit)?,
+        },
+    };
+    Ok(Inbound::Side { group, message, payload: Some(side.entries).filter(|entries| !entries.is_empty()) })
+}

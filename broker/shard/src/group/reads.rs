@@ -1,0 +1,160 @@
+//! Linearizable reads at any replica: ReadIndex (section 6.4 of Ongaro's thesis; docs/decisions/0023).
+//!
+//! 1. A follower or learner asks its leader, once for all reads of a turn.
+//! 2. The leader has a majority confirm it, once for all that ask in a turn, and answers with its commit index.
+//! 3. The read goes on when the replica has applied that much.
+
+use super::{Group, Stage, Turn};
+use crate::limits::{PARKED_QUESTIONS_MAX, RECOVERY_LEVEL};
+use crate::types::{Assurance, Effect, FetchError, Reply, RequestId, SideMessage};
+use raftline_proto::ids::{Index, NodeId, Term};
+use raftline_proto::time::Monotonic;
+use raftline_raft::Raft;
+use raftline_raft::types::Round;
+
+/// A read that waits.
+#[derive(Debug)]
+pub(super) struct Barrier {
+    reader: Reader,
+    awaits: Awaited,
+    pub(super) deadline: Monotonic,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Reader {
+    Client(RequestId),
+    Replica { node: NodeId, ticket: u64 },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Awaited {
+    /// Somebody to ask.
+    Leader,
+    /// The answer of that term's leader.
+    Answer(Term, u64),
+    /// A majority, for this replica as that term's leader.
+    Majority(Term, Round),
+    Applied(Index),
+}
+
+impl Group {
+    /// Whether this replica may answer as the leader without asking anybody.
+    pub fn has_lease<P>(&self, turn: &Turn<'_, P>) -> bool {
+        let (Stage::Open(raft), Some(drift)) = (&self.stage, turn.config.timings.clock_drift_percent) else {
+            return false;
+        };
+        raft.has_lease(turn.now.monotonic, drift)
+            && raft.peers().all(|peer| turn.peers.knows(peer.node, RECOVERY_LEVEL))
+    }
+
+    /// A client is about to read.
+    pub fn barrier<P>(&mut self, request: RequestId, assurance: Assurance, turn: &mut Turn<'_, P>) {
+        let outcome = match &self.stage {
+            Stage::Opening(_) => Err(FetchError::NotLeader { leader: None, term: Term::ZERO }),
+            Stage::Closed(closed) => Err(FetchError::Storage(closed.reason.clone())),
+            Stage::Open(_) if assurance == Assurance::Lease && self.has_lease(turn) => Ok(Assurance::Lease),
+            Stage::Open(_) if self.barriers.len() >= PARKED_QUESTIONS_MAX => Err(FetchError::Busy),
+            Stage::Open(_) => return self.wait(Reader::Client(request), turn),
+        };
+        turn.effects.push(Effect::Reply { request, reply: Reply::Assured(outcome) });
+    }
+
+    /// Another replica asks how much is committed.
+    pub fn asked_read_index<P>(&mut self, node: NodeId, ticket: u64, turn: &Turn<'_, P>) {
+        if self.leading.is_some() && self.barriers.len() < PARKED_QUESTIONS_MAX {
+            self.wait(Reader::Replica { node, ticket }, turn);
+        }
+    }
+
+    /// A leader has answered.
+    pub fn told_read_index(&mut self, ticket: u64, commit: Index) {
+        for barrier in &mut self.barriers {
+            if matches!(barrier.awaits, Awaited::Answer(_, asked) if asked == ticket) {
+                barrier.awaits = Awaited::Applied(commit);
+            }
+        }
+    }
+
+    fn wait<P>(&mut self, reader: Reader, turn: &Turn<'_, P>) {
+        let deadline = turn.now.monotonic + turn.config.timings.election_max * 2;
+        self.barriers.push(Barrier { reader, awaits: Awaited::Leader, deadline });
+    }
+
+    /// Asks for the reads that have come in this turn, or whose leader is gone. Before the engine is flushed.
+    pub fn ask_for_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
+        let Stage::Open(raft) = &mut self.stage else { return };
+        let term = raft.term();
+        let mut asked = None;
+        for barrier in self.barriers.iter_mut().filter(|barrier| barrier.is_unasked(term)) {
+            if let Ok(round) = raft.confirm(turn.outputs) {
+                barrier.awaits = Awaited::Majority(term, round);
+            } else if let (Some(leader), Reader::Client(request)) = (raft.leader(), barrier.reader)
+                && turn.peers.knows(leader, RECOVERY_LEVEL)
+            {
+                // A request is asked for once in a term.
+                let fresh = turn.config.boot.0.wrapping_add(request.0).wrapping_add(term.0.rotate_left(44));
+                barrier.awaits = Awaited::Answer(term, asked.get_or_insert((leader, fresh)).1);
+            }
+        }
+        if let Some((to, ticket)) = asked {
+            turn.effects.push(Effect::SendSide {
+                group: self.id,
+                to,
+                message: SideMessage::ReadIndex { ticket },
+            });
+        }
+    }
+
+    /// Answers the reads that may go on, and those that have waited too long.
+    pub fn answer_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
+        let Stage::Open(raft) = &self.stage else { return };
+        let (group, applied) = (self.id, self.tail.applied());
+        self.barriers.retain(|barrier| {
+            let outcome = match barrier.is_passed(raft, applied) {
+                true => Ok(Assurance::ReadIndex),
+                false if turn.now.monotonic < barrier.deadline => return true,
+                false => Err(FetchError::NotLeader { leader: raft.leader(), term: raft.term() }),
+            };
+            match barrier.reader {
+                Reader::Client(request) => {
+                    turn.effects.push(Effect::Reply { request, reply: Reply::Assured(outcome) })
+                }
+                Reader::Replica { node, ticket } => {
+                    let message = SideMessage::ReadIndexReply { ticket, commit: applied };
+                    turn.effects.extend(outcome.map(|_| Effect::SendSide { group, to: node, message }));
+                }
+            }
+            false
+        });
+    }
+
+    /// The replica is closed or deleted.
+    pub fn refuse_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
+        for barrier in self.barriers.drain(..) {
+            if let Reader::Client(request) = barrier.reader {
+                turn.effects
+                    .push(Effect::Reply { request, reply: Reply::Assured(Err(FetchError::UnknownGroup)) });
+            }
+        }
+    }
+}
+
+impl Barrier {
+    fn is_unasked(&self, term: Term) -> bool {
+        match self.awaits {
+            Awaited::Leader => true,
+            Awaited::Answer(asked, _) | Awaited::Majority(asked, _) => asked != term,
+            Awaited::Applied(_) => false,
+        }
+    }
+
+    fn is_passed(&self, raft: &Raft, applied: Index) -> bool {
+        match self.awaits {
+            Awaited::Leader | Awaited::Answer(..) => false,
+            Awaited::Majority(term, round) => {
+                term == raft.term() && raft.confirmed() >= Some(round) && raft.knows_commit()
+            }
+            Awaited::Applied(commit) => applied >= commit,
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Who gets which event.
+
+use super::Shard;
+use crate::coordinator::Coordinator;
+use crate::group::context::Context;
+use crate::partition::fetch::refuse_fetch;
+use crate::partition::produce::refuse;
+use crate::partition::questions::peek_offset;
+use crate::partition::{Partition, delete_records};
+use crate::types::{CoordinatorError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, Reply};
+use alloc::boxed::Box;
+use alloc::vec::Vec;
+use raftline_proto::ids::GroupId;
+use raftline_proto::time::Now;
+use raftline_raft::types::Input;
+
+impl Shard {
+    /// Takes in what happened.
+    pub(super) fn handle<P>(&mut self, now: Now, event: Event<P>, effects: &mut Vec<Effect<P>>) {
+        self.peers.note_clock(now);
+        match event {
+            Event::Tick => self.tick(now, effects),
+            Event::Produce { produce, payload } => {
+                let ask = |partition: &mut Partition, context: &mut Context<'_, '_, P>| {
+                    partition.produce(produce, payload, context);
+                };
+                if !self.ask_partition(now, produce.group, effects, ask) {
+                    effects.push(refuse(produce.request, ProduceError::UnknownGroup));
+                }
+            }
+            Event::Fetch(fetch) => {
+                if !self.ask_partition(now, fetch.group, effects, |partition, context| {
+                    partition.fetch(fetch, context);
+                }) {
+                    effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
+                }
+            }
+            Event::ListOffset { request, group, query } => {
+                if !self.ask_partition(now, group, effects, |partition, context| {
+                    partition.list_offset(request, query, context);
+                }) {
+                    let reply = Reply::Offset(Err(FetchError::UnknownGroup));
+                    effects.push(Effect::Reply { request, reply });
+                }
+            }
+            Event::PeekOffset { request, group, query } => {
+                if !self.ask_partition(now, group, effects, |_, context| peek_offset(request, query, context))
+                {
+                    effects
+                        .push(Effect::Reply { request, reply: Reply::Offset(Err(FetchError::UnknownGroup)) });
+                }
+            }
+            Event::Barrier { request, group, assurance } => {
+                if !self.touch(now, group, effects, |replica, turn| {
+                    replica.group.barrier(request, assurance, turn)
+                }) {
+                    effects.push(Effect::Reply {
+                        request,
+                        reply: Reply::Assured(Err(FetchError::UnknownGroup)),
+                    });
+                }
+            }
+            Event::DeleteRecords { request, group, up_to, deadline } => {
+                if !self.ask_partition(now, group, effects, |partition, context| {
+                    partition.delete_records(request, up_to, deadline, context);
+                }) {
+                    effects.push(delete_records::answer(request, Err(DeleteError::UnknownGroup)));
+                }
+            }
+            Event::WriteSnapshot(write) => {
+                let (request, feature_level) = (write.request, self.image.feature_level);
+                if !self.ask_partition(now, write.group, effects, |partition, context| {
+                    partition.write_snapshot(write, feature_level, context);
+                }) {
+                    effects.push(refuse(request, ProduceError::UnknownGroup));
+                }
+            }
+            Event::ReadSnapshot { request, group, part } => {
+                if !self.ask_partition(now, group, effects, |partition, context| {
+                    partition.read_snapshot(request, part, context);
+                }) {
+                    effects.push(Effect::Reply { request, reply: Reply::NoSnapshot });
+                }
+            }
+            Event::Coordinate { request, command, deadline } => {
+                let coordinate = |coordinator: &mut Coordinator, context: &mut Context<'_, '_, P>| {
+                    coordinator.coordinate(request, &command, deadline, context);
+                };
+                let mut is_here = false;
+                self.touch(now, GroupId::COORDINATOR, effects, |replica, turn| {
+                    is_here = replica.ask_coordinator(turn, coordinate);
+                });
+                if !is_here {
+                    let error = CoordinatorError::NotLeader { leader: None };
+                    effects.push(crate::coordinator::answer(request, Err(error)));
+                }
+            }
+            Event::Describe { request, group } => {
+                let described = self.describe(group);
+                effects.push(Effect::Reply { request, reply: Reply::Described(described.map(Box::new)) });
+            }
+            Event::Transfer { request, group, to } => self.transfer(now, request, group, to, effects),
+            Event::Peer { from, group, message, entries, payload } => {
+                self.count_dropped(group, message.term());
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.message(from, message, entries, payload, turn);
+                });
+            }
+            Event::Side { from, group, message, payload } => {
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.side_message(from, message, payload, turn)
+                });
+            }
+            Event::Liveness { peer, change } => self.follow_liveness(now, peer, change, effects),
+            Event::Replay { group, commit_hint, entries } => {
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.replay(&entries, commit_hint, turn);
+                });
+            }
+            Event::Opened { group, recovered } => {
+                self.touch(now, group, effects, |replica, turn| replica.opened(recovered, turn));
+            }
+            Event::Failed { group, cause, reason } => {
+                self.touch(now, group, effects, |replica, turn| replica.close(cause, &reason, turn));
+            }
+            Event::LogDurable { group, last } => {
+                let input = Input::LogDurable { last };
+                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
+            }
+            Event::HardStateDurable { group, hard_state } => {
+                let input = Input::HardStateDurable { hard_state };
+                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
+            }
+            Event::Replicated { group, replicated } => {
+                let input = Input::Replicated(replicated);
+                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
+            }
+            Event::AppendFailed { group, last, next_offset } => {
+                self.touch(now, group, effects, |replica, turn| {
+                    replica.append_failed(last, next_offset, turn);
+                });
+            }
+            Event::CompleteFetch { group, request } => {
+                // A group that is not here has no fetch that waits.
+                let _ = self.ask_partition(now, group, effects, |partition, context| {
+                    partition.complete_fetch(request, context);
+                });
+            }
+            Event::ReadShort { read, bytes } => {
+                let LogRead { fetch, .. } = read;
+                if !self.ask_partition(now, fetch.group, effects, |partition, context| {
+                    partition.read_short(&read, bytes, context);
+                }) {
+                    effects.push(refuse_fetch(fetch.request, FetchError::UnknownGroup));
+                }
+            }
+            Event::Trimmed { group, start } => {
+                self.touch(now, group, effects, |replica, turn| replica.trimmed(start, turn));
+            }
+            Event::Appraised { group, outlived } => {
+                self.partition_answered(now, group, effects, |partition, context| {
+                    partition.appraised(outlived, context);
+                });
+            }
+            Event::TrimHeld { group, up_to } => {
+                self.partition_answered(now, group, effects, |partition, context| {
+                    partition.trim_held(up_to, context);
+                });
+            }
+            Event::Surveyed { group, facts } => {
+                self.partition_answered(now, group, effects, |partition, context| {
+                    partition.surveyed(&facts, context);
+                });
+            }
+            Event::Compacted { group, rule } => {
+                self.partition_answered(now, group, effects, |partition, _| partition.compacted(rule));
+            }
+            Event::CompactionFailed { group } => {
+                self.partition_answered(now, group, effects, |partition, context| {
+                    partition.compaction_failed(context);
+                });
+            }
+            Event::DiskSpace(disk) => self.disk_space(now, disk, effects),
+            Event::Image(image) => self.follow_image(now, image, effects),
+            Event::Drain => self.begin_drain(now, effects),
+        }
+    }
+}
