@@ -1206,7 +1206,7 @@ pub struct Side {
     /// Whole entries, back to back.
     #[prost(bytes = "bytes", tag = "15")]
     pub entries: ::prost::bytes::Bytes,
-    #[prost(oneof = "side::Message", tags = "1, 2")]
+    #[prost(oneof = "side::Message", tags = "1, 2, 3, 4, 5")]
     pub message: ::core::option::Option<side::Message>,
 }
 /// Nested message and enum types in `Side`.
@@ -1218,6 +1218,15 @@ pub mod side {
         ReadIndex(u64),
         #[prost(message, tag = "2")]
         ReadIndexReply(super::ReadIndexReply),
+        /// The sender's copy of these is damaged.
+        #[prost(message, tag = "3")]
+        FetchRange(super::EntryRange),
+        /// The first of these are in `entries`; none, if the sender does not hold the range.
+        #[prost(message, tag = "4")]
+        Range(super::EntryRange),
+        /// The sender's replica is open again after a repair.
+        #[prost(message, tag = "5")]
+        Reopened(super::Done),
     }
 }
 /// A majority has confirmed the sender as their leader since it was asked.
@@ -1227,6 +1236,14 @@ pub struct ReadIndexReply {
     pub ticket: u64,
     #[prost(uint64, tag = "2")]
     pub commit: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct EntryRange {
+    /// The entry before the first.
+    #[prost(message, optional, tag = "1")]
+    pub previous: ::core::option::Option<EntryId>,
+    #[prost(message, optional, tag = "2")]
+    pub last: ::core::option::Option<EntryId>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -204,6 +204,14 @@ pub struct HardState {
     pub joining: bool,
 }
 
+/// Entries of one history: whoever holds `last` holds the same ones (Raft §5.3).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EntryRange {
+    /// The entry before the first.
+    pub previous: EntryId,
+    pub last: EntryId,
+}
+
 /// Which replicas hold a copy, and which of them vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {

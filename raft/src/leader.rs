@@ -1,5 +1,6 @@
 //! Leading: proposals, replication, commit, and giving it up (check-quorum).
 
+use crate::election::Transfer;
 use crate::follower::Following;
 use crate::leading::{Leading, Quorum};
 use crate::progress::{Phase, ProbeContent, Sent};
@@ -189,7 +190,14 @@ impl Raft {
         if term > self.hard_state.term {
             // A member passed our term. Ignoring it would lock it out: it takes no append of ours.
             if self.membership().contains(from) {
+                // An empty replica that comes back begins in the next term, where nobody leads: the group need not wait for a timeout.
+                let is_empty = matches!(result, AppendResult::Rejected { hint: EntryId::ZERO, .. });
+                let goes_on =
+                    is_empty && term == self.hard_state.term.next() && self.knows_commit() && self.is_voter();
                 self.become_follower(now, term, None, outputs);
+                if goes_on {
+                    self.campaign(now, Transfer::Asked, outputs);
+                }
             }
             return;
         }

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// What helps against damage of a log.
-pub const PUT_IT_BACK: &str = "Look at the disk. A partition's replica is copied anew by itself while its other replicas are a \
+pub const PUT_IT_BACK: &str = "Look at the disk. A replica heals by itself while the other replicas are a \
                                majority. If this one stays closed: stop the broker, put the file back as it was, and start it";
 
 /// Why a log was not opened. Nothing on the disk was changed.
@@ -207,7 +207,7 @@ pub enum CompactionError {
     },
 }
 
-/// Why the result of a compaction was not taken.
+/// Why the result of a compaction or a repair was not taken.
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptError {
     /// The disk would not. A leading part may have been taken; the log is whole. Compact again later.

@@ -4,10 +4,11 @@
 //! - it is below a whole snapshot: the log begins with that from now on;
 //! - it is in a snapshot, and what that says is in the log in front of it: gaps take its place.
 
-use crate::compact::{SUFFIX, create_anew};
+use crate::compact::create_anew;
 use crate::disk::{Disk, DiskFile};
 use crate::error::OpenError;
 use crate::recover::{Damaged, find_damaged};
+use crate::repair::aside;
 use crate::segment::{
     COMPACTED_HEADER_BYTES, CompactedRange, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentStart,
     encode_membership, file_name,
@@ -119,10 +120,7 @@ fn leave_out<D: Disk>(
         entries.extend_from_slice(&gap.encode(&[]));
         index = index.next();
     }
-    // What a crash leaves under this name goes as what a compaction leaves.
-    let mut made = name.as_os_str().to_owned();
-    made.push(SUFFIX);
-    let made = PathBuf::from(made);
+    let made = aside(name);
     let file = create_anew(disk, &made)?;
     let head = [header.encode(), membership.map(encode_membership).unwrap_or_default()].concat();
     file.write_at(&[IoSlice::new(&head), IoSlice::new(&entries)], 0)?;

@@ -10,9 +10,10 @@ mod chain;
 mod damaged;
 mod scan;
 
+pub(crate) use chain::chain;
 pub(crate) use damaged::{Damaged, find_damaged};
 pub(crate) use scan::{
-    Expected, Footers, Frame, Reader, Scanned, gap_in, next_entry, scan_all, scan_entries, truncate,
+    Expected, Footers, Frame, Reader, Scan, Scanned, gap_in, next_entry, scan_all, scan_entries, truncate,
 };
 
 use crate::allocate::BlankFile;
@@ -21,9 +22,8 @@ use crate::error::{Damage, OpenError};
 use crate::memberships::Memberships;
 use crate::outline::Outline;
 use crate::segment::{Segment, SegmentHeader, file_name};
-use chain::{chain, check_floor};
+use chain::check_floor;
 use raftline_proto::ids::{EntryId, GroupId, Index, Position};
-use scan::Scan;
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};

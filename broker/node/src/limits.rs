@@ -169,6 +169,9 @@ pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
 /// The same in its first pass, 40 MiB a second: a start has not read the segments that have footers.
 pub const SCRUB_FIRST_STEP_BYTES: u64 = 4 << 20;
 
+/// How much of a damaged range another replica sends at once, but for one entry that is larger.
+pub const REPAIR_BYTES_MAX: u64 = 4 << 20;
+
 /// Sealed segments get a footer from this size on. A smaller one takes a start one read, too.
 pub const FOOTER_FROM_BYTES: u64 = 256 << 10;
 

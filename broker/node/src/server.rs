@@ -28,6 +28,7 @@ use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
 use raftline_storage::RealDisk;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio_util::sync::CancellationToken;
 
 mod joining;
@@ -234,7 +235,7 @@ async fn run(
 ) -> Result<(), ServeError> {
     let began = own.clock.monotonic();
     tokio::select! {
-        open = recovered(engine.view()) => {
+        open = recovered(engine.view(), peers) => {
             open?;
             let took_ms = own.clock.monotonic().since(began).as_millis();
             tracing::info!(took_ms, "the cluster's metadata are read");
@@ -360,12 +361,13 @@ fn services(
 }
 
 /// Waits until this node's own copy of the metadata is open; the partitions follow from it.
-async fn recovered(view: &NodeView) -> Result<(), ServeError> {
+async fn recovered(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
     let mut changes = view.changes();
     loop {
         changes.borrow_and_update();
         if let Some(reason) = view.failure(GroupId::COORDINATOR) {
-            return Err(ServeError::Coordinator { reason });
+            let may_heal = view.were_metadata_damaged.load(Ordering::Relaxed) && !peers.states().is_empty();
+            return if may_heal { Ok(()) } else { Err(ServeError::Coordinator { reason }) };
         }
         if view.leader(GroupId::COORDINATOR).is_some() || changes.changed().await.is_err() {
             return Ok(());

@@ -9,8 +9,8 @@ use crate::kind::Kind;
 use crate::limits::MOVES_LEVEL;
 use crate::partition::Partition;
 use crate::types::{
-    CoordinatorCommand, Effect, FailureCause, OpenedGroup, RebuildStep, ReplicaDescription, ReplicaFate,
-    ShardAlarm, SideMessage,
+    CoordinatorCommand, Effect, FailureCause, OpenedGroup, RebuildStep, RepairOrder, ReplicaDescription,
+    ReplicaFate, ShardAlarm, SideMessage,
 };
 use alloc::boxed::Box;
 use raftline_proto::entry::EntryInfo;
@@ -100,12 +100,25 @@ impl Replica {
         &mut self,
         from: NodeId,
         message: SideMessage,
-        _payload: Option<P>,
+        payload: Option<P>,
         turn: &mut Turn<'_, P>,
     ) {
         match message {
             SideMessage::ReadIndex { ticket } => self.group.asked_read_index(from, ticket, turn),
-            SideMessage::ReadIndexReply { ticket, commit } => self.group.told_read_index(ticket, commit),
+            SideMessage::ReadIndexReply { ticket, commit } => {
+                self.group.told_read_index(ticket, commit);
+                self.group.told_of_majority(ticket, turn);
+            }
+            SideMessage::FetchRange(range) => turn
+                .effects
+                .push(Effect::Repair { group: self.group.id, order: RepairOrder::Serve { to: from, range } }),
+            SideMessage::Range(range) => self.group.told_range(range, payload, turn),
+            SideMessage::Reopened
+                if self.group.has_member(from) && turn.peers.reaches(from, self.group.id) =>
+            {
+                self.step(Input::PeerReset { node: from }, turn)
+            }
+            SideMessage::Reopened => {}
         }
     }
 
@@ -158,6 +171,7 @@ impl Replica {
     pub fn tick<P>(&mut self, turn: &mut Turn<'_, P>) {
         self.step(Input::Tick, turn);
         self.group.say_stepped_down(turn);
+        self.group.tick_healing(turn);
         self.tell(turn, Kind::tick);
     }
 

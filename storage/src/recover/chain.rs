@@ -13,7 +13,7 @@ use std::path::Path;
 /// follows; then what came after that entry is void. By Raft's Log Matching the same (term, index) means the same
 /// history, so that a segment can never join a log that it was not written for. One that does not join follows
 /// something that was lost, and is lost with it.
-pub(super) fn chain(scans: &[Scan]) -> Vec<usize> {
+pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
     let mut live: Vec<usize> = Vec::new();
     let mut replaced_through = 0;
     for (nth, scan) in scans.iter().enumerate() {

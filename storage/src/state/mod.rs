@@ -351,6 +351,12 @@ impl<D: Disk> StateFile<D> {
         self.followed
     }
 
+    /// Whether the group's hard state has changed since it was written.
+    #[must_use]
+    pub fn is_due_for(&self, group: GroupId) -> bool {
+        self.due.contains(&group)
+    }
+
     /// Whether [`StateFile::begin_sync`] with [`Lazy::Flush`] would write something.
     #[must_use]
     pub fn is_due(&self, lazy: Lazy) -> bool {

@@ -17,6 +17,7 @@ mod power;
 mod reading;
 mod real;
 mod recovery;
+mod repairing;
 mod scrubbing;
 mod smoke;
 mod syncing;

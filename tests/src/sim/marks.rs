@@ -115,6 +115,10 @@ pub enum Mark {
     DiskReplaced,
     /// A rotten replica made way for a new one.
     RotReplaced,
+    /// A damaged log of the coordinator group began anew.
+    MetadataDiscarded,
+    /// A hole in a log was filled with another replica's entries.
+    RangeRepaired,
     /// A replica that does not lead answered a linearizable read.
     FollowerReadIndex,
     /// A leader answered a read by its lease.
@@ -124,7 +128,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 58] = [
+pub const ALL: [Mark; 60] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -180,6 +184,8 @@ pub const ALL: [Mark; 58] = [
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::RotReplaced,
+    Mark::MetadataDiscarded,
+    Mark::RangeRepaired,
     Mark::FollowerReadIndex,
     Mark::LeaseRead,
     Mark::FollowerServed,

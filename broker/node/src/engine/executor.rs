@@ -36,6 +36,7 @@ mod compacting;
 mod filing;
 mod opening;
 mod outside;
+mod repairing;
 mod resting;
 mod round;
 mod serving;
@@ -52,6 +53,7 @@ use filing::{Departure, FootersDue};
 pub use filing::{FileWork, FileWorkDone};
 pub use opening::{OpenJob, OpenedLog};
 pub use outside::{Lacks, Outside};
+use repairing::DamagedLog;
 use resting::Resting;
 pub use round::SyncRound;
 use serving::Replicate;
@@ -63,6 +65,7 @@ pub struct Executor<D: Disk> {
     groups_dir: PathBuf,
     state: StateFile<D>,
     groups: BTreeMap<GroupId, Group<D>>,
+    damaged: BTreeMap<GroupId, DamagedLog<D>>,
     /// Groups whose logs are being opened elsewhere, with their latest settings.
     being_opened: BTreeMap<GroupId, LogConfig>,
     /// Groups whose logs are open, with the next entry to replay.
@@ -161,6 +164,7 @@ impl<D: Disk> Executor<D> {
             groups_dir: data_dir.join("groups"),
             state,
             groups: BTreeMap::new(),
+            damaged: BTreeMap::new(),
             being_opened: BTreeMap::new(),
             opening: VecDeque::new(),
             unwritten: Vec::new(),
@@ -281,6 +285,9 @@ impl<D: Disk> Executor<D> {
         }
         if !allocation.can_wait() {
             self.held_back.made(group, result.is_ok());
+        }
+        if let Some(damaged) = self.damaged.get_mut(&group) {
+            damaged.allocations = damaged.allocations.saturating_sub(1);
         }
         if let Some(open) = self.groups.get_mut(&group) {
             open.allocations = open.allocations.saturating_sub(1);
@@ -441,6 +448,7 @@ impl<D: Disk> Executor<D> {
             Effect::SendSide { group, to, message } => {
                 serving::send_side(group, to, message, Vec::new(), outside)
             }
+            Effect::Repair { group, order } => self.repair(group, order, outside, answers),
             Effect::Reply { request, reply } => {
                 let reply: OutReply = self.completed(reply);
                 outside.reply(request, reply);
@@ -471,7 +479,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Closes a group, until a restart or until it is rebuilt, and says why.
+    /// Closes a group, until a restart or until it has healed, and says why.
     fn fail(
         &mut self,
         group: GroupId,
@@ -480,6 +488,10 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
+        if cause == FailureCause::Damage {
+            self.set_damaged(group);
+            outside.group_damaged(group);
+        }
         self.groups.remove(&group);
         self.dirty.remove(&group);
         outside.group_failed(group, &reason);

@@ -289,6 +289,7 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::CompleteFetch { group, .. }
         | Event::DeleteRecords { group, .. }
         | Event::Surveyed { group, .. }
+        | Event::Repaired { group, .. }
         | Event::Compacted { group, .. }
         | Event::CompactionFailed { group }
         | Event::Trimmed { group, .. }

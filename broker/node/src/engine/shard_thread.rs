@@ -6,6 +6,7 @@
 
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread::{Builder, JoinHandle};
 
 use raftline_proto::command::TrimReason;
@@ -362,6 +363,16 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         let partition = self.links.view.place_of(group);
         tracing::error!(partition, reason, "replica closed: its storage failed");
         self.links.view.set_failed(group, reason.to_owned());
+    }
+
+    fn group_damaged(&mut self, group: GroupId) {
+        self.links.view.were_metadata_damaged.fetch_or(group == GroupId::COORDINATOR, Ordering::Relaxed);
+    }
+
+    fn group_repaired(&mut self, group: GroupId) {
+        let partition = self.links.view.place_of(group);
+        tracing::info!(partition, "replica repaired: what was damaged is replaced from the others");
+        self.links.view.set_repaired(group);
     }
 
     fn replica_closed(&mut self, group: GroupId, reason: &str) {

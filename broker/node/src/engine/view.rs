@@ -33,6 +33,8 @@ pub struct NodeView {
     is_current: watch::Sender<bool>,
     /// See [`NodeView::may_lack_topics`].
     has_all_topics: AtomicBool,
+    /// Whether the coordinator's log was found damaged since the start.
+    pub(crate) were_metadata_damaged: AtomicBool,
     leaderships: RwLock<Leaderships>,
     failures: RwLock<HashMap<GroupId, String>>,
     /// The closed replicas of each peer, as it said last.
@@ -102,6 +104,7 @@ impl Default for NodeView {
             changes: watch::Sender::new(0),
             is_current: watch::Sender::new(false),
             has_all_topics: AtomicBool::new(false),
+            were_metadata_damaged: AtomicBool::new(false),
             leaderships: RwLock::default(),
             failures: RwLock::default(),
             closed_elsewhere: RwLock::default(),
@@ -412,6 +415,10 @@ impl NodeView {
 
     pub(crate) fn remove_group(&self, group: GroupId) {
         self.leaderships.write().remove(group);
+        self.set_repaired(group);
+    }
+
+    pub(crate) fn set_repaired(&self, group: GroupId) {
         self.failures.write().remove(&group);
         self.changed();
     }

@@ -47,6 +47,11 @@ pub(crate) struct Coordinator {
 }
 
 impl Coordinator {
+    /// For a log that begins again: the image stays until the log has passed it.
+    pub fn emptied(&self) -> Self {
+        Self { image: Arc::clone(&self.image), ..Self::default() }
+    }
+
     /// Applies a committed entry. Records that cannot apply are skipped, on every replica alike.
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         fold(Arc::make_mut(&mut self.image), &mut self.snapshots, entry, |reason| {

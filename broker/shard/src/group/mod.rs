@@ -6,6 +6,7 @@
 //! peers send again.
 
 pub(crate) mod context;
+mod healing;
 pub(crate) mod outputs;
 pub(crate) mod parking;
 mod reads;
@@ -20,6 +21,7 @@ use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
+use healing::Healing;
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
@@ -49,6 +51,10 @@ pub(crate) struct Group {
     failure: Option<ShardAlarm>,
     /// Who voted when the group began.
     first: Vec<NodeId>,
+    /// Where the metadata have replicas of a partition.
+    replicas: Vec<NodeId>,
+    /// When to tell the others that this replica is open again after a repair, unless a leader has noticed.
+    pub reopened: Option<Monotonic>,
     /// Who is to lead, if it can.
     preferred: Option<NodeId>,
     /// If this node had a replica before and let it go: the term in which the group was settled last.
@@ -84,7 +90,8 @@ pub(crate) struct Replayed {
 /// What is left of a quarantined group.
 #[derive(Debug)]
 pub(crate) struct Closed {
-    cause: FailureCause,
+    /// `None` unless it is damaged.
+    healing: Option<Box<Healing>>,
     /// The wish for the group's replicas under which the damage was reported last.
     reported: Option<u64>,
     pub reason: String,
@@ -131,6 +138,8 @@ impl Group {
         Self {
             preferred: replicas.first().copied(),
             first: replicas,
+            replicas: Vec::new(),
+            reopened: None,
             left: None,
             wanted: None,
             wish: None,
@@ -159,6 +168,7 @@ impl Group {
 
     /// Takes in where the partition's replicas are to be. Says whether that is news.
     pub fn place(&mut self, partition: &PartitionRecord) -> bool {
+        self.replicas.clone_from(&partition.replicas);
         self.preferred = partition.wanted().next();
         let changes = partition.changes.as_deref();
         let wanted = changes.map(|changes| Membership {
@@ -330,7 +340,7 @@ impl Group {
         self.refuse_reads(turn);
         let again = (turn.now.monotonic, turn.config.timings.election_min);
         self.stage = Stage::Closed(Closed {
-            cause,
+            healing: (cause == FailureCause::Damage).then(|| Box::new(Healing::begin(self.id, turn))),
             reported: None,
             reason: reason.to_owned(),
             term,
@@ -346,12 +356,12 @@ impl Group {
 
     /// The wish under which this replica is to be reported as damaged: once for each wish that wants it.
     pub fn take_damage(&mut self) -> Option<u64> {
-        let Stage::Closed(Closed { cause: FailureCause::Damage, reported, .. }) = &mut self.stage else {
+        let Stage::Closed(Closed { healing: Some(healing), reported, .. }) = &mut self.stage else {
             return None;
         };
         let wish = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
         let is_wanted = self.wanted.as_ref().is_none_or(|wanted| wanted.contains(self.node));
-        (is_wanted && reported.replace(wish) != Some(wish)).then_some(wish)
+        (is_wanted && healing.is_in_vain() && reported.replace(wish) != Some(wish)).then_some(wish)
     }
 
     /// A quarantined leader tells its followers, who hear its node and so would wait for it for ever. Said again because
@@ -374,10 +384,16 @@ impl Group {
     /// When the engine wants to be looked at next.
     pub fn deadline(&self) -> Option<Monotonic> {
         match &self.stage {
-            Stage::Open(raft) => {
-                raft.deadline().into_iter().chain(self.barriers.first().map(|first| first.deadline)).min()
+            Stage::Open(raft) => raft
+                .deadline()
+                .into_iter()
+                .chain(self.reopened)
+                .chain(self.barriers.first().map(|first| first.deadline))
+                .min(),
+            Stage::Closed(closed) => {
+                let healing = closed.healing.as_ref().and_then(|healing| healing.due);
+                closed.led.map(|_| closed.again.0).into_iter().chain(healing).min()
             }
-            Stage::Closed(closed) => closed.led.map(|_| closed.again.0),
             Stage::Opening(_) => None,
         }
     }

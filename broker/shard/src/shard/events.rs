@@ -7,7 +7,9 @@ use crate::partition::fetch::refuse_fetch;
 use crate::partition::produce::refuse;
 use crate::partition::questions::peek_offset;
 use crate::partition::{Partition, delete_records};
-use crate::types::{CoordinatorError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, Reply};
+use crate::types::{
+    CoordinatorError, DeleteError, Effect, Event, FetchError, LogRead, ProduceError, RepairOutcome, Reply,
+};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use raftline_proto::ids::GroupId;
@@ -122,6 +124,13 @@ impl Shard {
             }
             Event::Failed { group, cause, reason } => {
                 self.touch(now, group, effects, |replica, turn| replica.close(cause, &reason, turn));
+            }
+            Event::Repaired { group, outcome: RepairOutcome::Done } => self.reopen(now, group, effects),
+            Event::Repaired { group, outcome } => {
+                let wait = self.config.timings.election_max;
+                self.touch(now, group, effects, |replica, _| {
+                    replica.group.repair_went(outcome, now.monotonic, wait)
+                });
             }
             Event::LogDurable { group, last } => {
                 let input = Input::LogDurable { last };

@@ -11,6 +11,7 @@ mod room;
 mod timers;
 
 use crate::config::ShardConfig;
+use crate::coordinator::Coordinator;
 use crate::coordinator::configs::Settings;
 use crate::group::context::Context;
 use crate::group::{Group, Turn, WriteAdmission};
@@ -103,15 +104,18 @@ impl Shard {
 
     /// What is to be done first: shard 0 opens the coordinator's log.
     pub fn start<P>(&mut self, effects: &mut Vec<Effect<P>>) {
-        if self.config.shard != 0 {
-            return;
+        if self.config.shard == 0 {
+            self.open_coordinator(Coordinator::default(), effects);
         }
+    }
+
+    fn open_coordinator<P>(&mut self, coordinator: Coordinator, effects: &mut Vec<Effect<P>>) {
         let log_config = Settings::of(&BTreeMap::new()).log_config();
         let group = GroupId::COORDINATOR;
         let peers = self.config.peers.clone();
         let mut coordinators = Group::new(group, self.config.node, peers, log_config);
         coordinators.left = self.config.joined.map(|joined| joined.term);
-        self.add(coordinators, Kind::Coordinator(Box::default()));
+        self.add(coordinators, Kind::Coordinator(Box::new(coordinator)));
         effects.push(Effect::Open { group, config: log_config });
     }
 

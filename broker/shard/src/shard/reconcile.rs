@@ -25,7 +25,7 @@ impl Shard {
             // While it is replayed, the image runs through the past: topics that are long gone would be opened.
             return;
         };
-        if image.applied == self.image.applied || image.applied < self.followed {
+        if image.applied <= self.image.applied || image.applied < self.followed {
             return;
         }
         let image = image.clone();
@@ -82,6 +82,27 @@ impl Shard {
             }
         }
         self.delete_leftovers(&image, effects);
+    }
+
+    /// A closed replica's log is repaired: it begins as after a restart.
+    pub(super) fn reopen<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
+        let Some(closed) = self.groups.remove(&id) else { return };
+        self.timers.rearm(id, closed.group.armed, None);
+        let image = Arc::clone(&self.image);
+        match &closed.kind {
+            Kind::Coordinator(coordinator) => {
+                self.open_coordinator(coordinator.emptied(), effects);
+                self.follow_brokers(&image);
+            }
+            Kind::Partition(partition) => {
+                if let Some(topic) = image.topics.get(partition.topic) {
+                    self.follow_topic(now, topic, effects);
+                }
+            }
+        }
+        if let Some(replica) = self.groups.get_mut(&id) {
+            replica.group.reopened = Some(now.monotonic);
+        }
     }
 
     /// Every broker has a copy of the metadata, so that it knows what to do whoever else is in reach.

@@ -3,8 +3,8 @@
 #[cfg(doc)]
 use super::Event;
 use super::{
-    CompactionRule, CoordinatorCommand, FindBy, LogConfig, LogRead, Reply, RequestId, ShardAlarm,
-    SideMessage, Trim,
+    CompactionRule, CoordinatorCommand, FindBy, LogConfig, LogRead, RepairOrder, Reply, RequestId,
+    ShardAlarm, SideMessage, Trim,
 };
 use crate::image::MetadataImage;
 use alloc::boxed::Box;
@@ -105,6 +105,8 @@ pub enum Effect<P> {
     Send { group: GroupId, to: NodeId, message: Message },
     /// Send a side message to a peer's replica of the group.
     SendSide { group: GroupId, to: NodeId, message: SideMessage },
+    /// Go a step in the repair of a damaged log.
+    Repair { group: GroupId, order: RepairOrder<P> },
     /// Answer a client.
     Reply { request: RequestId, reply: Reply },
     /// Answer a fetch with the bytes of whole entries from the one that holds `from` up to the last entry that ends

@@ -4,8 +4,8 @@
 use super::Effect;
 use super::{
     Assurance, CompactionFacts, CompactionRule, CoordinatorCommand, DeleteUpTo, DiskSpace, FetchRequest,
-    LivenessChange, LogRead, OffsetQuery, OpenedGroup, Outlived, ProduceRequest, RequestId, SideMessage,
-    SnapshotWrite,
+    LivenessChange, LogRead, OffsetQuery, OpenedGroup, Outlived, ProduceRequest, RepairOutcome, RequestId,
+    SideMessage, SnapshotWrite,
 };
 use crate::image::MetadataImage;
 use alloc::string::String;
@@ -165,6 +165,8 @@ pub enum Event<P> {
         /// How much there is.
         bytes: u64,
     },
+    /// Answer to [`Effect::Repair`].
+    Repaired { group: GroupId, outcome: RepairOutcome },
     /// Answer to [`Effect::Survey`].
     Surveyed {
         group: GroupId,
@@ -208,7 +210,7 @@ pub enum Event<P> {
 /// Whether a fresh copy would help a replica that is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureCause {
-    /// Bytes that were durable are missing, altered or unreadable. The replica is rebuilt from the others.
+    /// Bytes that were durable are missing, altered or unreadable. The replica is repaired or rebuilt from the others.
     Damage,
     /// A copy would fail alike, or the files are evidence: another version's format, a directory that cannot be written, a bug.
     Other,

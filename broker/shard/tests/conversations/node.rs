@@ -10,7 +10,7 @@ use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, 
 use raftline_shard::pulse::{Beat, Pulse, ShardVitals, Vitals};
 use raftline_shard::types::{
     CompactionRule, CoordinatorCommand, Effect, Event, FetchRequest, FindBy, LogConfig, LogRead, OpenedGroup,
-    ProduceRequest, Reply, RequestId, ShardAlarm, SnapshotWrite, Trim,
+    ProduceRequest, RepairOutcome, Reply, RequestId, ShardAlarm, SnapshotWrite, Trim,
 };
 use raftline_shard::{Shard, ShardConfig};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -155,6 +155,7 @@ impl Node {
             | Event::TrimHeld { group, .. }
             | Event::DeleteRecords { group, .. }
             | Event::Surveyed { group, .. }
+            | Event::Repaired { group, .. }
             | Event::Compacted { group, .. }
             | Event::CompactionFailed { group, .. }
             | Event::Transfer { group: Some(group), .. } => shard_of(*group),
@@ -376,6 +377,10 @@ impl Node {
             }
             Effect::SendSide { group, to, message } => {
                 out.messages.push((to, PeerMessage::Side { group, message }))
+            }
+            // There are no bytes here: replicas are rebuilt.
+            Effect::Repair { group, .. } => {
+                self.submit(Event::Repaired { group, outcome: RepairOutcome::Failed })
             }
             Effect::PublishImage(image) => {
                 process.pulse.learn(image.brokers.keys().copied());

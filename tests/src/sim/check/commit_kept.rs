@@ -38,7 +38,8 @@ impl Check for CommitKept {
                 *known = start.index;
                 Ok(())
             }
-            Fact::Left { node, group } => {
+            // A replica that is opened again knows no more of what is committed than after a restart.
+            Fact::Left { node, group } | Fact::Reopened { life: Life { node, .. }, group, .. } => {
                 self.commits.retain(|(life, known), _| (life.node, *known) != (*node, *group));
                 Ok(())
             }

@@ -23,7 +23,8 @@ impl Check for HighWatermark {
             Fact::Watermark { life, group, high_watermark } => {
                 self.moved(*life, *group, *high_watermark, ledger)
             }
-            Fact::Left { node, group } => {
+            // A replica that is opened again knows no more of what is committed than after a restart.
+            Fact::Left { node, group } | Fact::Reopened { life: Life { node, .. }, group, .. } => {
                 self.seen.retain(|(life, known), _| (life.node, *known) != (*node, *group));
                 Ok(())
             }

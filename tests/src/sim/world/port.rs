@@ -57,6 +57,8 @@ pub enum Out {
     Failed(GroupId, String),
     /// The process must die.
     SyncFailed(String),
+    /// A damaged log is repaired, or discarded.
+    Repaired(GroupId),
     /// A group is gone.
     Deleted(GroupId),
     /// The shard is drained.
@@ -115,6 +117,10 @@ impl Outside<SimDisk> for Port<'_> {
 
     fn group_failed(&mut self, group: GroupId, reason: &str) {
         self.out.push(Out::Failed(group, reason.to_owned()));
+    }
+
+    fn group_repaired(&mut self, group: GroupId) {
+        self.out.push(Out::Repaired(group));
     }
 
     fn group_deleted(&mut self, group: GroupId) {

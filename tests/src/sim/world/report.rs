@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use raftline_broker::engine::payload::Payload;
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Term};
 use raftline_raft::types::Role;
-use raftline_shard::types::{Effect, Event, ReplicaDescription};
+use raftline_shard::types::{Effect, Event, RepairOrder, ReplicaDescription};
 
 use super::World;
 use super::disks::DurableLog;
@@ -98,6 +98,9 @@ impl World {
                     self.views.remove(&(life.node, *group));
                     self.judge.fact(&Fact::Left { node: life.node, group: *group });
                     self.mark(Mark::ReplicaLeft);
+                }
+                Effect::Repair { group, order: RepairOrder::Discard } => {
+                    self.judge.fact(&Fact::Left { node: life.node, group: *group })
                 }
                 Effect::Reset { group, start, .. } => {
                     self.views.insert((life.node, *group), View::new(life, start.previous));

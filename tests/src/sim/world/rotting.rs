@@ -1,4 +1,4 @@
-//! Bytes that go bad under a running process. Whoever finds them closes that one replica, which is rebuilt; nobody is ever given them, and
+//! Bytes that go bad under a running process. Whoever finds them closes that one replica, which heals; nobody is ever given them, and
 //! no other group notices.
 //!
 //! What is durable stays good, so that the checkers may go on to ask it what each node has. One replica of a group goes
@@ -30,7 +30,9 @@ impl World {
     pub(super) fn rot(&mut self, victim: NodeId) {
         let of_victim = |((node, group), _): (&(NodeId, GroupId), _)| (*node == victim).then_some(*group);
         let mut groups: Vec<GroupId> = self.views.iter().filter_map(of_victim).collect();
-        groups.retain(|group| *group != GroupId::COORDINATOR && self.is_whole(*group));
+        groups.retain(|group| {
+            self.is_whole(*group) && (*group != GroupId::COORDINATOR || self.can_lose_metadata())
+        });
         let Some(group) = self.rng.pick(&groups).copied() else { return };
         let Some(node) = self.nodes.get(&victim).filter(|node| node.wrong.is_none()) else { return };
         let (disk, life) = (node.disk.clone(), node.life());
@@ -73,6 +75,26 @@ impl World {
         let has_reports = matches!(&self.users.clients()[REPORTER], Client::Admin(it) if !it.is_done());
         let lacks_files = self.nodes.values().any(|node| matches!(node.wrong, Some(WrongDisk::Lost(_))));
         !(self.rotten.contains_key(&group) || is_rebuilt || has_reports || lacks_files)
+    }
+
+    /// Whether all nodes vote about the metadata.
+    fn can_lose_metadata(&mut self) -> bool {
+        let votes = |node: &Node| {
+            let on_disk = self.durable.on_disk(node, GroupId::COORDINATOR, self.plan.shards);
+            node.wrong.is_none() && on_disk.is_ok_and(|found| !found.hard_state.joining)
+        };
+        self.plan.founders == self.plan.nodes && self.nodes.values().all(votes)
+    }
+
+    /// A log has other files, without the rot.
+    pub(super) fn replica_repaired(&mut self, id: NodeId, group: GroupId) {
+        self.trace(Place::at(id, group), "repaired", 0, String::new);
+        self.durable.forget_log(id, group);
+        self.rotten.remove(&group);
+        self.mark(if group == GroupId::COORDINATOR { Mark::MetadataDiscarded } else { Mark::RangeRepaired });
+        if let Some(process) = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut()) {
+            process.metadata_closed &= group != GroupId::COORDINATOR;
+        }
     }
 
     /// The files of a replica are gone, and their rot with them. Another log may be there soon, in files of the same names.

@@ -205,6 +205,7 @@ impl World {
                 self.die(id, crate::sim::node::Death::Kill);
             }
             Out::Deleted(group) => self.replica_deleted(id, group),
+            Out::Repaired(group) => self.replica_repaired(id, group),
             Out::Drained => {}
         }
     }

@@ -11,6 +11,7 @@ use raftline_proto::ids::{GroupId, Index};
 use raftline_shard::types::{Event, FailureCause, LogConfig};
 use raftline_storage::{AdoptError, Disk, FooterJob, Placement, is_shortage};
 
+use super::repairing::{RepairJob, RepairJobDone};
 use super::{Executor, Outside, SyncState};
 use crate::engine::payload::Payload;
 use crate::limits;
@@ -19,6 +20,7 @@ use crate::limits;
 pub struct FileWork<D: Disk> {
     disk: D,
     footer: Option<FooterJob<D>>,
+    repair: Option<RepairJob<D>>,
     /// A compacted segment that is to take its place.
     placement: Option<(GroupId, Placement<D>)>,
     groups_dir: PathBuf,
@@ -34,6 +36,7 @@ pub struct FileWork<D: Disk> {
 /// What became of a [`FileWork`]; for [`Executor::files_done`].
 pub struct FileWorkDone<D: Disk> {
     placed: Option<Placed<D>>,
+    repaired: Option<RepairJobDone<D>>,
     groups: Vec<(GroupId, io::Result<()>)>,
     synced: io::Result<()>,
 }
@@ -59,7 +62,8 @@ impl<D: Disk> FileWork<D> {
     /// Does it. The groups' new names are durable before anything of them goes: no crash brings them back half empty.
     #[must_use]
     pub fn run(self) -> FileWorkDone<D> {
-        let Self { disk, footer, placement, groups_dir, mut groups, mut trash, files, nameless } = self;
+        let Self { disk, footer, repair, placement, groups_dir, mut groups, mut trash, files, nameless } =
+            self;
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
             tracing::debug!(%error, "a segment got no footer: the next start reads it");
         }
@@ -110,7 +114,7 @@ impl<D: Disk> FileWork<D> {
                 }
             }
         }
-        FileWorkDone { placed, groups: outcomes, synced }
+        FileWorkDone { placed, repaired: repair.map(RepairJob::run), groups: outcomes, synced }
     }
 }
 
@@ -183,7 +187,8 @@ impl<D: Disk> Executor<D> {
         self.opening.retain(|(opening, _)| *opening != group);
         self.owing.remove(&group);
         self.dirty.remove(&group);
-        let jobs = allocations + usize::from(is_being_opened);
+        let of_damaged = self.damaged.remove(&group).map_or(0, |damaged| damaged.allocations);
+        let jobs = allocations + of_damaged + usize::from(is_being_opened);
         self.departures.insert(group, Departure { jobs, ..Departure::default() });
         self.doomed.push(group);
     }
@@ -239,8 +244,9 @@ impl<D: Disk> Executor<D> {
         if self.filing {
             return None;
         }
-        let footer = self.next_footer();
-        let has_files = footer.is_some() || !(self.old_files.is_empty() && self.nameless.is_empty());
+        let (footer, repair) = (self.next_footer(), self.next_repair());
+        let has_files =
+            footer.is_some() || repair.is_some() || !(self.old_files.is_empty() && self.nameless.is_empty());
         let is_idle = self.forgotten.is_empty() && self.trash.is_empty() && !has_files;
         if is_idle && !self.compactions.places() {
             return None;
@@ -253,6 +259,7 @@ impl<D: Disk> Executor<D> {
         let groups = now.into_iter().map(|group| (group, self.group_dir(group), self.trash_dir(group)));
         let work = FileWork {
             disk: self.disk.clone(),
+            repair,
             footer,
             placement,
             groups_dir: self.groups_dir.clone(),
@@ -279,6 +286,9 @@ impl<D: Disk> Executor<D> {
         if let Some(placed) = done.placed {
             self.footers.look_at(placed.group);
             self.placed(placed, outside, answers);
+        }
+        if let Some(repaired) = done.repaired {
+            self.repair_done(repaired, outside, answers);
         }
         for (group, outcome) in done.groups {
             match outcome {

@@ -66,6 +66,12 @@ pub trait Outside<D: Disk> {
     /// A group's storage failed; its replica stays closed. For the operator.
     fn group_failed(&mut self, group: GroupId, reason: &str);
 
+    /// Before [`Outside::group_failed`], if that is for lost bytes: the replica may heal.
+    fn group_damaged(&mut self, _group: GroupId) {}
+
+    /// A damaged log is about to be opened again.
+    fn group_repaired(&mut self, _group: GroupId) {}
+
     /// The shard has closed its replica of the group: after [`Outside::group_failed`], or for what it found itself. For
     /// those who tell clients and peers about the group.
     fn replica_closed(&mut self, _group: GroupId, _reason: &str) {}

@@ -151,14 +151,15 @@ impl<D: Disk> Executor<D> {
 
     /// What could not be read. A log that has lost bytes is closed, and its replica with it: if it led, a sound one takes
     /// over, and whoever asked finds the bytes there.
-    fn read_failed(
+    pub(super) fn read_failed(
         &mut self,
         group: GroupId,
         error: &ReadError,
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        if error.is_damage() {
+        if let ReadError::Unreadable { file, .. } | ReadError::Corrupt { file, .. } = error {
+            self.set_damaged(group).suspect = Some(file.clone());
             self.fail(group, FailureCause::Damage, format!("{error}. {PUT_IT_BACK}"), outside, answers);
         } else if !matches!(error, ReadError::Trimmed { .. }) {
             tracing::warn!(partition = (self.names)(group), %error, "entries could not be read now");

@@ -1,0 +1,199 @@
+//! Work on damaged logs. It is done with the other work on files, once nothing else touches the log.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use bytes::Bytes;
+use raftline_proto::ids::{EntryRange, GroupId, HardState, NodeId, Position};
+use raftline_shard::types::{Event, RepairOrder, RepairOutcome, SideMessage};
+use raftline_storage::repair::{Patched, Repair, discard, salvage};
+use raftline_storage::{AdoptError, Disk};
+
+use super::serving::send_side;
+use super::{Executor, Outside, SyncState};
+use crate::engine::payload::Payload;
+use crate::limits;
+
+/// A log that was closed since bytes of it are lost.
+pub(super) struct DamagedLog<D: Disk> {
+    /// So many allocations for it have not come back.
+    pub(super) allocations: usize,
+    /// Where a read has failed.
+    pub(super) suspect: Option<PathBuf>,
+    repair: Option<Repair<D>>,
+    /// What is to be done: for this replica (`None`), and for each other that has asked.
+    orders: BTreeMap<Option<NodeId>, RepairOrder<Payload>>,
+}
+
+/// One order, for another thread.
+pub(super) struct RepairJob<D: Disk> {
+    disk: D,
+    dir: PathBuf,
+    group: GroupId,
+    floor: Position,
+    suspect: Option<PathBuf>,
+    repair: Option<Repair<D>>,
+    order: RepairOrder<Payload>,
+}
+
+/// What became of a [`RepairJob`].
+pub(super) struct RepairJobDone<D: Disk> {
+    group: GroupId,
+    repair: Option<Repair<D>>,
+    result: Result<RepairResult, AdoptError>,
+}
+
+enum RepairResult {
+    Own(RepairOutcome),
+    Salvaged { to: NodeId, range: EntryRange, entries: Option<Bytes> },
+}
+
+impl<D: Disk> RepairJob<D> {
+    pub(super) fn run(self) -> RepairJobDone<D> {
+        let Self { disk, dir, group, floor, suspect, mut repair, order } = self;
+        let outcome = match (order, &mut repair) {
+            (RepairOrder::Locate, _) => {
+                // What cannot be read is rebuilt.
+                repair = Repair::locate(disk, &dir, group, floor, suspect.as_deref()).ok().flatten();
+                Ok(repair
+                    .as_ref()
+                    .map_or(RepairOutcome::Failed, |repair| RepairOutcome::Lacks(repair.lacks())))
+            }
+            (RepairOrder::Patch(entries), Some(repair)) => {
+                repair.patch(entries.bytes()).map(|patched| match patched {
+                    Patched::Lacks(range) => RepairOutcome::Lacks(range),
+                    Patched::Whole => RepairOutcome::Done,
+                })
+            }
+            (RepairOrder::Patch(_), None) => Ok(RepairOutcome::Failed),
+            (RepairOrder::Discard, _) => discard(&disk, &dir, group, floor).map(|()| RepairOutcome::Done),
+            (RepairOrder::Serve { to, range }, _) => {
+                let entries = salvage(&disk, &dir, range, limits::REPAIR_BYTES_MAX).ok().flatten();
+                return RepairJobDone {
+                    group,
+                    repair,
+                    result: Ok(RepairResult::Salvaged { to, range, entries }),
+                };
+            }
+        };
+        RepairJobDone { group, repair, result: outcome.map(RepairResult::Own) }
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Closes a log that is to be repaired.
+    pub(super) fn set_damaged(&mut self, group: GroupId) -> &mut DamagedLog<D> {
+        let allocations = self.groups.remove(&group).map_or(0, |open| open.allocations);
+        self.opening.retain(|(opening, _)| *opening != group);
+        self.damaged.entry(group).or_insert(DamagedLog {
+            allocations,
+            suspect: None,
+            repair: None,
+            orders: BTreeMap::new(),
+        })
+    }
+
+    pub(super) fn repair(
+        &mut self,
+        group: GroupId,
+        order: RepairOrder<Payload>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        if matches!(order, RepairOrder::Discard) {
+            // Whatever this replica has acknowledged was in an earlier term, and it has no part in electing a leader of a later one.
+            let term = self.state.get(group).hard_state.term.next();
+            self.state.set_hard_state(group, HardState { term, voted_for: None, joining: true });
+            self.set_damaged(group);
+        }
+        match (self.damaged.get_mut(&group), order) {
+            (Some(damaged), order @ RepairOrder::Serve { to, .. }) => {
+                drop(damaged.orders.insert(Some(to), order))
+            }
+            (Some(damaged), order) => drop(damaged.orders.insert(None, order)),
+            (None, RepairOrder::Serve { to, range }) => self.serve_range(group, to, range, outside, answers),
+            // The shard has closed it: the files are sound, and lack their end.
+            (None, _) => answers.push(Event::Repaired { group, outcome: RepairOutcome::Failed }),
+        }
+    }
+
+    fn serve_range(
+        &mut self,
+        group: GroupId,
+        to: NodeId,
+        range: EntryRange,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        // One that is being opened is asked again.
+        let Some(open) = self.touch(group) else { return };
+        let EntryRange { previous, last } = range;
+        let is_held = open.log.holds(previous) && open.log.holds(last);
+        let read = is_held.then(|| {
+            open.log.read_entries(previous.index.next(), last.index.next(), limits::REPAIR_BYTES_MAX)
+        });
+        match read.transpose() {
+            Ok(read) => {
+                send_side(group, to, SideMessage::Range(range), read.unwrap_or_default().parts, outside)
+            }
+            Err(error) => self.read_failed(group, &error, outside, answers),
+        }
+    }
+
+    /// Between two sync rounds. The hard state has to be durable: a log that is opened again vouches for it.
+    pub(super) fn next_repair(&mut self) -> Option<RepairJob<D>> {
+        let (&group, _) = self.damaged.iter().find(|(group, damaged)| {
+            let is_quiet = damaged.allocations == 0 && !self.is_compacting(**group);
+            !damaged.orders.is_empty() && is_quiet && !self.state.is_due_for(**group)
+        })?;
+        let (disk, dir, floor) = (self.disk.clone(), self.group_dir(group), self.state.get(group).floor);
+        let damaged = self.damaged.get_mut(&group)?;
+        let (_, order) = damaged.orders.pop_first()?;
+        Some(RepairJob {
+            disk,
+            dir,
+            group,
+            floor,
+            suspect: damaged.suspect.clone(),
+            repair: damaged.repair.take(),
+            order,
+        })
+    }
+
+    pub(super) fn repair_done(
+        &mut self,
+        done: RepairJobDone<D>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let RepairJobDone { group, repair, result } = done;
+        if let Err(AdoptError::SyncFailed { source, .. }) = &result {
+            self.sync = SyncState::Failed;
+            return outside.sync_failed(source);
+        }
+        // It may have been deleted meanwhile.
+        let Some(damaged) = self.damaged.get_mut(&group) else { return };
+        damaged.repair = repair;
+        let outcome = match result {
+            Ok(RepairResult::Own(outcome)) => outcome,
+            Ok(RepairResult::Salvaged { to, range, entries }) => {
+                return send_side(
+                    group,
+                    to,
+                    SideMessage::Range(range),
+                    entries.into_iter().collect(),
+                    outside,
+                );
+            }
+            Err(error) => {
+                tracing::warn!(partition = (self.names)(group), %error, "the log cannot be repaired now");
+                RepairOutcome::Failed
+            }
+        };
+        if outcome == RepairOutcome::Done {
+            self.damaged.remove(&group);
+            outside.group_repaired(group);
+        }
+        answers.push(Event::Repaired { group, outcome });
+    }
+}

@@ -1,0 +1,295 @@
+//! Filling a hole in a closed log with another replica's entries (docs/decisions/0024).
+//!
+//! A hole lies between two things that are sound: the last entry that a scan reaches, and a later entry of the same file or the header of a later
+//! segment. What comes for it has to follow on, have its checksums, end with the very entry that is known, and fill the room that there is. It is
+//! written into a copy of the segment, which takes the segment's name once it is durable.
+
+use crate::allocate::whole_pages;
+use crate::compact::{SUFFIX, create_anew};
+use crate::disk::{Disk, DiskFile};
+use crate::error::{AdoptError, OpenError};
+use crate::footer;
+use crate::recover::{Footers, Reader, Scan, Scanned, chain, scan_all};
+use crate::segment::{
+    HEAD_BYTES_MAX, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentStart, file_name, sequence_of,
+};
+use bytes::Bytes;
+use raftline_proto::batch::BatchHeader;
+use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
+use raftline_proto::ids::{EntryId, EntryRange, GroupId, Offset, Position};
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+/// The first hole of a log, while it is filled. Nobody else may have the log open.
+pub struct Repair<D: Disk> {
+    disk: D,
+    path: PathBuf,
+    group: GroupId,
+    lacks: EntryRange,
+    /// The hole's bytes in the file, which may have to grow for them.
+    hole: Range<u64>,
+    /// Where the next entry goes.
+    at: u64,
+    /// So much of the hole may stay empty: the headers of segments that are lost.
+    headers_bytes: u64,
+    /// What follows the hole in the file stays, up to here.
+    kept_up_to: u64,
+}
+
+/// What became of entries that were to fill a hole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Patched {
+    /// These are lacking still: the same as before, if what came does not fit.
+    Lacks(EntryRange),
+    /// The hole is filled, durably. The log may have another one.
+    Whole,
+}
+
+impl<D: Disk> Repair<D> {
+    /// Looks for the first hole. `suspect` is a file that is to be read though it has a footer. `None` if there is no hole that can be filled: the
+    /// damage is at either end of the log, or in a compacted segment.
+    ///
+    /// # Errors
+    /// If the files cannot be read.
+    pub fn locate(
+        disk: D,
+        dir: &Path,
+        group: GroupId,
+        floor: Position,
+        suspect: Option<&Path>,
+    ) -> Result<Option<Self>, OpenError> {
+        let except = suspect.and_then(|file| sequence_of(file.file_name()?.to_str()?));
+        let scans = scan_all(&disk, dir, group, Footers { below: floor, except })?;
+        let Some(&nth) = chain(&scans).last() else { return Ok(None) };
+        let Scan { state: Ok(last), len, .. } = &scans[nth] else { return Ok(None) };
+        let later: Vec<SegmentHeader> =
+            scans[nth + 1..].iter().filter_map(|scan| Some(scan.state.as_ref().ok()?.header)).collect();
+        if later.iter().chain([&last.header]).any(|header| header.compacted.is_some()) {
+            return Ok(None);
+        }
+        let path = dir.join(last.header.file_name());
+        Self::behind(disk, &path, last, *len, later.first())
+            .map_err(|source| OpenError::Io { file: path, source })
+    }
+
+    /// The hole behind the entries of a file of `len` bytes, where `next` is the next sound header.
+    fn behind(
+        disk: D,
+        path: &Path,
+        sound: &Scanned,
+        len: u64,
+        next: Option<&SegmentHeader>,
+    ) -> io::Result<Option<Self>> {
+        let Scanned { header, up_to, end, .. } = *sound;
+        let term = sound.terms.last().map_or(header.previous.term, |start| start.term);
+        let previous = EntryId::new(term, up_to.previous().unwrap_or_default());
+        let file = disk.open(path)?;
+        let len = footer::read(&*file, len, header)?.map_or(len, |(footer_at, _)| footer_at);
+        // What the next segment has cut off, nobody else has any more.
+        let is_later = |entry: &EntryHeader| {
+            entry.group == header.group
+                && entry.id.index >= up_to
+                && next.is_none_or(|next| entry.id.index <= next.previous.index)
+        };
+        let (last, hole_end, headers_bytes, kept_up_to) =
+            match (find_frame(&mut Reader::new(&*file, len), end, is_later)?, next) {
+                (Some((at, entry)), _) => (entry.id, at + entry.entry_bytes(), 0, len),
+                (None, Some(next))
+                    if next.previous.index >= up_to && next.base_position > header.position(end) =>
+                {
+                    let lost_files = next.sequence - header.sequence - 1;
+                    (
+                        next.previous,
+                        next.base_position.since(header.base_position),
+                        lost_files * next.entries_at(),
+                        0,
+                    )
+                }
+                (None, _) => return Ok(None),
+            };
+        let (path, lacks) = (path.to_path_buf(), EntryRange { previous, last });
+        Ok(Some(Self {
+            disk,
+            path,
+            group: header.group,
+            lacks,
+            hole: end..hole_end,
+            at: end,
+            headers_bytes,
+            kept_up_to,
+        }))
+    }
+
+    /// What is to be fetched.
+    #[must_use]
+    pub const fn lacks(&self) -> EntryRange {
+        self.lacks
+    }
+
+    /// Takes the next entries, from a replica that holds the last one lacking.
+    ///
+    /// # Errors
+    /// [`AdoptError::Io`]: the log is as it was, and the same may be tried again. After [`AdoptError::SyncFailed`], stop the process.
+    pub fn patch(&mut self, entries: &[u8]) -> Result<Patched, AdoptError> {
+        let Some(last) = self.check(entries) else { return Ok(Patched::Lacks(self.lacks)) };
+        let aside = aside(&self.path);
+        let failed = |source| AdoptError::Io { file: aside.clone(), source };
+        if self.at == self.hole.start {
+            self.copy_sound_parts(&aside).map_err(failed)?;
+        }
+        let file = self.disk.open(&aside).map_err(failed)?;
+        file.write_at(&[IoSlice::new(entries)], self.at).map_err(failed)?;
+        if last == self.lacks.last {
+            return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Whole);
+        }
+        (self.lacks.previous, self.at) = (last, self.at + entries.len() as u64);
+        Ok(Patched::Lacks(self.lacks))
+    }
+
+    /// The last of the entries, if they are what stood in the hole.
+    fn check(&self, entries: &[u8]) -> Option<EntryId> {
+        let room_left = (self.hole.end - self.at).checked_sub(entries.len() as u64)?;
+        let (mut rest, mut last) = (entries, self.lacks.previous);
+        while !rest.is_empty() {
+            let entry_bytes = usize::try_from(EntryHeader::decode(rest).ok()?.entry_bytes()).ok()?;
+            let (entry, after) = rest.split_at_checked(entry_bytes)?;
+            let header = EntryHeader::verify(entry).ok()?;
+            let follows = header.group == self.group
+                && header.id.index == last.index.next()
+                && header.id.term >= last.term;
+            if !follows || is_compacted(&header, &entry[HEADER_BYTES..]) {
+                return None;
+            }
+            (rest, last) = (after, header.id);
+        }
+        let fills = room_left <= self.headers_bytes && room_left.is_multiple_of(SEGMENT_HEADER_BYTES);
+        (last.index < self.lacks.last.index || last == self.lacks.last && fills).then_some(last)
+    }
+
+    /// Without the footer: the next opening reads all of the file, and finds what else is damaged.
+    fn copy_sound_parts(&self, aside: &Path) -> io::Result<()> {
+        let (damaged, copy) = (self.disk.open(&self.path)?, create_anew(&self.disk, aside)?);
+        copy.reserve(0, whole_pages(self.hole.end.max(self.kept_up_to)))?;
+        for Range { start: mut at, end } in [0..self.hole.start, self.hole.end..self.kept_up_to] {
+            let mut reader = Reader::new(&*damaged, end);
+            while at < end {
+                let count = (end - at).min(COPY_BYTES);
+                copy.write_at(&[IoSlice::new(reader.bytes(at, count)?.unwrap_or(&[]))], at)?;
+                at += count;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The entries of a range out of a log that is damaged elsewhere, if they are sound, in one file, and no more than `bytes_max`.
+///
+/// # Errors
+/// If the files cannot be read.
+pub fn salvage<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    range: EntryRange,
+    bytes_max: u64,
+) -> io::Result<Option<Bytes>> {
+    for name in disk.list(dir)?.iter().rev().filter(|name| sequence_of(name).is_some()) {
+        let file = disk.open(&dir.join(name))?;
+        let len = file.len()?;
+        let header = SegmentHeader::decode(&file.read(0, len.min(HEAD_BYTES_MAX))?);
+        let Some(header) = header.ok().filter(|header| header.previous.index <= range.previous.index) else {
+            continue;
+        };
+        let mut reader = Reader::new(&*file, len);
+        let is_first = |entry: &EntryHeader| entry.id.index == range.previous.index.next();
+        let Some((from, _)) = find_frame(&mut reader, header.entries_at(), is_first)? else { break };
+        // One file holds one history. Who has asked checks what is between.
+        let Some((at, last)) = find_frame(&mut reader, from, |entry| entry.id == range.last)? else { break };
+        let bytes = at + last.entry_bytes() - from;
+        return Ok(if bytes <= bytes_max {
+            reader.bytes(from, bytes)?.map(Bytes::copy_from_slice)
+        } else {
+            None
+        });
+    }
+    Ok(None)
+}
+
+/// Removes a closed log, and begins an empty one above its durable floor. The replica must not vote until it has all again.
+///
+/// # Errors
+/// As [`Repair::patch`], but that the log may be gone.
+pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -> Result<(), AdoptError> {
+    let begin = || {
+        disk.create_dir_all(dir)?;
+        let held = dir.ancestors().take(2).map(|dir| disk.hold_dir(dir)).collect::<io::Result<Vec<_>>>()?;
+        let sequences: Vec<u64> = disk.list(dir)?.iter().filter_map(|name| sequence_of(name)).collect();
+        sequences.iter().try_for_each(|sequence| disk.remove(&dir.join(file_name(*sequence))))?;
+        let header = SegmentHeader {
+            group,
+            sequence: sequences.last().map_or(1, |last| last + 1),
+            start: SegmentStart::Begins,
+            previous: EntryId::ZERO,
+            base_offset: Offset::ZERO,
+            base_position: floor,
+            snapshot_before: 0,
+            has_membership: false,
+            compacted: None,
+        };
+        let path = dir.join(header.file_name());
+        let file = create_anew(disk, &aside(&path))?;
+        file.reserve(0, whole_pages(SEGMENT_HEADER_BYTES))?;
+        file.write_at(&[IoSlice::new(&header.encode())], 0)?;
+        Ok((file, path, held))
+    };
+    let (file, path, _held) = begin().map_err(|source| AdoptError::Io { file: dir.to_path_buf(), source })?;
+    swap_in(disk, &*file, &path)?;
+    disk.sync_dir(dir.parent().unwrap_or(dir)).map_err(|source| AdoptError::SyncFailed { file: path, source })
+}
+
+/// The first sound frame from `at` on that is wanted, and where it is. Damage is passed byte by byte.
+fn find_frame<F: DiskFile>(
+    reader: &mut Reader<'_, F>,
+    mut at: u64,
+    is_wanted: impl Fn(&EntryHeader) -> bool,
+) -> io::Result<Option<(u64, EntryHeader)>> {
+    while let Some(head) = reader.bytes(at, HEADER_BYTES as u64)? {
+        let frame = match EntryHeader::decode(head) {
+            Ok(header) => reader.bytes(at, header.entry_bytes())?,
+            Err(_) => None,
+        };
+        match frame.and_then(|frame| EntryHeader::verify(frame).ok()) {
+            Some(header) if is_wanted(&header) => return Ok(Some((at, header))),
+            Some(header) => at += header.entry_bytes(),
+            None => at += 1,
+        }
+    }
+    Ok(None)
+}
+
+/// Such an entry may have lost a tombstone for a record that this log still has.
+fn is_compacted(header: &EntryHeader, payload: &[u8]) -> bool {
+    let lacks_records = |batch: BatchHeader| batch.record_count < batch.offset_count;
+    header.kind == EntryKind::Gap
+        || header.kind == EntryKind::Data && BatchHeader::decode(payload).is_ok_and(lacks_records)
+}
+
+/// What a crash leaves under this name goes as what a compaction leaves.
+pub(crate) fn aside(path: &Path) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(SUFFIX);
+    name.into()
+}
+
+/// Gives a file that was written [`aside`] its name, durably.
+fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), AdoptError> {
+    let failed = |source| AdoptError::Io { file: path.to_path_buf(), source };
+    let not_synced = |source| AdoptError::SyncFailed { file: path.to_path_buf(), source };
+    let dir = path.parent().unwrap_or(path);
+    let _held = disk.hold_dir(dir).map_err(failed)?;
+    file.sync_data().map_err(not_synced)?;
+    disk.rename(&aside(path), path).map_err(failed)?;
+    disk.sync_dir(dir).map_err(not_synced)
+}
+
+const COPY_BYTES: u64 = 1 << 20;

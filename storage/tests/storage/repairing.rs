@@ -1,0 +1,89 @@
+//! Holes in a log are filled with another replica's entries, and with nothing else.
+
+use crate::common::{GROUP, contents, dir, fill, fresh, open, random, segment_files, sync};
+use raftline_proto::ids::{EntryId, EntryRange, Position};
+use raftline_storage::repair::{Patched, Repair, discard, salvage};
+use raftline_storage::sim::Rot;
+use raftline_storage::{Disk, Log, SimDisk};
+use rand::Rng;
+
+fn replica(term: u64, entry_bytes: usize) -> (SimDisk, Log<SimDisk>) {
+    let (disk, mut log) = fresh(3000);
+    fill(&mut log, term, 120, entry_bytes);
+    sync(&mut log);
+    (disk, log)
+}
+
+fn fetch(peer: &Log<SimDisk>, range: EntryRange, bytes_max: u64) -> Vec<u8> {
+    peer.read_entries(range.previous.index.next(), range.last.index.next(), bytes_max).unwrap().parts.concat()
+}
+
+/// A closed replica with a bad byte in its second file.
+fn flipped(at: u64) -> (SimDisk, Position, Repair<SimDisk>) {
+    let (disk, log) = replica(1, 100);
+    let (disk, floor) = (disk.kill(), log.durable_position());
+    disk.damage(&segment_files(&disk)[1], at, b"rot").unwrap();
+    let repair = Repair::locate(disk.clone(), &dir(), GROUP, floor, None).unwrap().unwrap();
+    (disk, floor, repair)
+}
+
+#[test]
+fn damage_of_any_kind_between_the_ends_is_repaired_durably() {
+    let (_, peer) = replica(1, 100);
+    for seed in 0..300 {
+        let (mut rng, (disk, log)) = (random(seed), replica(1, 100));
+        let (disk, floor) = (disk.kill(), log.durable_position());
+        for _ in 0..rng.random_range(1..=3) {
+            let files = segment_files(&disk);
+            let (file, at) = (&files[rng.random_range(1..files.len() - 1)], rng.random_range(0..2800));
+            match rng.random_range(0..4) {
+                0 => disk.remove(file).unwrap(),
+                1 => drop(disk.rot(file, Rot::Shortened { len: at })),
+                2 => drop(disk.rot(file, Rot::Lost { at })),
+                _ => drop(disk.rot(file, Rot::Flip { at, bit: 3 })),
+            }
+        }
+        while let Some(mut repair) = Repair::locate(disk.clone(), &dir(), GROUP, floor, None).unwrap() {
+            let mut lacks = repair.lacks();
+            while let Patched::Lacks(less) = repair.patch(&fetch(&peer, lacks, 500)).unwrap() {
+                assert_ne!(std::mem::replace(&mut lacks, less), less, "seed {seed}");
+            }
+        }
+        for disk in [disk.durable(), disk] {
+            assert!(
+                open(&disk, 3000, floor).is_ok_and(|log| contents(&log) == contents(&peer)),
+                "seed {seed}"
+            );
+        }
+    }
+}
+
+#[test]
+fn only_the_entries_that_stood_there_fill_a_hole() {
+    let (disk, floor, mut repair) = flipped(1000);
+    let lacks = repair.lacks();
+    assert_eq!(lacks.last.index.since(lacks.previous.index), 2, "the damaged one, and the next");
+    let [mut garbled, other_term, shorter] =
+        [(1, 100), (2, 100), (1, 68)].map(|(term, bytes)| fetch(&replica(term, bytes).1, lacks, 9999));
+    garbled[70] ^= 1;
+    for wrong in [garbled, other_term, shorter] {
+        assert_eq!(repair.patch(&wrong).unwrap(), Patched::Lacks(lacks));
+    }
+    assert!(open(&disk, 3000, floor).is_err());
+}
+
+#[test]
+fn a_replica_that_is_damaged_elsewhere_helps_out() {
+    let ((disk, floor, mut repair), (other, ..)) = (flipped(2000), flipped(500));
+    assert_eq!(salvage(&disk, &dir(), repair.lacks(), 9999).unwrap(), None);
+    let entries = salvage(&other, &dir(), repair.lacks(), 9999).unwrap().unwrap();
+    assert_eq!(repair.patch(&entries).unwrap(), Patched::Whole);
+    assert_eq!(contents(&open(&disk, 3000, floor).unwrap()).len(), 120);
+}
+
+#[test]
+fn a_discarded_log_opens_empty_under_its_old_floor() {
+    let (disk, floor, _) = flipped(1000);
+    discard(&disk, &dir(), GROUP, floor).unwrap();
+    assert_eq!(open(&disk.durable(), 3000, floor).unwrap().last(), EntryId::ZERO);
+}
