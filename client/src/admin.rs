@@ -1,7 +1,8 @@
 //! Topics, nodes and leadership, for operators and tools; consumer groups in `groups`, how far they are in `offsets`; the
-//! cluster as all brokers together know it in `overview`; schemas in `schemas`.
+//! cluster as all brokers together know it in `overview`; schemas in `schemas`; brokers and replicas that change in `members`.
 
 mod groups;
+mod members;
 mod offsets;
 mod overview;
 mod schemas;
@@ -170,70 +171,6 @@ impl Admin {
         })
         .await?;
         Ok(())
-    }
-
-    /// Moves a partition's replicas to these brokers, the preferred leader first; to none: back to where they were before the move that is under
-    /// way. Done as soon as that is decided, and long before they are there: [`Admin::overview`] tells who comes and who goes.
-    ///
-    /// # Errors
-    /// [`ErrorCode::UnknownTopicOrPartition`] if there is none, [`ErrorCode::InvalidRequest`] if the replicas cannot be there.
-    pub async fn move_partition(
-        &self,
-        topic: &str,
-        partition: PartitionIndex,
-        replicas: &[NodeId],
-    ) -> Result<(), AdminError> {
-        let question = format!("move the replicas of topic `{topic}` partition {partition}");
-        let replicas: Vec<u32> = replicas.iter().map(|node| node.get()).collect();
-        self.ask(&question, Whom::Coordinator, |mut stub| {
-            let (topic, replicas) = (topic.to_owned(), replicas.clone());
-            let request = api::MovePartitionRequest { topic, partition: partition.0, replicas };
-            async move { stub.move_partition(request).await }
-        })
-        .await?;
-        Ok(())
-    }
-
-    /// Takes a broker, as [`Admin::overview`] tells it, out of the cluster for good: one without replicas, which ends then; or, if its disk is lost (`is_lost`), one that is
-    /// down. Its replicas are given up in that case, and made anew once it comes back with an empty data directory.
-    ///
-    /// # Errors
-    /// [`ErrorCode::InvalidRequest`] says why it cannot go yet, and what to do.
-    pub async fn remove_broker(&self, broker: &api::BrokerInfo, is_lost: bool) -> Result<(), AdminError> {
-        let (node, incarnation) = (broker.node, broker.incarnation.clone());
-        let request = api::RemoveBrokerRequest { node, is_lost, incarnation };
-        self.ask(&format!("remove node {node}"), Whom::Coordinator, |mut stub| {
-            let request = request.clone();
-            async move { stub.remove_broker(request).await }
-        })
-        .await?;
-        Ok(())
-    }
-
-    /// Has so many brokers decide about the cluster's metadata: an odd number, and no more than there are.
-    ///
-    /// # Errors
-    /// [`ErrorCode::InvalidRequest`] says what would do.
-    pub async fn count_voters(&self, wanted: u32) -> Result<(), AdminError> {
-        let request = api::CountVotersRequest { wanted };
-        self.ask("change who decides about the metadata", Whom::Coordinator, |mut stub| async move {
-            stub.count_voters(request).await
-        })
-        .await?;
-        Ok(())
-    }
-
-    /// Keeps new replicas from a broker, or lets them come again. It keeps those that it has.
-    ///
-    /// # Errors
-    /// [`ErrorCode::InvalidRequest`] if there is no such broker.
-    pub async fn set_cordoned(&self, node: NodeId, cordoned: bool) -> Result<(), AdminError> {
-        let request = api::CordonBrokerRequest { node: node.0, cordoned };
-        self.ask("change whether a broker gets new replicas", Whom::Coordinator, |mut stub| async move {
-            stub.cordon_broker(request).await
-        })
-        .await
-        .map(drop)
     }
 
     /// A topic's partitions, and all its configs with defaults and documentation.

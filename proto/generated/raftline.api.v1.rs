@@ -226,6 +226,9 @@ pub struct BrokerInfo {
     /// It gets no new replicas.
     #[prost(bool, tag = "8")]
     pub cordoned: bool,
+    /// As PrioritizeBroker has set it.
+    #[prost(uint32, optional, tag = "9")]
+    pub leader_priority: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicInfo {
@@ -408,6 +411,14 @@ pub struct RemoveBrokerRequest {
     pub incarnation: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PrioritizeBrokerRequest {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// 0 to 1000; 100 unless it is set. 0: it leads only what no other can.
+    #[prost(uint32, tag = "2")]
+    pub leader_priority: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CordonBrokerRequest {
     #[prost(uint32, tag = "1")]
     pub node: u32,
@@ -551,6 +562,9 @@ pub struct Condition {
     /// Its wall clock jumped, or is off the others': it lets no record go by age.
     #[prost(bool, tag = "3")]
     pub clock_off: bool,
+    /// Its syncs have been slow for a while: others lead.
+    #[prost(bool, tag = "4")]
+    pub disk_slow: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AlarmStatus {
@@ -1806,6 +1820,28 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "CordonBroker"));
             self.inner.unary(req, path, codec).await
         }
+        /// Says how much a broker is wanted as a leader.
+        pub async fn prioritize_broker(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PrioritizeBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/PrioritizeBroker",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "PrioritizeBroker"));
+            self.inner.unary(req, path, codec).await
+        }
         /// The groups of all coordinators, by name.
         pub async fn list_consumer_groups(
             &mut self,
@@ -2293,6 +2329,11 @@ pub mod broker_server {
         async fn cordon_broker(
             &self,
             request: tonic::Request<super::CordonBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        /// Says how much a broker is wanted as a leader.
+        async fn prioritize_broker(
+            &self,
+            request: tonic::Request<super::PrioritizeBrokerRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
         /// The groups of all coordinators, by name.
         async fn list_consumer_groups(
@@ -3303,6 +3344,51 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CordonBrokerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/PrioritizeBroker" => {
+                    #[allow(non_camel_case_types)]
+                    struct PrioritizeBrokerSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::PrioritizeBrokerRequest>
+                    for PrioritizeBrokerSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::PrioritizeBrokerRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::prioritize_broker(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = PrioritizeBrokerSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

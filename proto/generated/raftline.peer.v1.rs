@@ -599,6 +599,9 @@ pub struct Alive {
     pub echoed_us: u64,
     #[prost(uint64, tag = "14")]
     pub held_us: u64,
+    /// Whether the sender's syncs have been slow for a while.
+    #[prost(bool, tag = "15")]
+    pub slow: bool,
 }
 /// What the sender knows of who leads the group: for clients that ask a node whose own replica does not know, or that has
 /// none.

@@ -76,6 +76,13 @@ pub enum ClusterCommand {
         /// The broker's node id.
         node: u32,
     },
+    /// Say how much a broker is wanted as a leader: of a partition's replicas, that with the highest priority leads.
+    Priority {
+        /// The broker's node id.
+        node: u32,
+        /// 0 to 1000; each broker begins with 100. With 0 it leads only what no other can.
+        priority: u32,
+    },
     /// Take a broker out of the cluster for good: its replicas move to the others first, and its process ends.
     Remove {
         /// The broker's node id.
@@ -147,39 +154,25 @@ pub async fn look(admin: &Admin, until: Instant) -> anyhow::Result<Sight> {
 /// # Errors
 /// No broker answered.
 pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCode> {
-    match command {
+    let done = match command {
         ClusterCommand::Health { broker: None } => return health(common).await,
-        ClusterCommand::Add { node, no_wait } => {
-            shifting::run(common, Shift::Add, node, no_wait).await?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        ClusterCommand::Drain { node, no_wait } => {
-            shifting::run(common, Shift::Drain, node, no_wait).await?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        ClusterCommand::Cancel { node } => {
-            shifting::run(common, Shift::Cancel, node, false).await?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        ClusterCommand::Cordon { node } | ClusterCommand::Uncordon { node } => {
-            removing::set_cordoned(common, node, matches!(command, ClusterCommand::Cordon { .. })).await?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        ClusterCommand::Remove { node } => {
-            removing::remove(common, node).await?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        ClusterCommand::Replace { node, no_wait } => {
-            removing::replace(common, node, no_wait).await?;
-            return Ok(ExitCode::SUCCESS);
-        }
-        ClusterCommand::Voters { count } => {
-            removing::count_voters(common, count).await?;
-            return Ok(ExitCode::SUCCESS);
-        }
         ClusterCommand::Health { broker: Some(node) } => return one::health(common, NodeId(node)).await,
-        _ => {}
-    }
+        ClusterCommand::Add { node, no_wait } => shifting::run(common, Shift::Add, node, no_wait).await,
+        ClusterCommand::Drain { node, no_wait } => shifting::run(common, Shift::Drain, node, no_wait).await,
+        ClusterCommand::Cancel { node } => shifting::run(common, Shift::Cancel, node, false).await,
+        ClusterCommand::Cordon { node } => removing::set_cordoned(common, node, true).await,
+        ClusterCommand::Uncordon { node } => removing::set_cordoned(common, node, false).await,
+        ClusterCommand::Priority { node, priority } => removing::set_priority(common, node, priority).await,
+        ClusterCommand::Remove { node } => removing::remove(common, node).await,
+        ClusterCommand::Replace { node, no_wait } => removing::replace(common, node, no_wait).await,
+        ClusterCommand::Voters { count } => removing::count_voters(common, count).await,
+        _ => return ask(common, command).await,
+    };
+    done.map(|()| ExitCode::SUCCESS)
+}
+
+/// Runs a command that moves nothing.
+async fn ask(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCode> {
     if let ClusterCommand::TrustClock { node } = command {
         return trust_clock(common, NodeId(node)).await;
     }

@@ -93,6 +93,8 @@ pub struct Timings {
     pub cleanup: Duration,
     /// How long a broker has to be well before it leads again what it is preferred for; `None`: never by itself.
     pub preferred_leader: Option<Duration>,
+    /// How long a voter of the coordinator group may be down before another broker votes instead; `None`: for ever.
+    pub replace_voter: Option<Duration>,
     /// How much faster one broker's clock may run than another's; `None`: no leases.
     pub clock_drift_percent: Option<u8>,
     /// How long a stop may take to hand leadership over.
@@ -343,6 +345,8 @@ impl Reader<'_> {
                 .filter(|after| !after.is_zero()),
             clock_drift_percent: Some(self.number("lease-clock-drift-percent", 0, 100)?)
                 .filter(|percent| *percent > 0),
+            replace_voter: Some(self.duration("replace-voter-after-ms", 0, 86_400_000)?)
+                .filter(|after| !after.is_zero()),
             drain: self.duration("drain-timeout-ms", 0, 600_000)?,
             broker_session: self.duration("broker-session-timeout-ms", 100, 600_000)?,
         };

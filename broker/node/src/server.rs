@@ -425,6 +425,7 @@ fn shard_configs(config: &Config, identity: &Identity, boot: BootId) -> Vec<Shar
             retention_interval: config.timings.cleanup,
             drain_limit: config.timings.drain,
             preferred_after: config.timings.preferred_leader,
+            voter_replaced_after: config.timings.replace_voter,
             clock_drift_percent: config.timings.clock_drift_percent,
             ..Timings::default()
         },

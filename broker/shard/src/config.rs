@@ -106,6 +106,8 @@ pub struct Timings {
     pub drain_limit: Duration,
     /// A node that has been well for so long leads again what it is preferred for; `None`: never by itself.
     pub preferred_after: Option<Duration>,
+    /// A voter of the coordinator group that has been down for so long gives its place to another broker; `None`: never by itself.
+    pub voter_replaced_after: Option<Duration>,
     /// By how much one broker's monotonic clock may run faster than another's; `None`: that is not known, and there are no leases.
     pub clock_drift_percent: Option<u8>,
 }
@@ -126,6 +128,7 @@ impl Default for Timings {
             note_interval: Duration::from_secs(1),
             drain_limit: Duration::from_secs(3),
             preferred_after: Some(Duration::from_secs(30)),
+            voter_replaced_after: Some(Duration::from_secs(300)),
             clock_drift_percent: None,
         }
     }

@@ -112,6 +112,8 @@ pub struct Pulse {
     began: Monotonic,
     /// Of each shard that has work and has not begun a turn since: how many it had begun, and since when.
     waiting: Vec<Option<(u64, Monotonic)>>,
+    /// Up with each beat that finds a sync overdue, down with each other; from 0 to [`SLOW_BEATS`].
+    slowness: u32,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -155,6 +157,7 @@ impl Pulse {
             graces: BTreeSet::new(),
             began: now.monotonic,
             waiting: Vec::new(),
+            slowness: 0,
         };
         pulse.learn(peers);
         pulse
@@ -309,10 +312,19 @@ impl Pulse {
         self.wall.look(now, &told, &self.timings);
         let clock_off = self.wall.is_doubted();
         let stuck = self.stuck(monotonic, &vitals);
+        let slow = self.is_slow(monotonic, &vitals);
         let (shards, replicas_max) = (self.shards, self.replicas_max);
         let feature_level_max = FEATURE_LEVEL_MAX;
-        let condition =
-            Condition { shards, stuck, full, clock_off, metadata_closed, replicas_max, feature_level_max };
+        let condition = Condition {
+            shards,
+            stuck,
+            full,
+            slow,
+            clock_off,
+            metadata_closed,
+            replicas_max,
+            feature_level_max,
+        };
         if self.condition != condition {
             self.condition.clone_from(&condition);
             // Its own shards hear of it, too: one whose disk alone hangs can still give up what it leads.
@@ -351,6 +363,17 @@ impl Pulse {
         stuck
     }
 
+    /// Whether syncs are overdue most of the time. It takes as many beats to get out of that as into it.
+    fn is_slow(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> bool {
+        let oldest = vitals.shards.iter().filter_map(|shard| shard.sync).min();
+        let is_overdue = oldest.is_some_and(|since| {
+            now.since(since.max(self.awake_since)) >= self.timings.stuck / OVERDUE_FRACTION
+        });
+        self.slowness =
+            if is_overdue { (self.slowness + 1).min(SLOW_BEATS) } else { self.slowness.saturating_sub(1) };
+        self.slowness == SLOW_BEATS || self.condition.slow && self.slowness > 0
+    }
+
     fn excuse(&mut self, late: Duration, now: Monotonic) {
         for peer in self.peers.values_mut() {
             peer.heard = peer.heard.map(|heard| (heard + late).min(now));
@@ -378,6 +401,11 @@ impl Peer {
         has_changed
     }
 }
+
+/// A sync is overdue after this fraction of the time that makes its shard stuck: 100 ms by default.
+const OVERDUE_FRACTION: u32 = 20;
+/// 5 s by default.
+const SLOW_BEATS: u32 = 50;
 
 /// So many intervals pass between two looks where there are no peers.
 const LONELY_INTERVALS: u32 = 10;

@@ -191,6 +191,10 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn prioritize_broker(&self, _: Request<api::PrioritizeBrokerRequest>) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn describe_topic(&self, _: Request<DescribeTopicRequest>) -> Answer<DescribeTopicReply> {
         Err(Status::unimplemented("not in the mock"))
     }

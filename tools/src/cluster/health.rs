@@ -295,10 +295,14 @@ fn unfinished(sight: &Sight) -> Option<String> {
 
 /// Whether leaders could be spread better over the brokers that answer.
 fn uneven(sight: &Sight) -> Option<String> {
+    if sight.metadata.brokers.windows(2).any(|pair| pair[0].leader_priority != pair[1].leader_priority) {
+        // The operator wants it so.
+        return None;
+    }
     // Whoever cannot lead is no place for leaders.
     let is_fit = |status: &&NodeStatusReply| {
         let condition = status.condition.clone().unwrap_or_default();
-        !condition.disk_full && condition.stuck_shards.is_empty()
+        !condition.disk_full && !condition.disk_slow && condition.stuck_shards.is_empty()
     };
     let mut led: BTreeMap<u32, usize> = BTreeMap::new();
     let mut places = BTreeSet::new();

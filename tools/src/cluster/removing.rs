@@ -21,6 +21,21 @@ pub async fn set_cordoned(common: &Common, node: u32, cordoned: bool) -> anyhow:
     tell(common, &json!({ "node": node, "cordoned": cordoned }), &format!("node {node} gets {gets}"))
 }
 
+/// Says how much a broker is wanted as a leader.
+///
+/// # Errors
+/// What the cluster says.
+pub async fn set_priority(common: &Common, node: u32, priority: u32) -> anyhow::Result<()> {
+    common.client().await?.admin().set_leader_priority(NodeId(node), priority).await?;
+    let follows =
+        if priority == 0 { "it hands over what another can lead" } else { "leaders follow in a while" };
+    tell(
+        common,
+        &json!({ "node": node, "priority": priority }),
+        &format!("node {node} has priority {priority}: {follows}"),
+    )
+}
+
 /// Takes a broker out of the cluster, once its replicas are on others.
 ///
 /// # Errors

@@ -256,6 +256,12 @@ pub const KEYS: &[Key] = &[
         "0",
         "Lets leaders answer by lease: how much faster one broker's clock may run than another's; 0: no leases",
     ),
+    one(
+        "replace-voter-after-ms",
+        "MS",
+        "300000",
+        "How long a broker that decides about the metadata may be down before another one does instead; 0: for ever",
+    ),
     one("drain-timeout-ms", "MS", "5000", "How long a stop may take to hand leadership over"),
     one("log-format", "text|json", "text", "How log lines look"),
     Key {

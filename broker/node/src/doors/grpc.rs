@@ -205,6 +205,14 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(Response::new(admin::cordon_broker(&self.0, request.into_inner(), deadline).await))
     }
 
+    async fn prioritize_broker(
+        &self,
+        request: Request<pb::PrioritizeBrokerRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        let deadline = context(&request)?.deadline;
+        Ok(Response::new(admin::prioritize_broker(&self.0, request.into_inner(), deadline).await))
+    }
+
     async fn trust_clock(
         &self,
         _: Request<pb::TrustClockRequest>,

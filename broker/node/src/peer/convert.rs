@@ -95,6 +95,7 @@ pub(super) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
             shards: condition.shards,
             stuck: condition.stuck,
             full: condition.full,
+            slow: condition.slow,
             clock_off: condition.clock_off,
             metadata_closed: condition.metadata_closed,
             replicas_max: condition.replicas_max,
@@ -201,6 +202,7 @@ pub(super) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             let pb::Alive { shards, stuck, full, clock_off, metadata_closed, replicas_max, .. } = alive;
             let feature_level_max = alive.feature_level_max;
             let condition = Condition {
+                slow: alive.slow,
                 shards,
                 stuck,
                 full,
@@ -451,6 +453,7 @@ mod tests {
             metadata_closed: true,
             replicas_max: 700,
             feature_level_max: 2,
+            slow: false,
         };
         let echo = Some(Echo { sent: Monotonic(70), held: Duration::from_micros(8) });
         let sign =

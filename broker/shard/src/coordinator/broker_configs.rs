@@ -4,14 +4,15 @@ use super::configs::{ConfigDefault, ConfigKey, ConfigKind, Values, invalid};
 use super::levels::raise_first;
 use super::plan::{Plan, at_most};
 use crate::image::MetadataImage;
-use crate::limits::MOVES_LEVEL;
+use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
 use crate::types::{ConfigFault, CoordinatorError, CoordinatorReply};
 use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
+use core::cmp::Reverse;
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::TEXT_BYTES_MAX;
-use raftline_proto::metadata::MetadataRecord;
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
 /// KIP-1066. A broker has one data directory, so whatever is named here cordons all of it.
 pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
@@ -22,10 +23,20 @@ pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
     documentation: "The broker's data directory, or *: it gets no new replicas, and keeps those that it has.",
 };
 
+/// Raftline's own.
+pub const LEADER_PRIORITY: ConfigKey = ConfigKey {
+    name: "leader.priority",
+    kind: ConfigKind::Int,
+    default: ConfigDefault::Value("100"),
+    values: Values::Whole { min: 0, max: 1000 },
+    documentation: "Of a partition's replicas, that on the broker with the highest priority is to lead. 0: only while no other can.",
+};
+
 /// Ascending by name.
-pub const BROKER_CONFIG_KEYS: [ConfigKey; 4] = [
+pub const BROKER_CONFIG_KEYS: [ConfigKey; 5] = [
     CORDONED_LOG_DIRS,
     throttle("follower.replication.throttled.rate"),
+    LEADER_PRIORITY,
     throttle("leader.replication.throttled.rate"),
     throttle("replica.alter.log.dirs.io.max.bytes.per.second"),
 ];
@@ -36,7 +47,7 @@ const fn throttle(name: &'static str) -> ConfigKey {
         kind: ConfigKind::Long,
         default: ConfigDefault::Value("9223372036854775807"),
         values: Values::Whole { min: 0, max: i64::MAX },
-        documentation: "Kept, without effect: replication is not throttled.",
+        documentation: "Kept, without effect: catching up takes what producers leave over.",
     }
 }
 
@@ -45,6 +56,19 @@ const fn throttle(name: &'static str) -> ConfigKey {
 pub fn is_cordoned(image: &MetadataImage, node: NodeId) -> bool {
     let directories = image.broker_configs.get(&node).and_then(|configs| configs.get(CORDONED_LOG_DIRS.name));
     directories.is_some_and(|directories| !directories.trim().is_empty())
+}
+
+/// See [`LEADER_PRIORITY`].
+#[must_use]
+pub fn leader_priority(image: &MetadataImage, node: NodeId) -> u32 {
+    let set = image.broker_configs.get(&node).and_then(|configs| configs.get(LEADER_PRIORITY.name));
+    set.and_then(|priority| priority.trim().parse().ok()).unwrap_or(100)
+}
+
+/// Who is to lead a partition: the first of the replicas with the highest priority.
+#[must_use]
+pub fn preferred_leader(image: &MetadataImage, partition: &PartitionRecord) -> Option<NodeId> {
+    partition.wanted().min_by_key(|node| Reverse(leader_priority(image, *node)))
 }
 
 /// The record that cordons a broker, unless it is.
@@ -76,8 +100,9 @@ pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<Stri
 }
 
 fn check(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
-    if feature_level < MOVES_LEVEL {
-        return Err(raise_first(MOVES_LEVEL, feature_level));
+    let needed = if name == LEADER_PRIORITY.name { RECOVERY_LEVEL } else { MOVES_LEVEL };
+    if feature_level < needed {
+        return Err(raise_first(needed, feature_level));
     }
     let Some(key) = BROKER_CONFIG_KEYS.iter().find(|key| key.name == name) else {
         let names = BROKER_CONFIG_KEYS.map(|key| key.name).join(", ");

@@ -118,7 +118,7 @@ pub(super) fn remove(
         return refuse(format!("it has {held} replicas: run `raftline cluster drain {node}` first"));
     }
     let change = voters(situation, Change::Goes(node));
-    let voting = image.coordinators.as_ref().map_or(quorum.founders, |now| &now.voters);
+    let voting = voting(situation);
     let is_voter = voting.contains(&node);
     if is_voter && voting.len() == 1 && change.is_none() {
         return refuse(
@@ -197,6 +197,18 @@ pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
     let has_too_few = now < voters_possible(quorum, wanted, image.brokers.len());
     let is_due = has_too_few || wanted_now.copied().any(|node| comes_in_vain(situation, node));
     if is_due { voters(situation, Change::None) } else { None }
+}
+
+/// Who is to vote in the coordinator group.
+pub(super) fn voting(situation: Situation<'_>) -> &[NodeId] {
+    situation.image.coordinators.as_ref().map_or(situation.quorum.founders, |now| &now.voters)
+}
+
+/// Who is to vote with another broker in the place of this one, if there is another, and the last change is through.
+pub(super) fn replace_voter(situation: Situation<'_>, node: NodeId) -> Option<MetadataRecord> {
+    let now = situation.quorum.settled.filter(|members| members.voters == voting(situation))?;
+    let are_as_many = |record: &MetadataRecord| matches!(record, MetadataRecord::CoordinatorVoters { voters, .. } if voters.len() >= now.voters.len());
+    voters(situation, Change::Goes(node)).filter(are_as_many)
 }
 
 /// Whether a broker is to vote, does not yet, and has gone meanwhile: the others would wait for it.

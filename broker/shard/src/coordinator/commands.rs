@@ -1,7 +1,7 @@
 //! What clients, tools and brokers want of the coordinator: planned against the image as it will be, proposed, and answered once
 //! that is committed.
 
-use super::brokers::{Quorum, more_voters, step_aside};
+use super::brokers::{Quorum, more_voters, replace_voter, step_aside, voting};
 use super::levels;
 use super::plan::{Plan, Situation, plan};
 use super::{Coordinator, answer, at_round};
@@ -102,10 +102,18 @@ impl Coordinator {
         }
     }
 
-    /// Has others vote in this group, if too few do and there are some.
+    /// Has others vote in this group, if too few do or one has been down for long, and there are some.
     pub fn fill_quorum<P>(&mut self, context: &mut Context<'_, '_, P>) {
-        let Some(image) = self.planned() else { return };
-        if let Some(record) = more_voters(situation(image, context)) {
+        let Some(image) = &self.planned else { return };
+        let (situation, now) = (situation(image, context), context.now().monotonic);
+        if let Some(after) = context.config().timings.voter_replaced_after {
+            let down = voting(situation).iter().filter(|node| !situation.alive.contains(node));
+            let due =
+                |node| self.absent.get(node).copied().unwrap_or(Some(now + after)).filter(|due| *due > now);
+            self.absent = down.map(|node| (*node, due(node))).collect();
+        }
+        let overdue = self.absent.iter().find(|(_, due)| due.is_none());
+        if let Some(record) = more_voters(situation).or_else(|| replace_voter(situation, *overdue?.0)) {
             // If it is refused as busy, it is tried again at the end of the next turn.
             let _proposed = self.propose_records(vec![record], context);
         }

@@ -24,9 +24,10 @@ use crate::group::parking::Parking;
 use crate::group::tail::{Tail, TailBody, TailEntry};
 use crate::image::MetadataImage;
 use crate::types::{CoordinatorError, CoordinatorReply, Effect, Reply, RequestId, ShardAlarm};
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use raftline_proto::ids::{EntryId, Index, Term};
+use raftline_proto::ids::{EntryId, Index, NodeId, Term};
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Round;
@@ -40,6 +41,8 @@ pub(crate) struct Coordinator {
     /// The same with all that is appended. Invariant: `Some` exactly while this replica leads.
     planned: Option<MetadataImage>,
     snapshots: Snapshots,
+    /// When each voter that is down is to be replaced, while this replica leads; `None` if that time has come.
+    absent: BTreeMap<NodeId, Option<Monotonic>>,
     /// Commands that wait for their commit.
     pub parked: Parking<CoordinatorReply>,
     /// What is decided and changes nothing: answers that wait for a round which confirms this leader ([`at_round`]).
@@ -92,6 +95,7 @@ impl Coordinator {
     /// This replica leads no more: what waits has an unknown outcome.
     pub fn stop_leading<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         self.planned = None;
+        self.absent.clear();
         self.refuse_from(Index::ZERO, &CoordinatorError::OutcomeUnknown, effects);
         for parked in self.unsure.take_from(Index::ZERO) {
             effects.push(answer(parked.request, Err(CoordinatorError::NotLeader { leader: None })));
@@ -107,7 +111,12 @@ impl Coordinator {
 
     /// When somebody has waited too long.
     pub fn first_deadline(&self) -> Option<Monotonic> {
-        self.parked.first_deadline().into_iter().chain(self.unsure.first_deadline()).min()
+        self.parked
+            .first_deadline()
+            .into_iter()
+            .chain(self.unsure.first_deadline())
+            .chain(self.absent.values().flatten().copied())
+            .min()
     }
 
     /// Answers those whose entry is at `from` or later.

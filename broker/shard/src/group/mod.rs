@@ -158,18 +158,23 @@ impl Group {
     }
 
     /// The group of a partition, whose replicas may have been others before.
-    pub fn of(partition: &PartitionRecord, node: NodeId, log_config: LogConfig) -> Self {
+    pub fn of(
+        partition: &PartitionRecord,
+        preferred: Option<NodeId>,
+        node: NodeId,
+        log_config: LogConfig,
+    ) -> Self {
         let mut group = Self::new(partition.group, node, partition.first().to_vec(), log_config);
         let changes = partition.changes.as_deref();
         group.left = changes.filter(|changes| changes.former.contains(&node)).map(|changes| changes.settled);
-        group.place(partition);
+        group.place(partition, preferred);
         group
     }
 
-    /// Takes in where the partition's replicas are to be. Says whether that is news.
-    pub fn place(&mut self, partition: &PartitionRecord) -> bool {
+    /// Takes in where the partition's replicas are to be, and which is to lead. Says whether that is news.
+    pub fn place(&mut self, partition: &PartitionRecord, preferred: Option<NodeId>) -> bool {
         self.replicas.clone_from(&partition.replicas);
-        self.preferred = partition.wanted().next();
+        let is_another = core::mem::replace(&mut self.preferred, preferred) != preferred;
         let changes = partition.changes.as_deref();
         let wanted = changes.map(|changes| Membership {
             wish: changes.wish,
@@ -181,7 +186,7 @@ impl Group {
             (self.wanted, self.wish) = (wanted, wish);
             self.reported = None;
         }
-        is_news
+        is_news || is_another
     }
 
     /// The next entry of the log, while the group opens. Says whether it is to be taken in.

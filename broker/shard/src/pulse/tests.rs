@@ -304,3 +304,16 @@ fn a_group_is_stuck_with_its_shard() {
     assert_eq!(stuck, [1, 3, 5, 7]);
     assert!(!Condition::default().is_stuck(GroupId(1)), "nothing was said yet");
 }
+
+#[test]
+fn a_disk_is_slow_after_seconds_of_overdue_syncs_and_well_after_as_many() {
+    let mut tested = Tested::new();
+    let is_slow = |ms: &u64| {
+        // Each sync takes a second, for twenty seconds.
+        let shards = [ShardVitals { sync: (*ms < 20_000).then(|| at(ms / 1000 * 1000)), ..IDLE }, IDLE];
+        tested.pulse.tick(now(*ms), Vitals { shards: &shards, ..WELL }, &mut tested.beats);
+        tested.pulse.condition.slow
+    };
+    let slow: Vec<u64> = (0..30_000).step_by(100).filter(is_slow).collect();
+    assert!(slow.iter().copied().eq((6_200..24_900).step_by(100)), "{slow:?}");
+}

@@ -25,6 +25,9 @@ impl Shard {
             .collect();
         let was = self.peers.clone();
         self.peers.follow(now.monotonic, node, change.clone());
+        if node == self.config.node {
+            self.look_for_room(now, effects);
+        }
         let well_since = self.peers.well_since(node);
         if well_since.is_some() && well_since != was.well_since(node) {
             self.note_well(now);

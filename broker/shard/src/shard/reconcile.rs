@@ -1,6 +1,7 @@
 //! The metadata image and what follows from it: shard 0 publishes it, every shard opens, configures and deletes its
 //! groups by it.
 
+use crate::coordinator::broker_configs::preferred_leader;
 use crate::coordinator::configs::Settings;
 use crate::group::{Group, Stage};
 use crate::image::{MetadataImage, TopicImage};
@@ -69,7 +70,7 @@ impl Shard {
             }
         }
         let own = |image: &MetadataImage| image.brokers.get(&self.config.node).map(|own| own.incarnation);
-        if own(&before) == own(&image) {
+        if own(&before) == own(&image) && before.broker_configs == image.broker_configs {
             for topic in changed.iter().filter_map(|id| image.topics.get(*id)) {
                 if !before.topics.get(topic.id).is_some_and(|known| Arc::ptr_eq(known, topic)) {
                     self.follow_topic(now, topic, effects);
@@ -77,6 +78,8 @@ impl Shard {
             }
         } else {
             // An empty disk may get the metadata before it is registered. The replicas that it asked for until then were not given.
+            // And priorities may be others.
+            self.look_for_room(now, effects);
             for topic in image.topics.iter() {
                 self.follow_topic(now, topic, effects);
             }
@@ -192,6 +195,7 @@ impl Shard {
                 effects.extend(self.ask_back(topic, index, partition));
                 continue;
             }
+            let preferred = preferred_leader(&self.image, partition);
             let Some(replica) = self.groups.get_mut(&id) else {
                 self.found.remove(&id);
                 if partition
@@ -207,7 +211,7 @@ impl Shard {
                     effects.push(Effect::Followed { through: self.image.applied });
                 }
                 let kind = Kind::Partition(Box::new(Partition::new(topic.id, index, settings)));
-                self.add(Group::of(partition, self.config.node, config), kind);
+                self.add(Group::of(partition, preferred, self.config.node, config), kind);
                 effects.push(Effect::Open { group: id, config });
                 continue;
             };
@@ -215,7 +219,7 @@ impl Shard {
                 self.timers.want_retention(now.monotonic + self.config.timings.retention_interval);
             }
             let group = &mut replica.group;
-            if group.place(partition) {
+            if group.place(partition, preferred) {
                 self.dirty.insert(id);
             }
             if group.log_config != config {

@@ -12,6 +12,8 @@ pub struct Condition {
     pub stuck: Vec<u32>,
     /// Whether its disk is so full that it takes no records.
     pub full: bool,
+    /// Whether its syncs have been slow for a while.
+    pub slow: bool,
     /// Whether its wall clock cannot be trusted: it lets no record go by age.
     pub clock_off: bool,
     /// Whether its replica of the coordinator group is closed: it opens no new partition.
@@ -26,7 +28,7 @@ impl Condition {
     /// Whether partitions are served there as well as anywhere.
     #[must_use]
     pub fn is_well(&self) -> bool {
-        self.stuck.is_empty() && !self.full
+        self.stuck.is_empty() && !self.full && !self.slow
     }
 
     /// Whether the replica of a group cannot be counted on although its node answers.

@@ -2,8 +2,8 @@
 
 use crate::world::{End, N1, N2, N3, World};
 use core::time::Duration;
-use raftline_proto::ids::{GroupId, NodeId};
-use raftline_shard::types::{Event, FailureCause};
+use raftline_proto::ids::{GroupId, Incarnation, NodeId};
+use raftline_shard::types::{Condition, CoordinatorCommand, Event, FailureCause, LivenessChange};
 use std::collections::BTreeMap;
 
 /// How long a node has to be well before it leads again.
@@ -100,4 +100,50 @@ fn who_is_tried_in_vain_holds_up_nobody_else() {
     world.until("it is handed over", |world| (world.leader(other) == N3).then_some(()));
     world.run_for(AFTER + Duration::from_secs(5));
     assert_eq!(world.leader(other), N2);
+}
+
+/// How many each node leads a while after it got its priority.
+fn led_with(world: &mut World, groups: &[GroupId], priorities: [u32; 3]) -> [usize; 3] {
+    for (node, priority) in [N1, N2, N3].into_iter().zip(priorities) {
+        let configs = [("leader.priority".to_owned(), Some(priority.to_string()))].into();
+        world.command(CoordinatorCommand::AlterBroker { node, configs }).expect("set");
+    }
+    world.run_for(AFTER * 3);
+    led(world, groups)
+}
+
+#[test]
+fn priorities_say_who_leads_and_leave_no_group_without_a_leader() {
+    let (mut world, groups) = wide();
+    assert_eq!(led_with(&mut world, &groups, [100, 40, 40]), [30, 0, 0]);
+    assert_eq!(led_with(&mut world, &groups, [0, 0, 1]), [0, 0, 30]);
+    assert_eq!(led_with(&mut world, &groups, [100, 40, 0]), [30, 0, 0]);
+    world.end(N1, End::Killed);
+    world.run_for(Duration::from_secs(5));
+    assert_eq!(led(&mut world, &groups), [0, 30, 0]);
+    assert_eq!(led_with(&mut world, &groups, [100, 0, 0]), [0, 30, 0], "nobody else is fit");
+    world.assert_no_alarms();
+}
+
+#[test]
+fn a_node_with_a_slow_disk_lets_others_lead() {
+    let (mut world, groups) = wide();
+    let change = LivenessChange::Condition(Condition { slow: true, ..Condition::default() });
+    for node in [N1, N2, N3] {
+        world.node(node).submit(Event::Liveness { peer: N1, change: change.clone() });
+    }
+    world.run_for(AFTER * 3);
+    assert_eq!(led(&mut world, &groups)[0], 0);
+}
+
+#[test]
+fn a_voter_that_stays_down_gives_its_place_to_another_broker() {
+    let (mut world, spare) = (World::registered(), NodeId(4));
+    world.add(spare);
+    world.register(spare, Incarnation(4)).expect("registered");
+    world.end(N2, End::Killed);
+    for (seconds, voters) in [(280, [N1, N2, N3]), (40, [N1, N3, spare])] {
+        world.run_for(Duration::from_secs(seconds));
+        assert_eq!(world.describe(N1, GroupId::COORDINATOR).expect("there").membership.voters, voters);
+    }
 }

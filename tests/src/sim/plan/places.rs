@@ -14,6 +14,7 @@ impl Plan {
     pub(super) fn draw_preference(&mut self, rng: &mut Random) {
         let scale = self.timings.election_max;
         self.timings.preferred_after = rng.coin().then(|| rng.span(scale, scale * 10));
+        self.timings.voter_replaced_after = Some(rng.span(scale, scale * 5));
     }
 
     /// In half of the runs leaders have leases, and clocks drift as far as these allow.

@@ -4,11 +4,12 @@ use super::{Broker, errors};
 use raftline_proto::api::{
     AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
     CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply,
-    FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest, RemoveBrokerRequest, Replicas,
+    FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest, PrioritizeBrokerRequest,
+    RemoveBrokerRequest, Replicas,
 };
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
-use raftline_shard::coordinator::broker_configs::CORDONED_LOG_DIRS;
+use raftline_shard::coordinator::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
 use std::collections::BTreeMap;
 
@@ -98,6 +99,16 @@ pub(super) async fn cordon_broker(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let configs = [(CORDONED_LOG_DIRS.name.to_owned(), request.cordoned.then(|| "*".to_owned()))].into();
+    execute(broker, Ok(CoordinatorCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
+        .await
+}
+
+pub(super) async fn prioritize_broker(
+    broker: &Broker,
+    request: PrioritizeBrokerRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let configs = [(LEADER_PRIORITY.name.to_owned(), Some(request.leader_priority.to_string()))].into();
     execute(broker, Ok(CoordinatorCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
         .await
 }

@@ -12,7 +12,7 @@ use raftline_proto::api::{
 };
 use raftline_proto::ids::GroupId;
 use raftline_proto::metadata::PLAINTEXT;
-use raftline_shard::coordinator::broker_configs::is_cordoned;
+use raftline_shard::coordinator::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
 use raftline_shard::image::TopicImage;
 use tonic::Status;
@@ -61,6 +61,7 @@ Status::unavailable("no majority confirms this broker's metadata: ask again, or 
         kafka_listeners: record.kafka.clone(),
         rack: record.rack.clone(),
         cordoned: is_cordoned(&image, record.node),
+        leader_priority: Some(leader_priority(&image, record.node)),
     });
     Ok(MetadataReply {
         applied,

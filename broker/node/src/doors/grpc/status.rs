@@ -84,8 +84,8 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
 }
 
 fn condition(condition: &types::Condition) -> Condition {
-    let types::Condition { stuck, full, clock_off, .. } = condition;
-    Condition { stuck_shards: stuck.clone(), disk_full: *full, clock_off: *clock_off }
+    let types::Condition { stuck, full, slow, clock_off, .. } = condition;
+    Condition { stuck_shards: stuck.clone(), disk_full: *full, disk_slow: *slow, clock_off: *clock_off }
 }
 
 fn alarm(names: &BTreeMap<GroupId, (String, u32)>, group: GroupId, text: String) -> AlarmStatus {
