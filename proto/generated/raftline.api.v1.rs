@@ -274,6 +274,9 @@ pub struct PartitionInfo {
     pub adding: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, repeated, tag = "8")]
     pub removing: ::prost::alloc::vec::Vec<u32>,
+    /// The id of the last change of its replicas, counted from 1; 0 if there was none.
+    #[prost(uint64, tag = "9")]
+    pub change: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitProducerRequest {}
@@ -632,6 +635,12 @@ pub struct FollowerStatus {
     /// Whether its node answers.
     #[prost(bool, tag = "3")]
     pub alive: bool,
+    /// How much of the leader's log it lacks, about.
+    #[prost(uint64, tag = "4")]
+    pub bytes_behind: u64,
+    /// How fast it caught up lately; zero if it does not.
+    #[prost(uint64, tag = "5")]
+    pub bytes_per_second: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PeerStatus {

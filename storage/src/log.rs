@@ -319,6 +319,15 @@ impl<D: Disk> Log<D> {
         self.segments.iter().map(|segment| segment.end).sum()
     }
 
+    /// The size of the entries after one, or up to 16 KiB more.
+    #[must_use]
+    pub fn bytes_after(&self, index: Index) -> u64 {
+        let later = self.segments.iter().rev().take_while(|segment| segment.up_to > index.next());
+        later
+            .map(|segment| segment.end - segment.index.by_index(index.next()).map_or(0, |point| point.at))
+            .sum()
+    }
+
     /// How many segments there are.
     #[must_use]
     pub fn segment_count(&self) -> usize {

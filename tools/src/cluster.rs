@@ -1,6 +1,7 @@
 //! `raftline cluster`: status, health ([`health`], of one broker `one`), nodes, upgrades ([`upgrade`]), replicas that go to a broker or leave it
 //! (`placing` says which, [`shifting`] moves them), brokers that go for good (`removing`).
 
+pub mod catching_up;
 pub mod health;
 mod one;
 mod placing;
@@ -132,7 +133,10 @@ pub struct Sight {
 /// # Errors
 /// No broker answered.
 pub async fn look(admin: &Admin, until: Instant) -> anyhow::Result<Sight> {
-    let metadata = admin.overview(Vec::new()).await?;
+    ask_nodes(admin, admin.overview(Vec::new()).await?, until).await
+}
+
+async fn ask_nodes(admin: &Admin, metadata: MetadataReply, until: Instant) -> anyhow::Result<Sight> {
     let mut asked = Vec::new();
     for broker in &metadata.brokers {
         let (admin, node) = (admin.clone(), broker.node);

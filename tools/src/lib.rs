@@ -30,6 +30,7 @@ pub mod topic;
 use anyhow::Context as _;
 use clap::Parser;
 use cli::{Cli, Command, Common};
+use partition::PartitionCommand;
 use std::io::{self, IsTerminal, Write};
 use std::process::ExitCode;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -68,6 +69,13 @@ pub fn run() -> ExitCode {
 async fn dispatch(common: Common, command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Demo(args) => demo::run(&common, args).await,
+        // Copying takes as long as there is to copy. Each question on the way is bounded.
+        Command::Partition(command @ PartitionCommand::Move(_)) => {
+            partition::run(&common, command).await.map(|()| ExitCode::SUCCESS)
+        }
+        Command::Topic(command) if command.moves_replicas() => {
+            topic::run(&common, command).await.map(|()| ExitCode::SUCCESS)
+        }
         Command::Topic(command) => asked(&common, topic::run(&common, command)).await,
         Command::Produce(args) => produce::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Consume(args) => consume::run(&common, args).await.map(|()| ExitCode::SUCCESS),

@@ -5,6 +5,7 @@ mod moving;
 pub(crate) use moving::is_moving;
 
 use crate::cli::Common;
+use crate::cluster::catching_up::{Backlog, Backlogs, remark};
 use crate::cluster::{Sight, formed, look, place};
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::topic::is_under_replicated;
@@ -36,6 +37,13 @@ pub enum PartitionCommand {
     Transfer(TransferArgs),
     /// Move a partition's replicas to other brokers, with all that they hold.
     Move(moving::MoveArgs),
+    /// What has become of a change of replicas: under way, done, or superseded by a later one.
+    Change {
+        /// TOPIC/PARTITION.
+        partition: PartitionArg,
+        /// As `partition move` has told it.
+        id: u64,
+    },
 }
 
 /// To whom.
@@ -76,6 +84,7 @@ pub async fn run(common: &Common, command: PartitionCommand) -> anyhow::Result<(
         PartitionCommand::List { topic } => list(common, &admin, topic).await,
         PartitionCommand::Describe { partition } => describe(common, &admin, &partition).await,
         PartitionCommand::Transfer(args) => transfer(common, &admin, &args).await,
+        PartitionCommand::Change { partition, id } => moving::outcome(common, &admin, &partition, id).await,
         PartitionCommand::Move(args) => moving::run(common, &admin, &args).await,
     }
 }
@@ -86,6 +95,7 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
     if let Some(error) = metadata.topics.iter().find_map(|topic| topic.error.as_ref()) {
         bail!("{}", error.message);
     }
+    let backlogs = Backlogs::ask(admin, &metadata).await;
     let topics = metadata.topics.iter();
     let all = topics.flat_map(|topic| topic.partitions.iter().map(move |partition| (&topic.name, partition)));
     match common.output {
@@ -95,6 +105,8 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
                 "leader": partition.leader_node, "term": partition.term, "replicas": partition.replicas,
                 "in_sync": partition.in_sync, "under_replicated": is_under_replicated(partition),
                 "adding": partition.adding, "removing": partition.removing,
+                    "change": partition.change,
+                    "catching_up": backlogs.of_partitions([partition]).map(Backlog::json),
             })).collect();
             Ok(print_json(&documents)?)
         }
@@ -107,7 +119,7 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
                         partition.term.to_string(),
                         output::nodes(&partition.replicas),
                         output::nodes(&partition.in_sync),
-                        state(partition).into(),
+                        format!("{}{}", state(partition), remark(backlogs.of_partitions([partition]))),
                         partition.group.to_string(),
                     ]
                 })

@@ -1,6 +1,7 @@
 //! `raftline topic`: make, list, describe, change and delete topics.
 
 use crate::cli::Common;
+use crate::cluster::catching_up::{Backlogs, remark};
 use crate::cluster::{formed, shifting};
 use crate::output::{self, OutputFormat, print, print_json, table};
 use anyhow::bail;
@@ -52,6 +53,14 @@ pub struct CreateArgs {
     /// Succeed if the topic is there already.
     #[arg(long)]
     if_not_exists: bool,
+}
+
+impl TopicCommand {
+    /// Whether it waits for replicas to be copied.
+    #[must_use]
+    pub const fn moves_replicas(&self) -> bool {
+        matches!(self, Self::Alter(AlterArgs { replication: Some(_), .. }))
+    }
 }
 
 /// Changes to a topic.
@@ -127,6 +136,7 @@ async fn create(common: &Common, admin: &Admin, args: CreateArgs) -> anyhow::Res
 async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
     let metadata = admin.overview(Vec::new()).await?;
     formed(&metadata)?;
+    let backlogs = Backlogs::ask(admin, &metadata).await;
     if common.output == OutputFormat::Json {
         let topics: Vec<_> = metadata.topics.iter().map(topic_json).collect();
         return Ok(print_json(&topics)?);
@@ -146,7 +156,10 @@ async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
                 ills.push(format!("{leaderless} without a leader"));
             }
             if under_replicated > 0 {
-                ills.push(format!("{under_replicated} under-replicated"));
+                ills.push(format!(
+                    "{under_replicated} under-replicated{}",
+                    remark(backlogs.of_partitions(&topic.partitions))
+                ));
             }
             vec![
                 topic.name.clone(),

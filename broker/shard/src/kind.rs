@@ -306,7 +306,13 @@ impl Kind {
 
     /// The group as operators see it.
     pub fn describe(&self, group: &Group) -> ReplicaDescription {
-        group.describe(self.partition())
+        let mut description = group.describe(self.partition());
+        if let Self::Partition(partition) = self {
+            for follower in &mut description.followers {
+                follower.bytes_per_second = partition.catch_up.bytes_per_second(follower.node);
+            }
+        }
+        description
     }
 
     /// Which partition this is, if it is one.

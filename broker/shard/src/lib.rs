@@ -29,6 +29,7 @@ pub mod types;
 
 mod group;
 mod kind;
+mod pacer;
 mod partition;
 mod peers;
 mod replica;

@@ -16,7 +16,7 @@ use alloc::boxed::Box;
 use raftline_proto::entry::EntryInfo;
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Offset};
 use raftline_proto::time::Monotonic;
-use raftline_raft::types::{Alarm, Input, LogStart, Message, Output};
+use raftline_raft::types::{Alarm, Input, LogStart, Message, Output, ReplicateOutcome, Replicated};
 
 /// A Raft group on this node, and what it is for.
 #[derive(Debug)]
@@ -155,6 +155,7 @@ impl Replica {
         }
         self.group.ask_for_reads(turn);
         self.group.flush(turn);
+        self.pace(turn);
         self.settle(None, turn);
         self.group.answer_reads(turn);
         self.tell(turn, Kind::end_turn);
@@ -165,6 +166,52 @@ impl Replica {
             let report = RebuildStep { id, index, node: self.group.node, wish, fate: ReplicaFate::Damaged };
             turn.effects.push(Effect::Report(Box::new(CoordinatorCommand::ReportReplica(report))));
         }
+    }
+
+    /// Holds back what the engine has ordered for followers that catch up, where the pacer says so.
+    fn pace<P>(&mut self, turn: &mut Turn<'_, P>) {
+        let status = self.group.status().filter(|status| status.leads());
+        let (Some(partition), Some(status), now) = (self.kind.partition_mut(), status, turn.now.monotonic)
+        else {
+            return;
+        };
+        partition.inform(turn.pacer, &status, now);
+        let mut held = alloc::vec::Vec::new();
+        turn.outputs.retain_mut(|output| {
+            let Output::Replicate { to, term, from, up_to, ref mut bytes_max, .. } = *output else {
+                return true;
+            };
+            if from == up_to || !partition.is_paced(to, &status) {
+                return true;
+            }
+            let granted = turn.pacer.grant(now);
+            match granted {
+                Some(granted) => *bytes_max = granted.min(*bytes_max),
+                None => held.push(Replicated {
+                    to,
+                    term,
+                    from,
+                    up_to: from,
+                    bytes: 0,
+                    outcome: ReplicateOutcome::Busy,
+                }),
+            }
+            granted.is_some()
+        });
+        for replicated in held {
+            self.group.step(Input::Replicated(replicated), turn);
+        }
+    }
+
+    /// Entries have left for a follower, or have not.
+    pub fn replicated<P>(&mut self, replicated: Replicated, turn: &mut Turn<'_, P>) {
+        if let (Some(partition), Some(status)) = (self.kind.partition_mut(), self.group.status())
+            && partition.is_paced(replicated.to, &status)
+        {
+            turn.pacer.spend(replicated.bytes);
+            partition.catch_up.sent(replicated.to, replicated.bytes, turn.now.monotonic);
+        }
+        self.step(Input::Replicated(replicated), turn);
     }
 
     /// Lets the engine look at the clock, and answers requests whose time is over.
@@ -399,6 +446,7 @@ mod tests {
             peers: &peers,
             outputs: &mut outputs,
             effects: &mut effects,
+            pacer: &mut crate::pacer::Pacer::default(),
         };
         let log_config = LogConfig { segment_bytes: 4096, segment_ms: 1000 };
         let mut replica = Replica { group: Group::new(id, NODE, vec![NODE], log_config), kind };

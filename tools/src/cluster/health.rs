@@ -5,6 +5,7 @@
 
 use super::upgrade::Levels;
 use super::{NOT_FORMED, Sight, place};
+use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output;
 use raftline_client::AdminError;
 use raftline_client::proto::api::{NodeStatusReply, PartitionInfo, ReplicaStatus};
@@ -224,9 +225,10 @@ fn out_of_sync(sight: &Sight) -> Vec<String> {
             lacking.entry(*node).or_default().push(place.clone());
         }
     }
+    let backlogs = Backlogs::of(sight);
     let is_there = |node: u32| sight.nodes.contains_key(&node);
     let line = |(node, places): (u32, Vec<String>)| match (is_there(node), named(&places)) {
-        (true, places) => format!("node {node} is not in sync in {places}"),
+        (true, places) => format!("node {node} is not in sync in {places}{}", remark(backlogs.of_node(node))),
         (false, places) => format!(
             "a replica of {places} was lost with node {node}: start node {node} with an empty data directory and --join, or have others \
              take its place (raftline cluster drain {node})"

@@ -3,6 +3,7 @@
 use super::formed;
 use super::shifting::{drain, find_broker};
 use crate::cli::Common;
+use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{OutputFormat, print, print_json};
 use raftline_client::proto::api::{MetadataReply, PartitionInfo};
 use raftline_client::proto::ids::NodeId;
@@ -93,7 +94,9 @@ pub async fn replace(common: &Common, node: u32, no_wait: bool) -> anyhow::Resul
         } else if is_up && said.elapsed() >= SAY_EVERY {
             said = Instant::now();
             let held = partitions(&metadata).filter(|found| found.replicas.contains(&node)).count();
-            let _ = writeln!(io::stderr(), "node {node} has {} of {held} replicas again", held - left);
+            let backlog = remark(Backlogs::ask(&admin, &metadata).await.of_node(node));
+            let _ =
+                writeln!(io::stderr(), "node {node} has {} of {held} replicas again{backlog}", held - left);
         }
         tokio::time::sleep(POLL).await;
     }

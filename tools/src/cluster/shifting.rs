@@ -3,6 +3,7 @@
 use super::formed;
 use super::placing::{Layout, Placed};
 use crate::cli::Common;
+use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::is_moving;
 use anyhow::{Context as _, bail};
@@ -167,10 +168,15 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
         under_way.retain(|placed| !is_there(placed));
         done += before - under_way.len();
         if said.elapsed() >= SAY_EVERY && !under_way.is_empty() {
+            let backlog = remark(
+                Backlogs::ask(admin, &metadata)
+                    .await
+                    .of_partitions(metadata.topics.iter().flat_map(|topic| &topic.partitions)),
+            );
             said = Instant::now();
             let _ = writeln!(
                 io::stderr(),
-                "{done} of {} partitions are moved, {} on their way",
+                "{done} of {} partitions are moved, {} on their way{backlog}",
                 moves.len(),
                 under_way.len()
             );

@@ -2,6 +2,7 @@
 
 use super::{PartitionArg, lookup};
 use crate::cli::Common;
+use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
 use clap::Args;
 use raftline_client::Admin;
@@ -32,11 +33,20 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
     let PartitionArg { topic, partition } = &args.partition;
     let replicas: Vec<NodeId> = args.replicas.iter().copied().map(NodeId).collect();
     admin.move_partition(topic, *partition, &replicas).await?;
-    let mut progress = MoveProgress::default();
+    let mut say_at = Instant::now();
     let mut info = lookup(admin, &args.partition).await?;
+    let change = info.change;
     while is_moving(&info) && !args.no_wait {
-        if let Some(line) = progress.look(admin, &info).await {
-            let _ = writeln!(io::stderr(), "{topic}/{partition}: {line}");
+        if Instant::now() >= say_at {
+            say_at = Instant::now() + SAY_EVERY;
+            let backlog = remark(
+                Backlogs::ask(admin, &admin.overview(vec![topic.clone()]).await?)
+                    .await
+                    .of_partitions([&info]),
+            );
+            let (adding, removing) = (output::nodes(&info.adding), output::nodes(&info.removing));
+            let _ =
+                writeln!(io::stderr(), "{topic}/{partition}: adding {adding}, removing {removing}{backlog}");
         }
         tokio::time::sleep(POLL).await;
         info = lookup(admin, &args.partition).await?;
@@ -47,13 +57,13 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
     match common.output {
         OutputFormat::Json => print_json(&json!({
             "topic": topic, "partition": partition.get(), "replicas": wanted, "adding": info.adding,
-            "removing": info.removing, "done": is_there,
+            "removing": info.removing, "done": is_there, "change": change,
         }))?,
         OutputFormat::Text if is_there => {
             print(&format!("the replicas of {topic}/{partition} are on {} now\n", output::nodes(&wanted)))?;
         }
         OutputFormat::Text => print(&format!(
-            "the replicas of {topic}/{partition} move to {}: `raftline partition list --topic {topic}` tells when they are there\n",
+            "the replicas of {topic}/{partition} move to {}: `raftline partition change {topic}/{partition} {change}` tells when they are there\n",
             output::nodes(&wanted)
         ))?,
     }
@@ -65,52 +75,32 @@ pub(crate) fn is_moving(partition: &PartitionInfo) -> bool {
     !(partition.adding.is_empty() && partition.removing.is_empty())
 }
 
-/// What was said last, and what it went by.
-#[derive(Default)]
-struct MoveProgress {
-    said: Option<Instant>,
-    /// How many entries were lacking, and when.
-    lacked: Option<(u64, Instant)>,
-}
-
-impl MoveProgress {
-    /// What there is to say, now and then.
-    async fn look(&mut self, admin: &Admin, partition: &PartitionInfo) -> Option<String> {
-        if self.said.is_some_and(|said| said.elapsed() < SAY_EVERY) {
-            return None;
+pub(super) async fn outcome(
+    common: &Common,
+    admin: &Admin,
+    wanted: &PartitionArg,
+    id: u64,
+) -> anyhow::Result<()> {
+    let (PartitionArg { topic, partition }, info) = (wanted, lookup(admin, wanted).await?);
+    let last = info.change;
+    anyhow::ensure!(
+        (1..=last).contains(&id),
+        "{topic}/{partition} has no change {id}: it has had {last}, counted from 1"
+    );
+    let outcome = match (id < last, is_moving(&info)) {
+        (true, _) => "superseded",
+        (false, true) => "under way",
+        (false, false) => "done",
+    };
+    Ok(match common.output {
+        OutputFormat::Json => {
+            print_json(&json!({ "change": id, "outcome": outcome, "last": last, "replicas": info.replicas }))
         }
-        self.said = Some(Instant::now());
-        let mut line = format!(
-            "adding {}, removing {}",
-            output::nodes(&partition.adding),
-            output::nodes(&partition.removing)
-        );
-        // Who leads knows how far the others are.
-        let status = admin.node_status(NodeId(partition.leader_node?)).await.ok()?;
-        let replica = status.replicas.into_iter().find(|replica| replica.group == partition.group)?;
-        let followers = replica.followers.iter().filter(|follower| partition.adding.contains(&follower.node));
-        let lacks =
-            followers.map(|follower| replica.last_index.saturating_sub(follower.matched_index)).max()?;
-        if lacks > 0 {
-            line += &format!(
-                "; {} of {} entries left to copy",
-                output::count(lacks),
-                output::count(replica.last_index)
-            );
-            line += &self
-                .estimate(lacks)
-                .map(|left| format!(", about {} s more", left.as_secs().max(1)))
-                .unwrap_or_default();
-        }
-        Some(line)
-    }
-
-    /// How long it takes at the pace since the last look.
-    fn estimate(&mut self, lacks: u64) -> Option<Duration> {
-        let (before, at) = self.lacked.replace((lacks, Instant::now()))?;
-        let copied = before.checked_sub(lacks).filter(|copied| *copied > 0)?;
-        at.elapsed().checked_mul(u32::try_from(lacks / copied).ok()?)
-    }
+        OutputFormat::Text => print(&format!(
+            "change {id} of {topic}/{partition} is {outcome}; replicas: {}\n",
+            output::nodes(&info.replicas)
+        )),
+    }?)
 }
 
 /// How often it is looked whether they are there, and how often something is said.

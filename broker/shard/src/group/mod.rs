@@ -14,6 +14,7 @@ pub(crate) mod status;
 pub(crate) mod tail;
 
 use crate::config::ShardConfig;
+use crate::pacer::Pacer;
 use crate::peers::Peers;
 use crate::types::{DiskSpace, Effect, FailureCause, LogConfig, OpenedGroup, ReplicaDescription, ShardAlarm};
 use alloc::borrow::ToOwned;
@@ -127,6 +128,7 @@ pub(crate) struct Turn<'a, P> {
     pub admission: WriteAdmission,
     /// The other nodes.
     pub peers: &'a Peers,
+    pub pacer: &'a mut Pacer,
     /// Scratch space.
     pub outputs: &'a mut Vec<Output>,
     pub effects: &'a mut Vec<Effect<P>>,

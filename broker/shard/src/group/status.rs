@@ -75,7 +75,13 @@ impl<'a> RaftStatus<'a> {
     pub fn followers(&self) -> Vec<FollowerDescription> {
         self.raft
             .peers()
-            .map(|peer| FollowerDescription { node: peer.node, matched: peer.matched, alive: peer.alive })
+            .map(|peer| FollowerDescription {
+                node: peer.node,
+                matched: peer.matched,
+                alive: peer.alive,
+                bytes_behind: 0,
+                bytes_per_second: 0,
+            })
             .collect()
     }
 
@@ -83,6 +89,11 @@ impl<'a> RaftStatus<'a> {
     pub fn voting_followers(&self) -> Vec<FollowerDescription> {
         let votes = |follower: &FollowerDescription| self.raft.membership().is_voter(follower.node);
         self.followers().into_iter().filter(votes).collect()
+    }
+
+    /// Whether those that satisfy `holds` can commit by themselves.
+    pub fn is_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
+        self.raft.membership().is_majority(holds)
     }
 
     /// Who votes, ascending, and whether all the others answer.

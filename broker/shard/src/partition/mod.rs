@@ -1,6 +1,7 @@
 //! A topic partition: idempotent producers, parked produces and parked fetches. What it decides stands in
 //! `produce.rs` and `fetch.rs`.
 
+pub(crate) mod catch_up;
 pub(crate) mod compaction;
 pub(crate) mod delete_records;
 pub(crate) mod fetch;
@@ -20,6 +21,7 @@ use crate::group::parking::Parking;
 use crate::group::tail::{TailBody, TailEntry};
 use crate::types::{DeleteError, DiskSpace, Effect, FetchError, ProduceError};
 use alloc::vec::Vec;
+use catch_up::CatchUp;
 use compaction::Compaction;
 use fetch::ParkedFetches;
 use in_sync::InSync;
@@ -60,6 +62,7 @@ pub(crate) struct Partition {
     pub retention: RetentionState,
     pub compaction: Compaction,
     pub in_sync: InSync,
+    pub catch_up: CatchUp,
     pub machine_snapshots: MachineSnapshots,
 }
 
@@ -82,6 +85,7 @@ impl Partition {
             retention: RetentionState::default(),
             compaction: Compaction::default(),
             in_sync: InSync::default(),
+            catch_up: CatchUp::default(),
             machine_snapshots: MachineSnapshots::default(),
         }
     }
@@ -131,6 +135,7 @@ impl Partition {
     pub fn leads(&mut self) {
         self.received = Index::ZERO;
         self.forget_rounds();
+        self.catch_up = CatchUp::default();
         self.compaction.look_anew();
         self.retention.look_anew();
     }

@@ -141,8 +141,7 @@ impl Shard {
                 self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
             }
             Event::Replicated { group, replicated } => {
-                let input = Input::Replicated(replicated);
-                self.touch(now, group, effects, |replica, turn| replica.step(input, turn));
+                self.touch(now, group, effects, |replica, turn| replica.replicated(replicated, turn));
             }
             Event::AppendFailed { group, last, next_offset } => {
                 self.touch(now, group, effects, |replica, turn| {

@@ -18,6 +18,7 @@ use crate::group::{Group, Turn, WriteAdmission};
 use crate::image::MetadataImage;
 use crate::kind::Kind;
 use crate::limits::{IN_SYNC_LOOK_INTERVAL, RETAINED_AT_ONCE, RETENTION_PACE};
+use crate::pacer::Pacer;
 use crate::partition::Partition;
 use crate::partition::retention::Look;
 use crate::peers::Peers;
@@ -44,6 +45,7 @@ pub struct Shard {
     pub(crate) dirty: BTreeSet<GroupId>,
     pub(crate) timers: Timers,
     pub(crate) peers: Peers,
+    pacer: Pacer,
     /// Groups whose files were found at the start and that no image has accounted for yet.
     pub(crate) found: BTreeSet<GroupId>,
     /// The coordinator's entry through which earlier processes have followed deletions, and replicas that came back: no older image
@@ -80,6 +82,7 @@ impl Shard {
             groups: BTreeMap::new(),
             dirty: BTreeSet::new(),
             peers: Peers::new(config.node),
+            pacer: Pacer::default(),
             found: BTreeSet::new(),
             followed: config.joined.map_or(Index::ZERO, |joined| joined.applied),
             image: Arc::new(MetadataImage::default()),
@@ -352,6 +355,7 @@ impl Shard {
             config: &self.config,
             admission: WriteAdmission { disk: self.disk, draining: self.drain.is_some() },
             peers: &self.peers,
+            pacer: &mut self.pacer,
             outputs: &mut self.outputs,
             effects,
         };

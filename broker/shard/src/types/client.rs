@@ -341,6 +341,10 @@ pub struct FollowerDescription {
     pub node: NodeId,
     /// Known durable there through this entry.
     pub matched: Index,
+    /// How much of the leader's log it lacks, about. Only the executor knows, and fills it in.
+    pub bytes_behind: u64,
+    /// How fast it caught up lately; zero if it does not.
+    pub bytes_per_second: u64,
     /// Whether its node answers.
     pub alive: bool,
 }

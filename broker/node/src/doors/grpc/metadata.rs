@@ -110,6 +110,7 @@ fn topic_info(broker: &Broker, topic: &TopicImage) -> TopicInfo {
             leader_node: leader.map(|node| node.0),
             term: known.map_or(0, |group| group.term.0),
             in_sync: in_sync.into_iter().map(|node| node.0).collect(),
+            change: record.changes.as_ref().map_or(0, |changes| changes.wish),
             adding: record.adding().map(|node| node.0).collect(),
             removing: record.removing().iter().map(|node| node.0).collect(),
         }

@@ -137,6 +137,8 @@ fn describe(description: ReplicaDescription) -> ReplicaStatus {
         node: follower.node.0,
         matched_index: follower.matched.0,
         alive: follower.alive,
+        bytes_behind: follower.bytes_behind,
+        bytes_per_second: follower.bytes_per_second,
     });
     ReplicaStatus {
         group: description.group.0,

@@ -231,7 +231,12 @@ impl<D: Disk> Executor<D> {
     /// A reply with what only the log knows of it.
     pub(super) fn completed(&self, reply: Reply) -> OutReply {
         match reply {
-            Reply::Described(Some(description)) => {
+            Reply::Described(Some(mut description)) => {
+                for follower in &mut description.followers {
+                    follower.bytes_behind =
+                        self.log(description.group).map_or(0, |log| log.bytes_after(follower.matched));
+                }
+
                 let log_bytes = self.log(description.group).map_or(0, Log::bytes);
                 OutReply::Described { description, log_bytes }
             }
