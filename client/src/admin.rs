@@ -91,6 +91,8 @@ enum Whom<'a> {
     Coordinator,
     /// Any broker: it passes the question on.
     Anyone,
+    /// This broker and no other.
+    Node(NodeId),
     Leader {
         topic: &'a str,
         partition: PartitionIndex,
@@ -467,14 +469,15 @@ impl Admin {
     /// or tells whom to ask) one at random, the `silent` one last.
     fn target(&self, whom: &Whom<'_>, hint: Option<NodeId>, silent: Option<&str>) -> Option<(String, Stub)> {
         let view = self.cluster.view();
-        let node = hint.or_else(|| match whom {
+        let node = hint.filter(|_| !matches!(whom, Whom::Node(_))).or_else(|| match whom {
             Whom::Coordinator => view.coordinator,
             Whom::Anyone => None,
+            Whom::Node(node) => Some(*node),
             Whom::Leader { topic, partition } => view.leader(topic, partition.0).map(|(node, _)| node),
         });
         let known = node.and_then(|node| view.brokers.get(&node).cloned());
         let address = match whom {
-            Whom::Leader { .. } => known?,
+            Whom::Leader { .. } | Whom::Node(_) => known?,
             Whom::Coordinator | Whom::Anyone => known.or_else(|| {
                 let mut candidates = self.cluster.candidates(None);
                 candidates.sort_by_key(|address| Some(address.as_str()) == silent);

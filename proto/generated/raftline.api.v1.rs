@@ -421,6 +421,28 @@ pub struct PrioritizeBrokerRequest {
     #[prost(uint32, tag = "2")]
     pub leader_priority: u32,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverPartitionRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// Whose replica, and its term as NodeStatus tells it.
+    #[prost(uint32, tag = "3")]
+    pub node: u32,
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+    /// As PartitionInfo tells it. Refused if there was another since.
+    #[prost(uint64, tag = "5")]
+    pub change: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoverMetadataRequest {
+    /// All brokers that do not answer, as Metadata tells them. Their data directories are given up for good. No broker that answers may have a
+    /// more complete copy than the one that is asked.
+    #[prost(message, repeated, tag = "1")]
+    pub lost: ::prost::alloc::vec::Vec<BrokerInfo>,
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CordonBrokerRequest {
     #[prost(uint32, tag = "1")]
@@ -624,6 +646,9 @@ pub struct ReplicaStatus {
     /// Why the replica is closed, if it failed.
     #[prost(string, tag = "16")]
     pub failure: ::prost::alloc::string::String,
+    /// The term of the last entry.
+    #[prost(uint64, tag = "17")]
+    pub last_term: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowerStatus {
@@ -1829,6 +1854,50 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "CordonBroker"));
             self.inner.unary(req, path, codec).await
         }
+        /// NOT SAFE. A partition goes on with the log of one replica: what only the others hold is lost.
+        pub async fn recover_partition(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecoverPartitionRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/RecoverPartition",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "RecoverPartition"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// NOT SAFE. The metadata go on with the copy of the broker that is asked, where a majority is gone for good.
+        pub async fn recover_metadata(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RecoverMetadataRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/RecoverMetadata",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "RecoverMetadata"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Says how much a broker is wanted as a leader.
         pub async fn prioritize_broker(
             &mut self,
@@ -2338,6 +2407,16 @@ pub mod broker_server {
         async fn cordon_broker(
             &self,
             request: tonic::Request<super::CordonBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        /// NOT SAFE. A partition goes on with the log of one replica: what only the others hold is lost.
+        async fn recover_partition(
+            &self,
+            request: tonic::Request<super::RecoverPartitionRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        /// NOT SAFE. The metadata go on with the copy of the broker that is asked, where a majority is gone for good.
+        async fn recover_metadata(
+            &self,
+            request: tonic::Request<super::RecoverMetadataRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
         /// Says how much a broker is wanted as a leader.
         async fn prioritize_broker(
@@ -3353,6 +3432,96 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CordonBrokerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/RecoverPartition" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecoverPartitionSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::RecoverPartitionRequest>
+                    for RecoverPartitionSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecoverPartitionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::recover_partition(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecoverPartitionSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/RecoverMetadata" => {
+                    #[allow(non_camel_case_types)]
+                    struct RecoverMetadataSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::RecoverMetadataRequest>
+                    for RecoverMetadataSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RecoverMetadataRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::recover_metadata(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RecoverMetadataSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -6,7 +6,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -48,6 +48,10 @@ pub mod coordinate_request {
         ReportReplica(super::ReportReplica),
         #[prost(message, tag = "17")]
         AlterBroker(super::AlterBroker),
+        #[prost(message, tag = "18")]
+        RecoverPartition(super::RecoverPartition),
+        #[prost(message, tag = "19")]
+        RecoverCoordinator(super::RecoverCoordinator),
     }
 }
 /// Where a broker is.
@@ -1247,6 +1251,26 @@ pub struct EntryRange {
     pub previous: ::core::option::Option<EntryId>,
     #[prost(message, optional, tag = "2")]
     pub last: ::core::option::Option<EntryId>,
+}
+/// As RecoverPartitionRequest of the API.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RecoverPartition {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    #[prost(uint32, tag = "3")]
+    pub survivor: u32,
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+    #[prost(uint64, tag = "5")]
+    pub wish: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RecoverCoordinator {
+    /// Incarnations by node.
+    #[prost(btree_map = "uint32, fixed64", tag = "1")]
+    pub lost: ::prost::alloc::collections::BTreeMap<u32, u64>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

@@ -63,6 +63,11 @@ pub enum MetadataRecord {
         /// How many there shall be; zero if that was never said.
         wanted: u32,
     },
+    /// The coordinator group has gone on without a majority. Since level 7.
+    CoordinatorRecovered {
+        /// How often by now.
+        epoch: u64,
+    },
     /// All brokers know this feature level, and from here on the cluster may write what belongs to it. Since level 2.
     FeatureLevel {
         /// Higher than the last one.
@@ -161,9 +166,28 @@ pub struct ReplicaChanges {
     pub settled: Term,
     /// How often they were asked to be elsewhere: who says that the group has settled says by which of these.
     pub wish: u64,
+    /// The last time that the group went on without a majority. Since level 7.
+    pub recovery: Option<UnsafeRecovery>,
+}
+
+/// A partition goes on with the log of one replica (docs/decisions/0026).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct UnsafeRecovery {
+    /// Counts the partition's recoveries, from 1.
+    pub epoch: u32,
+    /// The first term of the epoch, far above all before. A replica in an earlier one is void.
+    pub term: Term,
+    /// Whose replica, until it has reported that it leads.
+    pub survivor: Option<NodeId>,
 }
 
 impl PartitionRecord {
+    /// See [`ReplicaChanges::recovery`].
+    #[must_use]
+    pub fn recovery(&self) -> Option<UnsafeRecovery> {
+        self.changes.as_ref()?.recovery
+    }
+
     /// Where its replicas are to be, the preferred leader first.
     pub fn wanted(&self) -> impl Iterator<Item = NodeId> + '_ {
         let goes =

@@ -28,6 +28,8 @@
 //!  19 CoordinatorVoters u32 how many are wanted or 0, u8 voters, u32 each
 //!  20 Broker           as 2, text rack, and its listeners, however many
 //!  21 BrokerConfigured u32 node, configs
+//!  22 PartitionPlaced  as 17, u32 recovery epoch, u64 its term, u8 survivors (0 or 1), u32 each; since level 7, as the next
+//!  23 CoordinatorRecovered u64 epoch
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -55,7 +57,7 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use partitions::{get_partitions, get_placed, put_partitions, put_placed};
+use partitions::{get_partitions, get_placed, get_recovered, put_partitions, put_placed};
 
 /// The layouts described above.
 pub const VERSION: u16 = 1;
@@ -198,7 +200,7 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             put_partitions(writer, partitions)?;
         }
         MetadataRecord::PartitionPlaced { id, index, partition } => {
-            writer.u8(TAG_PARTITION_PLACED);
+            writer.u8(partition.recovery().map_or(TAG_PARTITION_PLACED, |_| TAG_PARTITION_RECOVERED));
             writer.u128(id.0);
             writer.u32(index.0);
             put_placed(writer, partition)?;
@@ -217,6 +219,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u8(TAG_COORDINATOR_VOTERS);
             writer.u32(*wanted);
             put_voters(writer, voters)?;
+        }
+        MetadataRecord::CoordinatorRecovered { epoch } => {
+            writer.u8(TAG_COORDINATOR_RECOVERED);
+            writer.u64(*epoch);
         }
         MetadataRecord::FeatureLevel { level } => {
             writer.u8(TAG_FEATURE_LEVEL);
@@ -301,10 +307,11 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             id: TopicId(reader.u128()?),
             partitions: get_partitions(reader)?,
         },
-        TAG_PARTITION_PLACED => MetadataRecord::PartitionPlaced {
+        TAG_COORDINATOR_RECOVERED => MetadataRecord::CoordinatorRecovered { epoch: reader.u64()? },
+        tag @ (TAG_PARTITION_PLACED | TAG_PARTITION_RECOVERED) => MetadataRecord::PartitionPlaced {
             id: TopicId(reader.u128()?),
             index: PartitionIndex(reader.u32()?),
-            partition: get_placed(reader)?,
+            partition: if tag == TAG_PARTITION_PLACED { get_placed(reader)? } else { get_recovered(reader)? },
         },
         TAG_BROKER_REMOVED => MetadataRecord::BrokerRemoved {
             node: NodeId(reader.u32()?),
@@ -540,6 +547,8 @@ const TAG_BROKER_REMOVED: u8 = 18;
 const TAG_COORDINATOR_VOTERS: u8 = 19;
 const TAG_BROKER_IN_RACK: u8 = 20;
 const TAG_BROKER_CONFIGURED: u8 = 21;
+const TAG_PARTITION_RECOVERED: u8 = 22;
+const TAG_COORDINATOR_RECOVERED: u8 = 23;
 
 /// The shortest record: a tag, an empty text and a `u32`.
 const RECORD_BYTES_MIN: usize = 7;

@@ -93,6 +93,7 @@ fn a_partition_whose_replicas_move_is_as_the_layout_says() {
         former: Vec::new(),
         settled: Term(9),
         wish: 2,
+        recovery: None,
     };
     let partition = PartitionRecord {
         group: GroupId(6),

@@ -5,11 +5,12 @@
 //! it, and whoever leads appends the second one, which names those to come alone. A leader that is not among them goes on until that is
 //! committed, and then lets another one lead.
 
+use crate::election::Transfer;
 use crate::raft::{Raft, RoleState};
 use crate::types::{Output, ProposeError};
 use alloc::vec::Vec;
 use raftline_proto::entry::HEADER_BYTES;
-use raftline_proto::ids::{Membership, NodeId};
+use raftline_proto::ids::{Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
 
 /// How far a group is on the way to its members.
@@ -66,6 +67,20 @@ impl Raft {
         // Refused while too much waits, or another one is to lead: then later.
         let _ = self.propose(now, HEADER_BYTES as u64, Some(next), outputs);
         Pursuit::UnderWay
+    }
+
+    /// **Not safe.** Appends a membership in which this replica alone votes, in `term` or the next one after its own, and campaigns. What others have
+    /// committed without it is lost. The caller sees to it that no other replica has used the term, and that none with another log is heard again.
+    /// Without effect while a campaign is under way.
+    pub fn recover(&mut self, now: Monotonic, term: Term, membership: Membership, outputs: &mut Vec<Output>) {
+        assert!(membership.electors().eq([self.config.node]), "others would have to agree: {membership:?}");
+        if matches!(self.state, RoleState::Candidate(_)) {
+            return;
+        }
+        self.become_follower(now, term.max(self.hard_state.term.next()), None, outputs);
+        self.hard_state.joining = false;
+        self.append_own(now, HEADER_BYTES as u64, Some(membership), outputs);
+        self.campaign(now, Transfer::None, outputs);
     }
 
     /// The members, if this replica leads, they are committed, and nobody is on the way in or out.

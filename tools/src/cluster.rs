@@ -5,6 +5,7 @@ pub mod catching_up;
 pub mod health;
 mod one;
 mod placing;
+pub mod recovering;
 mod removing;
 pub mod shifting;
 pub mod upgrade;
@@ -98,6 +99,8 @@ pub enum ClusterCommand {
         #[arg(long)]
         no_wait: bool,
     },
+    /// NOT SAFE: go on with one broker's copy of the metadata, where most brokers are gone for good.
+    Recover(recovering::RecoverArgs),
     /// Have so many brokers decide about the cluster's metadata: 3 unless you say otherwise.
     Voters {
         /// An odd number, and no more than there are brokers.
@@ -170,6 +173,7 @@ pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<Exi
         ClusterCommand::Remove { node } => removing::remove(common, node).await,
         ClusterCommand::Replace { node, no_wait } => removing::replace(common, node, no_wait).await,
         ClusterCommand::Voters { count } => removing::count_voters(common, count).await,
+        ClusterCommand::Recover(args) => recovering::metadata(common, args).await,
         _ => return ask(common, command).await,
     };
     done.map(|()| ExitCode::SUCCESS)

@@ -69,8 +69,8 @@ pub fn run() -> ExitCode {
 async fn dispatch(common: Common, command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Demo(args) => demo::run(&common, args).await,
-        // Copying takes as long as there is to copy. Each question on the way is bounded.
-        Command::Partition(command @ PartitionCommand::Move(_)) => {
+        // Copying takes as long as there is to copy, and people may think. Each question on the way is bounded.
+        Command::Partition(command @ (PartitionCommand::Move(_) | PartitionCommand::Recover { .. })) => {
             partition::run(&common, command).await.map(|()| ExitCode::SUCCESS)
         }
         Command::Topic(command) if command.moves_replicas() => {

@@ -6,7 +6,7 @@ pub(crate) use moving::is_moving;
 
 use crate::cli::Common;
 use crate::cluster::catching_up::{Backlog, Backlogs, remark};
-use crate::cluster::{Sight, formed, look, place};
+use crate::cluster::{Sight, formed, look, place, recovering};
 use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::topic::is_under_replicated;
 use anyhow::bail;
@@ -37,6 +37,17 @@ pub enum PartitionCommand {
     Transfer(TransferArgs),
     /// Move a partition's replicas to other brokers, with all that they hold.
     Move(moving::MoveArgs),
+    /// NOT SAFE: go on with one replica, where most are gone for good. What only the others hold is lost.
+    Recover {
+        /// TOPIC/PARTITION.
+        #[arg(required_unless_present = "all")]
+        partition: Option<PartitionArg>,
+        /// Every partition that has no leader.
+        #[arg(long, conflicts_with = "partition")]
+        all: bool,
+        #[command(flatten)]
+        args: recovering::RecoverArgs,
+    },
     /// What has become of a change of replicas: under way, done, or superseded by a later one.
     Change {
         /// TOPIC/PARTITION.
@@ -85,6 +96,12 @@ pub async fn run(common: &Common, command: PartitionCommand) -> anyhow::Result<(
         PartitionCommand::Describe { partition } => describe(common, &admin, &partition).await,
         PartitionCommand::Transfer(args) => transfer(common, &admin, &args).await,
         PartitionCommand::Change { partition, id } => moving::outcome(common, &admin, &partition, id).await,
+        PartitionCommand::Recover { partition: None, args, .. } => {
+            recovering::partitions(common, None, args).await
+        }
+        PartitionCommand::Recover { partition: Some(one), args, .. } => {
+            recovering::partitions(common, Some(lookup(&admin, &one).await?.group), args).await
+        }
         PartitionCommand::Move(args) => moving::run(common, &admin, &args).await,
     }
 }

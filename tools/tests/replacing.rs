@@ -2,8 +2,9 @@
 
 mod common;
 
-use common::three::Three;
+use common::three::{PATIENCE, Three};
 use std::io::{BufRead, BufReader};
+use std::time::Instant;
 
 #[test]
 fn a_lost_data_directory_is_replaced_by_one_command() {
@@ -32,10 +33,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     assert!(back.contains("node 3 has all its replicas again"), "{back}");
     three.until_healthy();
     three.kill(1);
-    let read = three.text(&["consume", "t", "--until-end"]);
-    let mut read: Vec<u32> = read.lines().filter_map(|line| line.parse().ok()).collect();
-    read.sort_unstable();
-    assert!(read.into_iter().eq(0..500), "all is there, once");
+    assert!(three.numbers().into_iter().eq(0..500), "all is there, once");
 }
 
 #[test]
@@ -72,4 +70,59 @@ fn a_cordoned_broker_gets_no_new_replicas() {
     }
     three.run(&["cluster", "uncordon", "2"]);
     assert_eq!(three.run(&["partition", "move", "u/0", "--replicas", "1,2"]).0, Some(0));
+}
+
+/// Asks until the answer has these words.
+fn until_said(words: &str, ask: impl Fn() -> String) -> String {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        let said = ask();
+        if said.contains(words) {
+            return said;
+        }
+        assert!(Instant::now() < until, "not `{words}`, but: {said}");
+    }
+}
+
+#[test]
+fn the_last_of_three_brokers_is_recovered_and_the_others_come_back_empty() {
+    let mut three = Three::start(1);
+    three.write("t", "1\n2\n");
+    assert!(three.text(&["cluster", "recover"]).contains("while a majority answers"));
+    assert!(three.text(&["partition", "recover", "t/0"]).contains("where there is a leader"));
+    let has_both = |replica: &serde_json::Value| replica["high_watermark"] == 2;
+    until_said("true", || {
+        three.run(&["partition", "describe", "t/0"]).1["replicas"]
+            .as_array()
+            .is_some_and(|all| all.iter().all(has_both))
+            .to_string()
+    });
+    three.kill(2);
+    three.kill(3);
+    until_said("t/0: node 1 has the offsets from 0 up to 2", || {
+        three.text(&["cluster", "recover", "--dry-run"])
+    });
+    assert!(three.typing(&["cluster", "recover"], "yes").contains("was not typed"));
+    until_said("the metadata are recovered", || {
+        three.typing(&["cluster", "recover", "--to", "1"], "accept data loss")
+    });
+    until_said("recovered: 1 of 1", || {
+        three.typing(&["partition", "recover", "t/0", "--to", "1"], "accept data loss")
+    });
+    three.write("t", "3\n");
+    assert_eq!(three.log(1).matches("unsafe recovery").count(), 2);
+
+    for node in [2, 3] {
+        three.start_one(node, &[]);
+    }
+    for node in [2, 3] {
+        until_said("refused by the cluster", || three.log(node));
+        three.kill(node);
+        std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
+    }
+    for node in [2, 3] {
+        three.start_one(node, &[]);
+    }
+    three.until_healthy();
+    assert_eq!(three.numbers(), [1, 2, 3]);
 }

@@ -32,6 +32,8 @@ pub struct MetadataImage {
     pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
     /// Who is to vote in the coordinator group, if that is not those that the cluster began with.
     pub coordinators: Option<CoordinatorVoters>,
+    /// How often the coordinator group has gone on without a majority.
+    pub recoveries: u64,
     /// Every topic.
     pub topics: Topics,
     /// The next group id to give out. Invariant: above every group ever used.

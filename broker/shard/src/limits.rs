@@ -72,6 +72,9 @@ pub const MOVES_LEVEL: u32 = 6;
 /// From this level on groups can be recovered without a majority. A broker that knows it takes side messages, and honours leases.
 pub const RECOVERY_LEVEL: u32 = 7;
 
+/// A recovery raises its group's term by so much. No elections make half as many terms, so a replica can tell a message of a later epoch.
+pub const RECOVERY_TERMS: u64 = 1 << 24;
+
 /// So many brokers vote in the coordinator group, where there are as many and nobody wanted it otherwise.
 pub const COORDINATOR_VOTERS: usize = 3;
 

@@ -80,6 +80,9 @@ impl Replica {
         payload: Option<P>,
         turn: &mut Turn<'_, P>,
     ) {
+        if self.group.is_from_later_epoch(message.term()) {
+            return;
+        }
         let belongs = entries.iter().all(|entry| self.kind.accepts(&entry.body));
         let foreign = ShardAlarm::Unexpected("an entry of a kind that does not belong into this group");
         let checked =
@@ -147,6 +150,7 @@ impl Replica {
 
     /// Ends a batch of events: what it brought leaves now.
     pub fn end_turn<P>(&mut self, feature_level: u32, turn: &mut Turn<'_, P>) {
+        self.group.follow_recovery(turn);
         if let Some((voters, term, wish)) = self.group.pursue(turn)
             && let Some((id, index)) = self.kind.partition()
         {

@@ -72,6 +72,32 @@ impl Admin {
         .map(drop)
     }
 
+    /// **Not safe.** Has a partition go on with the log of one replica: what only the others hold is lost.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InvalidRequest`] says why not.
+    pub async fn recover_partition(&self, request: &api::RecoverPartitionRequest) -> Result<(), AdminError> {
+        let question = format!("recover topic `{}` partition {}", request.topic, request.partition);
+        self.ask(&question, Whom::Coordinator, |mut stub| async move {
+            stub.recover_partition(request.clone()).await
+        })
+        .await
+        .map(drop)
+    }
+
+    /// **Not safe.** Has the metadata go on with the copy on `node`, which must be the most complete one of those that answer. The data directories of
+    /// all others, `lost`, are given up for good.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InvalidRequest`] says why not.
+    pub async fn recover_metadata(&self, node: NodeId, lost: &[api::BrokerInfo]) -> Result<(), AdminError> {
+        self.ask("recover the metadata", Whom::Node(node), |mut stub| async move {
+            stub.recover_metadata(api::RecoverMetadataRequest { lost: lost.to_vec() }).await
+        })
+        .await
+        .map(drop)
+    }
+
     /// Of a partition's replicas, that on the broker with the highest priority leads: 0 to 1000, and 100 unless it is set. With 0 a broker leads only
     /// what no other can.
     ///

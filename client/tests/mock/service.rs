@@ -195,6 +195,14 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn recover_metadata(&self, _: Request<api::RecoverMetadataRequest>) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn recover_partition(&self, _: Request<api::RecoverPartitionRequest>) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn describe_topic(&self, _: Request<DescribeTopicRequest>) -> Answer<DescribeTopicReply> {
         Err(Status::unimplemented("not in the mock"))
     }

@@ -4,7 +4,7 @@ use super::{PayloadError, at_most, get_nodes, put_count, put_nodes};
 use crate::cursor::{Reader, Writer};
 use crate::ids::{GroupId, NodeId, Term};
 use crate::limits;
-use crate::metadata::{PartitionRecord, ReplicaChanges};
+use crate::metadata::{PartitionRecord, ReplicaChanges, UnsafeRecovery};
 use alloc::vec::Vec;
 
 pub(super) fn put_partitions(
@@ -43,11 +43,16 @@ pub(super) fn put_placed(writer: &mut Writer, partition: &PartitionRecord) -> Re
     writer.u64(partition.group.0);
     writer.u64(changes.settled.0);
     writer.u64(changes.wish);
-    let ReplicaChanges { first, before, leaving, lost, returning, former, settled: _, wish: _ } = changes;
+    let ReplicaChanges { first, before, leaving, lost, returning, former, recovery, .. } = changes;
     for nodes in [&partition.replicas, first, before, leaving, lost, returning, former] {
         at_most("brokers of a partition", nodes.len(), limits::BROKERS_MAX)?;
         put_count(writer, nodes.len());
         nodes.iter().for_each(|node| writer.u32(node.0));
+    }
+    if let Some(UnsafeRecovery { epoch, term, survivor }) = recovery {
+        writer.u32(*epoch);
+        writer.u64(term.0);
+        put_nodes(writer, survivor.as_slice());
     }
     Ok(())
 }
@@ -61,9 +66,20 @@ pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, Pay
     let replicas = nodes()?;
     let (first, before, leaving) = (nodes()?, nodes()?, nodes()?);
     let (lost, returning, former) = (nodes()?, nodes()?, nodes()?);
-    let changes = ReplicaChanges { first, before, leaving, lost, returning, former, settled, wish };
+    let changes =
+        ReplicaChanges { first, before, leaving, lost, returning, former, settled, wish, recovery: None };
     let changes = Some(changes.into());
     Ok(PartitionRecord { group, replicas, changes })
+}
+
+/// The same, of a partition that was recovered.
+pub(super) fn get_recovered(reader: &mut Reader<'_>) -> Result<PartitionRecord, PayloadError> {
+    let mut partition = get_placed(reader)?;
+    let (epoch, term, survivor) = (reader.u32()?, Term(reader.u64()?), get_nodes(reader)?);
+    at_most("survivors", survivor.len(), 1)?;
+    partition.changes.get_or_insert_default().recovery =
+        Some(UnsafeRecovery { epoch, term, survivor: survivor.first().copied() });
+    Ok(partition)
 }
 
 /// A group and no replicas.

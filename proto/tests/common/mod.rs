@@ -165,8 +165,17 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
     (any::<(u64, u64)>(), lists).prop_map(|((group, settled), lists)| {
         let (replicas, first, before, leaving, lost, returning, former) = lists;
         let settled = Term(settled);
-        let changes =
-            ReplicaChanges { first, before, leaving, lost, returning, former, settled, wish: settled.0 };
+        let changes = ReplicaChanges {
+            first,
+            before,
+            leaving,
+            lost,
+            returning,
+            former,
+            settled,
+            wish: settled.0,
+            recovery: None,
+        };
         PartitionRecord { group: GroupId(group), replicas, changes: Some(changes.into()) }
     })
 }

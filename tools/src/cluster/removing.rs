@@ -128,10 +128,10 @@ fn lacks(partition: &PartitionInfo, node: u32) -> bool {
     partition.replicas.contains(&node) && !counts
 }
 
-fn tell(common: &Common, document: &Value, text: &str) -> anyhow::Result<()> {
+pub(super) fn tell(common: &Common, document: &Value, text: &str) -> anyhow::Result<()> {
     match common.output {
         OutputFormat::Json => print_json(document)?,
-        OutputFormat::Text => print(&format!("{text}\n"))?,
+        OutputFormat::Text => print(&format!("{}\n", text.trim_end()))?,
     }
     Ok(())
 }

@@ -93,6 +93,23 @@ impl Three {
         command.spawn().expect("the binary runs")
     }
 
+    /// Runs a command that asks back: all that it prints.
+    pub fn typing(&self, args: &[&str], typed: &str) -> String {
+        let mut child = self.spawn(args);
+        // One that refuses does not ask.
+        let _ = writeln!(child.stdin.take().expect("piped"), "{typed}");
+        let output = child.wait_with_output().expect("ended");
+        String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
+    }
+
+    /// The records of `t` that are numbers, sorted.
+    pub fn numbers(&self) -> Vec<u32> {
+        let read = self.text(&["consume", "t", "--until-end"]);
+        let mut numbers: Vec<u32> = read.lines().filter_map(|line| line.parse().ok()).collect();
+        numbers.sort_unstable();
+        numbers
+    }
+
     /// Writes lines to a topic.
     pub fn write(&self, topic: &str, lines: &str) {
         let mut child = self.spawn(&["produce", topic]);

@@ -213,6 +213,22 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(Response::new(admin::prioritize_broker(&self.0, request.into_inner(), deadline).await))
     }
 
+    async fn recover_metadata(
+        &self,
+        request: Request<pb::RecoverMetadataRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        let deadline = context(&request)?.deadline;
+        Ok(Response::new(admin::recover_metadata(&self.0, request.into_inner(), deadline).await))
+    }
+
+    async fn recover_partition(
+        &self,
+        request: Request<pb::RecoverPartitionRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        let deadline = context(&request)?.deadline;
+        Ok(Response::new(admin::recover_partition(&self.0, request.into_inner(), deadline).await))
+    }
+
     async fn trust_clock(
         &self,
         _: Request<pb::TrustClockRequest>,

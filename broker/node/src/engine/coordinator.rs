@@ -136,6 +136,7 @@ impl From<CoordinatorError> for Refused {
             | CoordinatorError::InvalidRemoval { .. }
             | CoordinatorError::UnknownBroker { .. }
             | CoordinatorError::InvalidVoters { .. }
+            | CoordinatorError::InvalidRecovery { .. }
             | CoordinatorError::DiskRemoved { .. }
             | CoordinatorError::IncarnationMismatch { .. } => Reason::InvalidRequest,
             CoordinatorError::SchemasChanged => Reason::SchemasChanged,

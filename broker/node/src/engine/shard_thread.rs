@@ -11,6 +11,7 @@ use std::thread::{Builder, JoinHandle};
 
 use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
+use raftline_proto::metadata::UnsafeRecovery;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Role;
 use raftline_shard::Shard;
@@ -228,6 +229,31 @@ impl<S: PeerSender> ShardThread<S> {
     }
 }
 
+/// Every broker tells of each recovery, also one that was away then; and at its start, of the last one of each group.
+fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
+    if image.recoveries > before.recoveries {
+        tracing::warn!(
+            epoch = image.recoveries,
+            "unsafe recovery: the metadata went on without a majority, and changes may be lost"
+        );
+    }
+    for topic in image.topics.changed_since(&before.topics).into_iter().filter_map(|id| image.topics.get(id))
+    {
+        for (index, partition) in topic.partitions.iter().enumerate() {
+            let Some(UnsafeRecovery { epoch, .. }) = partition.recovery() else { continue };
+            let known = before.topics.get(topic.id).and_then(|known| known.partitions.get(index)?.recovery());
+            if known.is_none_or(|known| known.epoch < epoch) {
+                let partition = format!("{}/{index}", topic.name);
+                tracing::warn!(
+                    partition,
+                    epoch,
+                    "unsafe recovery: the partition went on without a majority, and records may be lost"
+                );
+            }
+        }
+    }
+}
+
 /// The earlier of two deadlines.
 fn earlier(first: Option<Monotonic>, second: Option<Monotonic>) -> Option<Monotonic> {
     match (first, second) {
@@ -328,6 +354,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
                 tracing::info!(topic = gone.name, partitions = gone.partitions.len(), "topic deleted");
             }
         }
+        log_recoveries(&before, &image);
         self.links.view.set_image(image);
     }
 

@@ -88,6 +88,20 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
             wish: report.wish,
             is_gone: report.fate == ReplicaFate::Gone,
         }),
+        CoordinatorCommand::RecoverPartition { name, index, survivor, term, wish } => {
+            Command::RecoverPartition(pb::RecoverPartition {
+                name,
+                partition: index.0,
+                survivor: survivor.0,
+                term: term.0,
+                wish,
+            })
+        }
+        CoordinatorCommand::RecoverCoordinator { lost } => {
+            Command::RecoverCoordinator(pb::RecoverCoordinator {
+                lost: lost.into_iter().map(|(node, disk)| (node.0, disk.0)).collect(),
+            })
+        }
         CoordinatorCommand::AllocateProducerIds => Command::AllocateProducerIds(pb::AllocateProducerIds {}),
         CoordinatorCommand::RaiseFeatureLevel { level } => {
             Command::RaiseFeatureLevel(pb::RaiseFeatureLevel { level })
@@ -152,6 +166,16 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
             wish: report.wish,
             fate: if report.is_gone { ReplicaFate::Gone } else { ReplicaFate::Damaged },
         }),
+        Command::RecoverPartition(asked) => CoordinatorCommand::RecoverPartition {
+            name: asked.name,
+            index: PartitionIndex(asked.partition),
+            survivor: NodeId(asked.survivor),
+            term: Term(asked.term),
+            wish: asked.wish,
+        },
+        Command::RecoverCoordinator(asked) => CoordinatorCommand::RecoverCoordinator {
+            lost: asked.lost.into_iter().map(|(node, disk)| (NodeId(node), Incarnation(disk))).collect(),
+        },
         Command::AllocateProducerIds(_) => CoordinatorCommand::AllocateProducerIds,
         Command::RaiseFeatureLevel(raise) => CoordinatorCommand::RaiseFeatureLevel { level: raise.level },
         Command::ChangeSchemas(asked) => schemas::command(asked)?,

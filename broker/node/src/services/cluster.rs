@@ -172,6 +172,9 @@ impl Cluster {
         command: CoordinatorCommand,
         at_most: Duration,
     ) -> Result<CoordinatorReply, Refused> {
+        if matches!(command, CoordinatorCommand::RecoverCoordinator { .. }) {
+            return self.own.execute(command).await;
+        }
         let (node, leader) = match self.forwarder.leader(GroupId::COORDINATOR, at_most).await? {
             LeaderRoute::Here => return self.own.execute(command).await,
             LeaderRoute::There(node, leader) => (node, leader),

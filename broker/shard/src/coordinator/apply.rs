@@ -59,6 +59,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::CoordinatorVoters { voters, wanted } => {
             image.coordinators = Some(CoordinatorVoters { voters: voters.clone(), wanted: *wanted });
         }
+        MetadataRecord::CoordinatorRecovered { epoch } => image.recoveries = *epoch,
         MetadataRecord::TopicCreated { id, name, partitions, configs } => {
             if image.topics.get(*id).is_some() || image.topics.named(name).is_some() {
                 return Err("the topic exists already");

@@ -135,7 +135,7 @@ pub(super) fn remove(
         let stuck = losses::stuck_without(image, node);
         if !stuck.is_empty() {
             return refuse(format!(
-                "less than a majority of their replicas would be left to {}: start it with its data directory, or delete these topics",
+                "less than a majority of their replicas would be left to {}: start it with its data directory, or see `raftline partition recover`",
                 stuck.join(", ")
             ));
         }

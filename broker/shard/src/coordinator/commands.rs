@@ -4,6 +4,7 @@
 use super::brokers::{Quorum, more_voters, replace_voter, step_aside, voting};
 use super::levels;
 use super::plan::{Plan, Situation, plan};
+use super::recovery;
 use super::{Coordinator, answer, at_round};
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
@@ -13,7 +14,7 @@ use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Reque
 use alloc::vec;
 use alloc::vec::Vec;
 use raftline_proto::entry::EntryBody;
-use raftline_proto::ids::{ClusterId, EntryId};
+use raftline_proto::ids::{ClusterId, EntryId, Incarnation, Membership, NodeId};
 use raftline_proto::limits::METADATA_RECORDS_MAX;
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::encode_metadata;
@@ -29,6 +30,12 @@ impl Coordinator {
         deadline: Monotonic,
         context: &mut Context<'_, '_, P>,
     ) {
+        if let CoordinatorCommand::RecoverCoordinator { lost } = command
+            && !context.leads()
+        {
+            let refusal = self.take_over(lost, context).err().unwrap_or(CoordinatorError::Busy);
+            return context.effect(answer(request, Err(refusal)));
+        }
         self.propose_first_records(context);
         self.prepare_removal(command, context);
         match self.plan(command, context) {
@@ -90,6 +97,25 @@ impl Coordinator {
             max: METADATA_RECORDS_MAX as u64,
         })?;
         Ok((records, reply))
+    }
+
+    /// Makes this replica the group's only voter, if it has no majority.
+    fn take_over<P>(
+        &self,
+        lost: &[(NodeId, Incarnation)],
+        context: &mut Context<'_, '_, P>,
+    ) -> Result<(), CoordinatorError> {
+        let (own, alive) = (context.node(), context.peers().alive());
+        let status = context.status().ok_or(CoordinatorError::Busy)?;
+        if status.is_majority(|node| node == own) {
+            return Ok(());
+        }
+        if status.leader().is_some() || status.is_majority(|node| alive.contains(&node)) {
+            return Err(recovery::has_majority());
+        }
+        recovery::check_lost(situation(&self.image, context), lost)?;
+        context.recover(recovery::next_epoch(&self.image, status.term())?, Membership::of_voters(vec![own]));
+        Ok(())
     }
 
     fn prepare_removal<P>(&mut self, command: &CoordinatorCommand, context: &mut Context<'_, '_, P>) {

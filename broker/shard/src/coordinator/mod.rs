@@ -16,6 +16,7 @@ mod moves;
 pub mod names;
 pub mod placement;
 pub mod plan;
+pub mod recovery;
 mod schemas;
 pub mod snapshots;
 

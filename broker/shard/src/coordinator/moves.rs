@@ -15,7 +15,7 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::slice;
 use raftline_proto::ids::{NodeId, PartitionIndex, Term, TopicId};
-use raftline_proto::metadata::{MetadataRecord, PartitionRecord, ReplicaChanges};
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord, ReplicaChanges, UnsafeRecovery};
 
 /// A partition's replicas are to be on these brokers, the preferred leader first; none: back to where they were when the group settled last.
 pub(super) fn place(situation: Situation<'_>, name: &str, index: PartitionIndex, wanted: &[NodeId]) -> Plan {
@@ -25,6 +25,10 @@ pub(super) fn place(situation: Situation<'_>, name: &str, index: PartitionIndex,
     if image.feature_level < MOVES_LEVEL {
         let why = format!("replicas cannot be moved yet: {}", raise_first(MOVES_LEVEL, image.feature_level));
         return Err(CoordinatorError::InvalidFeatureLevel { why });
+    }
+    if let Some(UnsafeRecovery { survivor: Some(node), .. }) = partition.recovery() {
+        let why = format!("{name}/{index} is being recovered on node {node}: try again once that leads it");
+        return Err(CoordinatorError::InvalidAssignment { why });
     }
     let wanted = match wanted {
         [] => match partition.changes.as_deref() {
@@ -81,6 +85,10 @@ pub(super) fn settle(
     let Some(changes) = partition.changes.as_deref().filter(|_| partition.is_moving()) else {
         return done(Vec::new());
     };
+    let is_of_old_epoch = changes.recovery.is_some_and(|recovery| term < recovery.term);
+    if is_of_old_epoch {
+        return done(Vec::new());
+    }
     if changes.wish != wish || !wanted.iter().eq(voters) {
         return done(Vec::new());
     }
@@ -95,6 +103,7 @@ pub(super) fn settle(
         returning: if is_whole { Vec::new() } else { changes.returning.clone() },
         former: former.into_iter().collect(),
         settled: changes.settled.max(term),
+        recovery: changes.recovery.map(|recovery| UnsafeRecovery { survivor: None, ..recovery }),
         wish,
     };
     let replicas = partition.wanted().collect();

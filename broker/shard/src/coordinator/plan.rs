@@ -10,6 +10,7 @@ use super::losses;
 use super::moves;
 use super::names::check_topic_name;
 use super::placement::{Fitness, assign, place};
+use super::recovery;
 use super::schemas;
 use crate::config::TopicDefaults;
 use crate::image::{MetadataImage, TopicImage};
@@ -93,6 +94,10 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         CoordinatorCommand::SettlePartition { id, index, voters, term, wish } => {
             moves::settle(situation, (*id, *index), voters, *term, *wish)
         }
+        CoordinatorCommand::RecoverPartition { name, index, survivor, term, wish } => {
+            recovery::partition(situation, (name, *index), (*survivor, *term), *wish)
+        }
+        CoordinatorCommand::RecoverCoordinator { lost } => recovery::coordinator(situation, lost),
         CoordinatorCommand::AllocateProducerIds => {
             let id = image.next_producer;
             let next = ProducerId(id.get() + PRODUCER_IDS_BLOCK);

@@ -143,6 +143,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::Broker(_)
         | MetadataRecord::BrokerRemoved { .. }
         | MetadataRecord::BrokerConfigured { .. }
+        | MetadataRecord::CoordinatorRecovered { .. }
         | MetadataRecord::CoordinatorVoters { .. }
         | MetadataRecord::TopicDeleted { .. }
         | MetadataRecord::TopicConfigured { .. }
@@ -188,7 +189,9 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
         .broker_configs
         .iter()
         .map(|(node, configs)| MetadataRecord::BrokerConfigured { node: *node, configs: configs.clone() });
-    let brokers = brokers.chain(configured);
+    let recovered =
+        (image.recoveries > 0).then_some(MetadataRecord::CoordinatorRecovered { epoch: image.recoveries });
+    let brokers = brokers.chain(configured).chain(recovered);
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
     let (mut parts, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
@@ -298,6 +301,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             // There are no topics yet that it would change.
             MetadataRecord::BrokerRemoved { .. }
             | MetadataRecord::BrokerConfigured { .. }
+            | MetadataRecord::CoordinatorRecovered { .. }
             | MetadataRecord::CoordinatorVoters { .. } => {
                 apply(&mut image, record)?;
             }
@@ -389,6 +393,7 @@ mod tests {
             former: vec![NodeId(3)],
             settled: Term(4),
             wish: 5,
+            recovery: None,
         };
         let moving = PartitionRecord {
             group: GroupId(21),

@@ -8,7 +8,7 @@ use crate::peers::Peers;
 use crate::types::{Effect, FetchError, ShardAlarm};
 use alloc::vec::Vec;
 use raftline_proto::entry::EntryBody;
-use raftline_proto::ids::{EntryId, GroupId, NodeId, Offset, Term};
+use raftline_proto::ids::{EntryId, GroupId, Membership, NodeId, Offset, Term};
 use raftline_proto::time::Now;
 use raftline_raft::types::{AckWanted, ProposeError, Round};
 
@@ -126,6 +126,13 @@ impl<'a, 't, P> Context<'a, 't, P> {
     /// Whether this replica may answer as the leader without [`Context::confirm`].
     pub fn has_lease(&self) -> bool {
         self.group.has_lease(self.turn)
+    }
+
+    /// See [`raftline_raft::Raft::recover`].
+    pub fn recover(&mut self, term: Term, membership: Membership) {
+        if let Stage::Open(raft) = &mut self.group.stage {
+            raft.recover(self.turn.now.monotonic, term, membership, self.turn.outputs);
+        }
     }
 
     /// When followers are to answer: before their sync as well, or after it alone.

@@ -6,6 +6,7 @@
 //! peers send again.
 
 pub(crate) mod context;
+mod epochs;
 mod healing;
 pub(crate) mod outputs;
 pub(crate) mod parking;
@@ -25,7 +26,7 @@ use core::time::Duration;
 use healing::Healing;
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, PartitionIndex, Term, TopicId};
-use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::metadata::{PartitionRecord, UnsafeRecovery};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::Raft;
 use raftline_raft::config::{Config, FirstCampaign};
@@ -64,6 +65,7 @@ pub(crate) struct Group {
     wanted: Option<Membership>,
     /// The wish that the coordinator waits to hear of: see [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
     wish: Option<u64>,
+    recovery: Option<UnsafeRecovery>,
     /// The term in which this replica reported that it is.
     reported: Option<Term>,
     /// Reads that wait, the oldest first. Invariant: none unless the group is open.
@@ -145,6 +147,7 @@ impl Group {
             left: None,
             wanted: None,
             wish: None,
+            recovery: None,
             barriers: Vec::new(),
             reported: None,
             id,
@@ -169,6 +172,8 @@ impl Group {
         let mut group = Self::new(partition.group, node, partition.first().to_vec(), log_config);
         let changes = partition.changes.as_deref();
         group.left = changes.filter(|changes| changes.former.contains(&node)).map(|changes| changes.settled);
+        // Any new replica begins in the present epoch.
+        group.left = group.left.max(partition.recovery().map(|recovery| recovery.term));
         group.place(partition, preferred);
         group
     }
@@ -176,6 +181,7 @@ impl Group {
     /// Takes in where the partition's replicas are to be, and which is to lead. Says whether that is news.
     pub fn place(&mut self, partition: &PartitionRecord, preferred: Option<NodeId>) -> bool {
         self.replicas.clone_from(&partition.replicas);
+        self.recovery = partition.recovery();
         let is_another = core::mem::replace(&mut self.preferred, preferred) != preferred;
         let changes = partition.changes.as_deref();
         let wanted = changes.map(|changes| Membership {

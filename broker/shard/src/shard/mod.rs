@@ -161,7 +161,14 @@ impl Shard {
     fn end_turn<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         while let Some(id) = self.dirty.pop_first() {
             let level = self.image.feature_level;
-            self.visit(now, id, effects, |replica, turn| replica.end_turn(level, turn));
+            let mut is_void = false;
+            self.visit(now, id, effects, |replica, turn| {
+                replica.end_turn(level, turn);
+                is_void = replica.group.is_of_old_epoch();
+            });
+            if is_void {
+                self.renew(now, id, effects);
+            }
             self.rearm(now, id);
             self.look_in_sync(now, id, effects);
             self.note_stand_in(now, id);

@@ -108,6 +108,15 @@ impl Shard {
         }
     }
 
+    /// Puts a new, empty replica of a partition in the place of the one that is here.
+    pub(super) fn renew<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
+        let partition = self.groups.get(&id).and_then(|replica| replica.kind.partition());
+        if let Some(topic) = partition.and_then(|(topic, _)| self.image.topics.get(topic).cloned()) {
+            self.delete_group(now, id, effects);
+            self.follow_topic(now, &topic, effects);
+        }
+    }
+
     /// Every broker has a copy of the metadata, so that it knows what to do whoever else is in reach.
     fn follow_brokers(&mut self, image: &MetadataImage) {
         let (group, voters) = (GroupId::COORDINATOR, image.coordinators.as_ref());

@@ -87,6 +87,21 @@ pub enum CoordinatorCommand {
     },
     /// A broker reports what has become of its own replica of a partition.
     ReportReplica(RebuildStep),
+    /// A partition goes on with the log of one replica, whatever the others hold.
+    RecoverPartition {
+        name: String,
+        index: PartitionIndex,
+        survivor: NodeId,
+        /// That replica's term.
+        term: Term,
+        /// The last wish for the replicas that the operator has seen: so this is not done twice.
+        wish: u64,
+    },
+    /// The coordinator group goes on with the log of the replica that is asked. Refused as busy until that leads.
+    RecoverCoordinator {
+        /// The disks of all brokers that do not answer. They are struck off.
+        lost: Vec<(NodeId, Incarnation)>,
+    },
     /// A block of producer ids that nobody else gets ([`crate::limits::PRODUCER_IDS_BLOCK`]): for a broker to give away.
     AllocateProducerIds,
     /// The cluster may write what is newer, if all brokers know it.
@@ -273,6 +288,11 @@ pub enum CoordinatorError {
         /// Why not, and what to do.
         why: String,
     },
+    /// A group cannot be recovered so, or need not be.
+    InvalidRecovery {
+        /// Why not, and what to do.
+        why: String,
+    },
     /// So many cannot vote in the coordinator group.
     InvalidVoters {
         asked: u32,
@@ -369,6 +389,7 @@ impl fmt::Display for CoordinatorError {
             ),
             Self::UnknownBroker { node } => write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them"),
             Self::InvalidRemoval { node, why } => write!(formatter, "broker {node} cannot be removed: {why}"),
+            Self::InvalidRecovery { why } => write!(formatter, "nothing is recovered: {why}"),
             Self::InvalidVoters { asked, why } => {
                 write!(formatter, "{asked} brokers cannot vote about the metadata: {why}")
             }

@@ -20,5 +20,6 @@ mod leading;
 mod moving;
 mod producing;
 mod reading;
+mod recovering;
 mod remembering;
 mod removing;

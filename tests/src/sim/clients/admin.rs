@@ -86,6 +86,7 @@ impl Admin {
                 | CoordinatorError::InvalidRemoval { .. }
                 | CoordinatorError::UnknownBroker { .. }
                 | CoordinatorError::InvalidVoters { .. }
+                | CoordinatorError::InvalidRecovery { .. }
                 | CoordinatorError::SchemasChanged
                 | CoordinatorError::SchemaReferenced { .. }
                 | CoordinatorError::UnknownReference { .. }

@@ -5,9 +5,9 @@ use raftline_proto::api::{
     AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
     CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply,
     FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest, PrioritizeBrokerRequest,
-    RemoveBrokerRequest, Replicas,
+    RecoverMetadataRequest, RecoverPartitionRequest, RemoveBrokerRequest, Replicas,
 };
-use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, TopicId};
+use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
@@ -72,15 +72,10 @@ pub(super) async fn remove_broker(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let RemoveBrokerRequest { node, is_lost, incarnation } = request;
-    let command = u64::from_str_radix(&incarnation, 16).map(|incarnation| CoordinatorCommand::RemoveBroker {
+    let command = disk(&incarnation).map(|incarnation| CoordinatorCommand::RemoveBroker {
         node: NodeId(node),
-        incarnation: Incarnation(incarnation),
+        incarnation,
         is_lost,
-    });
-    let command = command.map_err(|_| {
-        let text =
-            format!("`{}` is no disk's name: they are 16 hexadecimal digits", errors::shown(&incarnation));
-        errors::error(ErrorCode::InvalidRequest, text)
     });
     execute(broker, command, deadline).await
 }
@@ -111,6 +106,31 @@ pub(super) async fn prioritize_broker(
     let configs = [(LEADER_PRIORITY.name.to_owned(), Some(request.leader_priority.to_string()))].into();
     execute(broker, Ok(CoordinatorCommand::AlterBroker { node: NodeId(request.node), configs }), deadline)
         .await
+}
+
+pub(super) async fn recover_partition(
+    broker: &Broker,
+    request: RecoverPartitionRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let command = CoordinatorCommand::RecoverPartition {
+        name: request.topic,
+        index: PartitionIndex(request.partition),
+        survivor: NodeId(request.node),
+        term: Term(request.term),
+        wish: request.change,
+    };
+    execute(broker, Ok(command), deadline).await
+}
+
+pub(super) async fn recover_metadata(
+    broker: &Broker,
+    request: RecoverMetadataRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    let lost: Result<_, Error> =
+        request.lost.iter().map(|lost| Ok((NodeId(lost.node), disk(&lost.incarnation)?))).collect();
+    execute(broker, lost.map(|lost| CoordinatorCommand::RecoverCoordinator { lost }), deadline).await
 }
 
 pub(super) async fn alter_topic(
@@ -181,6 +201,14 @@ fn topic_id(id: &str) -> Result<TopicId, Error> {
     let parsed = u128::from_str_radix(id, 16);
     parsed.map(TopicId).map_err(|_| {
         let text = format!("`{id}` is no topic id: they are 32 hexadecimal digits");
+        errors::error(ErrorCode::InvalidRequest, text)
+    })
+}
+
+/// A broker's incarnation as metadata tells it.
+fn disk(name: &str) -> Result<Incarnation, Error> {
+    u64::from_str_radix(name, 16).map(Incarnation).map_err(|_| {
+        let text = format!("`{}` is no disk's name: they are 16 hexadecimal digits", errors::shown(name));
         errors::error(ErrorCode::InvalidRequest, text)
     })
 }

@@ -150,6 +150,7 @@ fn describe(description: ReplicaDescription) -> ReplicaStatus {
         voters: description.membership.voters.iter().map(|node| node.0).collect(),
         learners: description.membership.learners.iter().map(|node| node.0).collect(),
         last_index: description.last.index.0,
+        last_term: description.last.term.0,
         commit_index: description.commit.0,
         durable_index: description.durable.0,
         start_offset: description.start_offset.0,

@@ -1,0 +1,114 @@
+//! Going on without a majority, by an operator's word (docs/decisions/0026). What only the others have acknowledged is lost.
+
+use super::brokers::voting;
+use super::levels::raise_first;
+use super::moves::{change, changes_of, find_partition, placed};
+use super::plan::{Plan, Situation, find_topic};
+use crate::image::MetadataImage;
+use crate::limits::{PRODUCER_IDS_BLOCK, RECOVERY_LEVEL, RECOVERY_TERMS};
+use crate::types::{CoordinatorError, CoordinatorReply};
+use alloc::format;
+use alloc::string::String;
+use alloc::vec;
+use alloc::vec::Vec;
+use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, ProducerId, Term};
+use raftline_proto::limits::TERM_MAX;
+use raftline_proto::metadata::{MetadataRecord, UnsafeRecovery};
+
+/// The partition is wanted on the survivor alone. The others keep their files until it leads, and then come back as new replicas.
+pub(super) fn partition(
+    situation: Situation<'_>,
+    (name, index): (&str, PartitionIndex),
+    (survivor, term): (NodeId, Term),
+    wish: u64,
+) -> Plan {
+    let topic = find_topic(situation.image, name)?;
+    let partition = find_partition(topic, index)?;
+    let before = changes_of(partition);
+    if before.wish != wish {
+        return Err(refused(format!("the replicas of {name}/{index} have changed meanwhile: look again")));
+    }
+    if !partition.replicas.contains(&survivor) || !situation.alive.contains(&survivor) {
+        return Err(refused(format!(
+            "node {survivor} does not answer, or has no replica of {name}/{index}: choose another"
+        )));
+    }
+    let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));
+    let term = next_epoch(situation.image, term.max(last).max(before.settled))?;
+    let mut next = placed(partition, &[survivor]);
+    let changes = next.changes.get_or_insert_default();
+    if changes.returning.is_empty() {
+        changes.returning = partition.wanted().collect();
+    }
+    if !changes.returning.contains(&survivor) {
+        changes.returning.push(survivor);
+    }
+    (changes.before, changes.wish) = (vec![survivor], wish + 1);
+    changes.recovery = Some(UnsafeRecovery { epoch: epoch + 1, term, survivor: Some(survivor) });
+    Ok((change(topic, index, next), CoordinatorReply::Done))
+}
+
+/// The first term of the epoch after that of `term`.
+pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, CoordinatorError> {
+    if image.feature_level < RECOVERY_LEVEL {
+        return Err(refused(raise_first(RECOVERY_LEVEL, image.feature_level)));
+    }
+    if term.0 > TERM_MAX - 2 * RECOVERY_TERMS {
+        return Err(refused("the group has been recovered so often that no terms are left".into()));
+    }
+    Ok(Term(term.0 + RECOVERY_TERMS))
+}
+
+/// Whether `lost` are just the brokers that do not answer. One that came back later might know metadata that are lost here.
+pub(super) fn check_lost(
+    situation: Situation<'_>,
+    lost: &[(NodeId, Incarnation)],
+) -> Result<(), CoordinatorError> {
+    for broker in situation.image.brokers.values() {
+        let answers = situation.alive.contains(&broker.node);
+        if answers == lost.contains(&(broker.node, broker.incarnation)) {
+            let does = if answers { "answers" } else { "does not answer" };
+            return Err(refused(format!("node {} {does} by now: look again", broker.node)));
+        }
+    }
+    Ok(())
+}
+
+/// What the coordinator's leader decides, once it has made itself the only voter.
+pub(super) fn coordinator(situation: Situation<'_>, lost: &[(NodeId, Incarnation)]) -> Plan {
+    let Situation { image, quorum, .. } = situation;
+    let disks = image.brokers.values().map(|broker| (broker.node, broker.incarnation));
+    let removed = |(node, incarnation)| MetadataRecord::BrokerRemoved { node, incarnation };
+    let mut records: Vec<MetadataRecord> = disks.filter(|disk| lost.contains(disk)).map(removed).collect();
+    if records.is_empty() {
+        return Ok((records, CoordinatorReply::Done));
+    }
+    let voters = quorum.settled.ok_or(CoordinatorError::Busy)?.voters.clone();
+    if voters.len() > 1 || voters == voting(situation) {
+        return Err(has_majority());
+    }
+    check_lost(situation, lost)?;
+    records.extend([
+        MetadataRecord::CoordinatorVoters {
+            voters,
+            wanted: image.coordinators.as_ref().map_or(0, |now| now.wanted),
+        },
+        MetadataRecord::ProducerIds { next: unused_producer_id(image) },
+        MetadataRecord::CoordinatorRecovered { epoch: image.recoveries + 1 },
+    ]);
+    Ok((records, CoordinatorReply::Done))
+}
+
+/// Above any that lost metadata may have given out: a new producer with an old one's id would have its batches taken for repeats.
+#[must_use]
+pub const fn unused_producer_id(image: &MetadataImage) -> ProducerId {
+    ProducerId(image.next_producer.0 + 1_000_000 * PRODUCER_IDS_BLOCK)
+}
+
+pub(super) fn has_majority() -> CoordinatorError {
+    refused("a majority of those that decide about the metadata answers: for a lost broker run `raftline cluster replace NODE`".into())
+}
+
+const fn refused(why: String) -> CoordinatorError {
+    CoordinatorError::InvalidRecovery { why }
+}

@@ -1,0 +1,37 @@
+//! A partition's replica and the epochs of its recoveries (docs/decisions/0026). Logs of two epochs may differ in what is committed, so replicas of
+//! two epochs never act on each other's word: the later one refuses the earlier one's terms, and the earlier one does not hear the later one.
+
+use super::{Group, Stage, Turn};
+use crate::limits::RECOVERY_TERMS;
+use raftline_proto::ids::{GroupId, Term};
+use raftline_proto::metadata::UnsafeRecovery;
+
+impl Group {
+    /// The survivor begins the new epoch. Nobody else leads meanwhile.
+    pub fn follow_recovery<P>(&mut self, turn: &mut Turn<'_, P>) {
+        let Some(UnsafeRecovery { term, survivor: Some(survivor), .. }) = self.recovery else { return };
+        let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, &self.wanted) else { return };
+        if survivor != self.node {
+            raft.resign(turn.now.monotonic, turn.outputs);
+        } else if raft.last().term < term {
+            raft.recover(turn.now.monotonic, term, wanted.clone(), turn.outputs);
+        }
+    }
+
+    /// Whether this replica has missed a recovery, and is to make way for a new one.
+    pub fn is_of_old_epoch(&self) -> bool {
+        let (Some(UnsafeRecovery { term, survivor: None, .. }), Stage::Open(raft)) =
+            (self.recovery, &self.stage)
+        else {
+            return false;
+        };
+        raft.term() < term
+    }
+
+    /// Whether a message of this term is from after a recovery that this replica has missed. The metadata may not have told of that yet.
+    pub fn is_from_later_epoch(&self, term: Term) -> bool {
+        let Stage::Open(raft) = &self.stage else { return false };
+        // The coordinator's fence is another: who had no part in its recovery is struck off.
+        self.id != GroupId::COORDINATOR && term.0 >= raft.term().0 + RECOVERY_TERMS / 2
+    }
+}

@@ -1,0 +1,106 @@
+//! Groups that go on without a majority, and the old majority that comes back.
+
+use crate::world::{End, N1, N2, N3, World};
+use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
+use std::time::Duration;
+
+const N4: NodeId = NodeId(4);
+const N5: NodeId = NodeId(5);
+
+fn place(replicas: &[NodeId]) -> CoordinatorCommand {
+    CoordinatorCommand::PlacePartition {
+        name: "orders".to_owned(),
+        index: PartitionIndex(0),
+        replicas: replicas.to_vec(),
+    }
+}
+
+fn recover(world: &mut World, group: GroupId, wish: u64) -> CoordinatorCommand {
+    let term = world.describe(N1, group).expect("there").term;
+    CoordinatorCommand::RecoverPartition {
+        name: "orders".to_owned(),
+        index: PartitionIndex(0),
+        survivor: N1,
+        term,
+        wish,
+    }
+}
+
+/// A partition that has gone on with node 1, while nodes 4 and 5 are down with a record more.
+fn recovered() -> (World, GroupId) {
+    let (mut world, group) = World::with_topic();
+    for node in [N4, N5] {
+        world.add(node);
+        world.register(node, Incarnation(node.0.into())).expect("registered");
+    }
+    world.command(place(&[N1, N4, N5])).expect("taken");
+    world.run_for(Duration::from_secs(10));
+    world.produce(group, "kept").expect("written");
+    world.run_for(Duration::from_secs(3));
+    world.end(N1, End::Killed);
+    world.produce(group, "lost").expect("written");
+    world.run_for(Duration::from_secs(3));
+    [N4, N5].into_iter().for_each(|node| world.end(node, End::Killed));
+    world.start(N1);
+    world.run_for(Duration::from_secs(3));
+    let command = recover(&mut world, group, 1);
+    world.command(command.clone()).expect("taken");
+    world.produce(group, "new").expect("written");
+    world.run_for(Duration::from_secs(3));
+    assert!(matches!(world.command(command), Err(CoordinatorError::InvalidRecovery { .. })), "not twice");
+    (world, group)
+}
+
+/// The old majority is back, at first without news of the metadata; in the end it has the survivor's log.
+fn assert_not_undone(mut world: World, group: GroupId) {
+    world.muted.insert(GroupId::COORDINATOR);
+    [N4, N5].into_iter().for_each(|node| world.start(node));
+    world.run_for(Duration::from_secs(10));
+    world.muted.clear();
+    world.run_for(Duration::from_secs(20));
+    assert_eq!(world.replicas("orders").expect("settled"), [N1, N4, N5]);
+    world.end(N1, End::Killed);
+    assert_eq!(world.read_all(group), ["kept", "new"]);
+    world.assert_no_alarms();
+}
+
+#[test]
+fn a_recovery_outlasts_a_restart_and_the_old_majority() {
+    let (mut world, group) = recovered();
+    world.end(N1, End::Killed);
+    world.start(N1);
+    assert_not_undone(world, group);
+}
+
+#[test]
+fn an_old_replica_that_is_wanted_again_before_it_knows_does_not_join_the_new_epoch() {
+    let (mut world, group) = recovered();
+    world.command(place(&[N1, N4, N5])).expect("taken");
+    assert_not_undone(world, group);
+}
+
+#[test]
+fn the_metadata_are_recovered_only_without_a_majority() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "a").expect("written");
+    let mut lost = Vec::new();
+    for node in [N3, N2] {
+        world.end(node, End::Killed);
+        world.run_for(Duration::from_secs(5));
+        lost.push((node, Incarnation(node.0.into())));
+        let refused = world.coordinate(N1, CoordinatorCommand::RecoverCoordinator { lost: lost.clone() });
+        assert_eq!(
+            matches!(refused, Err(CoordinatorError::InvalidRecovery { .. })),
+            node == N3,
+            "{refused:?}"
+        );
+    }
+    world.run_for(Duration::from_secs(1));
+    world.coordinate(N1, CoordinatorCommand::RecoverCoordinator { lost }).expect("it leads");
+    let command = recover(&mut world, group, 2);
+    world.command(command).expect("taken");
+    world.produce(group, "b").expect("written");
+    assert_eq!(world.read_all(group), ["a", "b"]);
+    world.assert_no_alarms();
+}

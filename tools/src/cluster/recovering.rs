@@ -1,0 +1,232 @@
+//! `raftline partition recover` and `raftline cluster recover`: going on where a majority is gone for good (docs/decisions/0026).
+
+use super::removing::tell;
+use super::{Sight, formed, look};
+use crate::cli::Common;
+use crate::output;
+use anyhow::{Context as _, bail, ensure};
+use clap::Args;
+use raftline_client::proto::api::{BrokerInfo, PartitionInfo, RecoverPartitionRequest, ReplicaStatus};
+use raftline_client::proto::ids::NodeId;
+use serde_json::{Value, json};
+use std::io::{self, Write as _};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// With whose copy, and whether really.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct RecoverArgs {
+    /// The broker whose copy goes on [default: the most complete one].
+    #[arg(long, value_name = "NODE")]
+    to: Option<u32>,
+    /// Only say what may be lost.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// A group's replicas that answer and are open, the most complete one last.
+struct Survivors<'s>(Vec<(u32, &'s ReplicaStatus)>);
+
+impl<'s> Survivors<'s> {
+    fn of(sight: &'s Sight, group: u64) -> Self {
+        let of_node = |node: &u32| Some((*node, super::health::replica(sight, *node, group)?));
+        let is_open =
+            |(_, replica): &(u32, &ReplicaStatus)| replica.failure.is_empty() && !replica.voters.is_empty();
+        let mut open: Vec<_> = sight.nodes.keys().filter_map(of_node).filter(is_open).collect();
+        open.sort_by_key(|(_, replica)| (replica.last_term, replica.last_index));
+        Self(open)
+    }
+
+    /// Whether the group goes on by itself. Replicas that are enough but have no leader may be barred from voting: the operator's word counts then.
+    fn is_led(&self) -> bool {
+        self.0.iter().any(|(_, replica)| replica.leader_node.is_some())
+    }
+
+    /// The one on `to`, or the most complete one. No other is taken: that would lose more than is lost.
+    fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
+        let (most, best) = *self
+            .0
+            .last()
+            .with_context(|| format!("no open copy of {what} answers: start a broker that has one"))?;
+        let node = to.unwrap_or(most);
+        let is_as_good = |replica: &ReplicaStatus| {
+            (replica.last_term, replica.last_index) == (best.last_term, best.last_index)
+        };
+        let chosen = self.0.iter().find(|(on, replica)| *on == node && is_as_good(replica));
+        chosen.copied().with_context(|| {
+            format!(
+                "node {node} has no open copy of {what} as complete as that on node {most}: use --to {most}"
+            )
+        })
+    }
+}
+
+/// What a recovery costs one partition.
+struct Loss<'s> {
+    topic: &'s str,
+    partition: &'s PartitionInfo,
+    survivor: anyhow::Result<(u32, &'s ReplicaStatus)>,
+}
+
+impl<'s> Loss<'s> {
+    /// Of the partitions without a leader: all, or one.
+    fn all(sight: &'s Sight, only: Option<u64>, to: Option<u32>) -> Vec<Self> {
+        let mut losses = Vec::new();
+        for topic in &sight.metadata.topics {
+            for partition in
+                topic.partitions.iter().filter(|partition| only.is_none_or(|group| group == partition.group))
+            {
+                let survivors = Survivors::of(sight, partition.group);
+                if !survivors.is_led() {
+                    losses.push(Self { topic: &topic.name, partition, survivor: survivors.choose(to, "it") });
+                }
+            }
+        }
+        losses
+    }
+
+    fn line(&self) -> String {
+        let place = format!("{}/{}", self.topic, self.partition.partition);
+        match &self.survivor {
+            Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
+                "{place}: node {node} has the offsets from {start_offset} up to {end_offset}; what was acknowledged from {} on may be lost\n",
+                self.unsure_from().unwrap_or_default()
+            ),
+            Err(why) => format!("{place}: {why}\n"),
+        }
+    }
+
+    /// What the survivor does not know to be committed, the others may have replaced.
+    fn unsure_from(&self) -> Option<u64> {
+        self.survivor.as_ref().ok().map(|(_, replica)| replica.high_watermark)
+    }
+
+    fn json(&self) -> Value {
+        let (node, end) =
+            self.survivor.as_ref().ok().map(|(node, replica)| (node, replica.end_offset)).unzip();
+        json!({
+            "topic": self.topic, "partition": self.partition.partition, "to": node, "end_offset": end,
+            "may_be_lost_from": self.unsure_from(),
+        })
+    }
+
+    fn request(&self) -> Option<RecoverPartitionRequest> {
+        let ((node, replica), PartitionInfo { partition, change, .. }) =
+            (self.survivor.as_ref().ok()?, self.partition);
+        Some(RecoverPartitionRequest {
+            topic: self.topic.to_owned(),
+            partition: *partition,
+            node: *node,
+            term: replica.term,
+            change: *change,
+        })
+    }
+}
+
+/// Recovers the partition of one group, or all that have no leader.
+///
+/// # Errors
+/// What the cluster says; or that it was not confirmed.
+pub async fn partitions(common: &Common, only: Option<u64>, args: RecoverArgs) -> anyhow::Result<()> {
+    let sight = look_now(common).await?;
+    ensure!(
+        Survivors::of(&sight, 0).is_led(),
+        "the metadata have no leader: start more brokers, or run `raftline cluster recover` first"
+    );
+    let losses = Loss::all(&sight, only, args.to);
+    ensure!(
+        !losses.is_empty(),
+        "nothing is to be recovered where there is a leader: for a lost broker run `raftline cluster replace NODE`"
+    );
+    let requests: Vec<RecoverPartitionRequest> = losses.iter().filter_map(Loss::request).collect();
+    let plan: String = losses.iter().map(Loss::line).collect();
+    ensure!(!requests.is_empty(), "{}", plan.trim_end());
+    let plan = plan + "The other replicas are deleted when their brokers are back, and copied anew.\n";
+    let document =
+        json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
+    if args.dry_run {
+        return tell(common, &document, &plan);
+    }
+    confirm(&plan).await?;
+    // Brokers may have come back, or an election have ended, while the operator was thinking.
+    let again = look_now(common).await?;
+    let is_same =
+        Loss::all(&again, only, args.to).iter().filter_map(Loss::request).eq(requests.iter().cloned());
+    ensure!(is_same, "nothing is recovered: the replicas have changed meanwhile. Run the command again");
+    let admin = common.client().await?.admin();
+    for request in &requests {
+        admin.recover_partition(request).await?;
+    }
+    let until = Instant::now() + LEADERS_WAIT;
+    while Loss::all(&look_now(common).await?, only, args.to).len() > losses.len() - requests.len() {
+        ensure!(
+            Instant::now() < until,
+            "the recovery is decided, and not through yet: `raftline cluster health` says what is wrong"
+        );
+        tokio::time::sleep(POLL).await;
+    }
+    let done = format!(
+        "partitions recovered: {} of {}. Each has one copy until other brokers are back\n",
+        requests.len(),
+        losses.len()
+    );
+    tell(common, &document, &done)
+}
+
+/// Recovers the coordinator group.
+///
+/// # Errors
+/// As [`partitions`].
+pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> {
+    let sight = look_now(common).await?;
+    let is_silent = |broker: &&BrokerInfo| sight.nodes.get(&broker.node).is_none_or(Result::is_err);
+    let lost: Vec<BrokerInfo> = sight.metadata.brokers.iter().filter(is_silent).cloned().collect();
+    let survivors = Survivors::of(&sight, 0);
+    let (node, replica) = survivors.choose(args.to.filter(|_| !survivors.is_led()), "the metadata")?;
+    // One that leads alone may have been stopped halfway through this.
+    if lost.is_empty() || survivors.is_led() && replica.voters.len() > 1 {
+        bail!(
+            "nothing is to be recovered while a majority answers: for a lost broker run `raftline cluster replace NODE`"
+        );
+    }
+    let (nodes, losses): (Vec<u32>, _) =
+        (lost.iter().map(|broker| broker.node).collect(), Loss::all(&sight, None, None));
+    let plan = format!(
+        "The metadata go on with the copy on node {node}: topics, configs and schemas that it has not heard of are lost.\n\
+         The data directories of node {} are given up for good, with all their replicas. Partitions without a leader: {}\n{}",
+        output::nodes(&nodes),
+        losses.len(),
+        losses.iter().map(Loss::line).collect::<String>()
+    );
+    let partitions: Vec<Value> = losses.iter().map(Loss::json).collect();
+    let document = json!({ "to": node, "given_up": nodes, "partitions": partitions, "done": !args.dry_run });
+    if args.dry_run {
+        return tell(common, &document, &plan);
+    }
+    confirm(&plan).await?;
+    common.client().await?.admin().recover_metadata(NodeId(node), &lost).await?;
+    let next = "the metadata are recovered. Next: `raftline partition recover --all`; then start the lost brokers with empty data \
+                directories, --join and no --peer\n";
+    tell(common, &document, next)
+}
+
+/// However long the command has run.
+async fn look_now(common: &Common) -> anyhow::Result<Sight> {
+    let sight = look(&common.client().await?.admin(), Instant::now() + LEADERS_WAIT).await?;
+    formed(&sight.metadata)?;
+    Ok(sight)
+}
+
+async fn confirm(plan: &str) -> anyhow::Result<()> {
+    writeln!(io::stderr(), "{plan}This cannot be undone. To go on, type `{CONFIRMATION}`:")?;
+    let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
+    ensure!(
+        typed.as_deref().map(str::trim) == Some(CONFIRMATION),
+        "nothing is recovered: `{CONFIRMATION}` was not typed"
+    );
+    Ok(())
+}
+
+const CONFIRMATION: &str = "accept data loss";
+const LEADERS_WAIT: Duration = Duration::from_secs(30);
+const POLL: Duration = Duration::from_millis(100);
