@@ -58,6 +58,6 @@ pub use real::RealDisk;
 pub use recover::{Recovery, SegmentFacts};
 pub use scrub::{Scrub, Scrubbed, Suspect};
 pub use sim::SimDisk;
-pub use state::{FloorsFile, GroupState, Lazy, StateError, StateFile, StateTicket};
+pub use state::{FloorsFile, GroupState, Lazy, Replacement, StateError, StateFile, StateTicket};
 pub use sync::{SyncPart, SyncPoint, SyncSet, SyncTicket};
 pub use trim::{LetGo, Outlived};

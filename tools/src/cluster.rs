@@ -7,6 +7,7 @@ mod one;
 mod placing;
 pub mod recovering;
 mod removing;
+mod restoring;
 pub mod shifting;
 pub mod upgrade;
 
@@ -39,7 +40,7 @@ pub fn formed(metadata: &MetadataReply) -> anyhow::Result<()> {
 pub const NOT_FORMED: &str = "the cluster has not formed yet: a majority of the brokers has to be up once";
 
 /// What to look at.
-#[derive(Clone, Copy, Debug, Subcommand)]
+#[derive(Clone, Debug, Subcommand)]
 pub enum ClusterCommand {
     /// The cluster at a glance.
     Status,
@@ -101,6 +102,8 @@ pub enum ClusterCommand {
     },
     /// NOT SAFE: go on with one broker's copy of the metadata, where most brokers are gone for good.
     Recover(recovering::RecoverArgs),
+    /// Make the data directories of a new cluster from a backup of an old one's. Needs no running broker.
+    Restore(restoring::RestoreArgs),
     /// Have so many brokers decide about the cluster's metadata: 3 unless you say otherwise.
     Voters {
         /// An odd number, and no more than there are brokers.
@@ -174,6 +177,7 @@ pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<Exi
         ClusterCommand::Replace { node, no_wait } => removing::replace(common, node, no_wait).await,
         ClusterCommand::Voters { count } => removing::count_voters(common, count).await,
         ClusterCommand::Recover(args) => recovering::metadata(common, args).await,
+        ClusterCommand::Restore(args) => restoring::run(common, &args),
         _ => return ask(common, command).await,
     };
     done.map(|()| ExitCode::SUCCESS)

@@ -126,3 +126,32 @@ fn the_last_of_three_brokers_is_recovered_and_the_others_come_back_empty() {
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2, 3]);
 }
+
+#[test]
+fn a_new_cluster_is_restored_from_directories_of_different_moments() {
+    let mut three = Three::start(2);
+    let id = |three: &Three| three.run(&["cluster", "status"]).1["cluster_id"].clone();
+    let (old_id, folder) = (id(&three), tempfile::tempdir().expect("a folder"));
+    three.write("t", "1\n2\n");
+    three.kill(3);
+    three.write("t", "3\n");
+    three.kill(1);
+    three.kill(2);
+    let [first, second, third] = [1, 2, 3].map(|node| three.data_dir(node).display().to_string());
+    let restore =
+        ["cluster", "restore", &first, &second, &third, "--to", folder.path().to_str().expect("text")];
+    assert!(three.text(&[&restore[..], &["--dry-run"]].concat()).contains("t/1: the offsets from 0"));
+    let said = three.text(&restore);
+    assert!(said.contains("--node-id 3"), "{said}");
+    assert!(three.text(&restore).contains("is there already"));
+    for node in 1..=3 {
+        std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
+        std::fs::rename(folder.path().join(format!("node-{node}")), three.data_dir(node)).expect("moved");
+        three.start_one(node, &[]);
+    }
+    three.until_healthy();
+    assert_ne!(id(&three), old_id);
+    three.kill(1);
+    three.write("t", "4\n");
+    assert_eq!(three.numbers(), [1, 2, 3, 4]);
+}

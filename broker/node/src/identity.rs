@@ -233,6 +233,12 @@ impl Identity {
         Ok(file::read(directory)?.map(|found| found.facts.shards).unwrap_or_default())
     }
 
+    /// Whose a directory is, without claiming it.
+    pub(crate) fn owner(directory: &Path) -> Result<(NodeId, Option<ClusterId>), IdentityError> {
+        let missing = || io_error("find a broker's identity in", directory, io::ErrorKind::NotFound.into());
+        file::read(directory)?.map(|found| (found.facts.node, found.facts.cluster_id)).ok_or_else(missing)
+    }
+
     /// The state files are open: takes note of their generations, and of how much they had on record then, on stable storage
     /// when this returns.
     ///

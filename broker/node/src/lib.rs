@@ -26,6 +26,7 @@ pub mod limits;
 mod log_limit;
 pub mod logging;
 pub mod peer;
+pub mod restore;
 pub mod server;
 mod services;
 pub mod shutdown;

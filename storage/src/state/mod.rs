@@ -36,6 +36,19 @@ pub struct GroupState {
     pub floor: Position,
 }
 
+/// All that a state file is to say that was not read from one.
+#[derive(Clone, Debug, Default)]
+pub struct Replacement {
+    /// No term may be below one in which this node has voted or acknowledged.
+    pub groups: BTreeMap<GroupId, GroupState>,
+    /// See [`StateFile::followed`].
+    pub followed: Index,
+    /// That of the file before.
+    pub generation: u64,
+    /// See [`StateFile::recorded`].
+    pub recorded: u64,
+}
+
 /// Whether hints and floors are worth a write of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lazy {
@@ -88,7 +101,8 @@ pub enum StateError {
     /// old identity.
     #[error(
         "{}: damaged at byte {at}, in a record that was synced: {reason}. It may hold a vote, \
-         so this node must not vote without it: put the file back as it was. If it is lost, \
+         so this node must not vote without it: start it while all other brokers are up, and it is readmitted; or \
+         put the file back as it was. If neither can be done, \
          empty the data directory, and run `raftline cluster replace NODE`",
         file.display()
     )]
@@ -101,7 +115,8 @@ pub enum StateError {
     /// The file is not as long as it was: the votes at its end are gone.
     #[error(
         "{}: the file was shortened, to {bytes} bytes: votes at its end are gone, and this node must not \
-         vote without them: put the file back as it was. If it is lost, \
+         vote without them: start it while all other brokers are up, and it is readmitted; or \
+         put the file back as it was. If neither can be done, \
          empty the data directory, and run `raftline cluster replace NODE`",
         file.display()
     )]
@@ -171,6 +186,10 @@ impl<D: Disk> StateFile<D> {
     /// See [`StateError`].
     pub fn open(disk: D, dir: &Path, shard: u32) -> Result<Self, StateError> {
         let content = journal::read(&disk, dir, shard)?;
+        Self::begin(disk, dir, shard, content)
+    }
+
+    fn begin(disk: D, dir: &Path, shard: u32, content: journal::Content) -> Result<Self, StateError> {
         let failed = |source| StateError::Io { file: journal::path(dir), source };
         if content.recovery.created {
             disk.create_dir_all(dir).map_err(failed)?;
@@ -202,6 +221,32 @@ impl<D: Disk> StateFile<D> {
             last_vital,
             recovery,
         })
+    }
+
+    /// Puts a file with this content in the place of whatever is there, durably. A floor that the file `floors` still tells is kept.
+    ///
+    /// # Errors
+    /// As the disk says.
+    pub fn replace(disk: D, dir: &Path, shard: u32, replacement: Replacement) -> Result<(), StateError> {
+        let Replacement { mut groups, followed, generation, recorded } = replacement;
+        let found =
+            floors::read(&disk, dir).map_err(|source| StateError::Io { file: dir.to_path_buf(), source })?;
+        let mut stale = BTreeSet::new();
+        for (group, floor) in found.floors {
+            match groups.get_mut(&group) {
+                Some(state) => state.floor = state.floor.max(floor),
+                None => drop(stale.insert(group)),
+            }
+        }
+        let generation = found.journal.map_or(generation, |(last, _)| last.max(generation));
+        let recovery = StateRecovery { created: true, ..StateRecovery::default() };
+        Self::begin(
+            disk,
+            dir,
+            shard,
+            journal::Content { groups, stale, followed, recovery, generation, recorded },
+        )
+        .map(drop)
     }
 
     /// The file is written anew from so many records on, if they are four times as many as there are groups: for worlds that

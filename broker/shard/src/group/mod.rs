@@ -15,6 +15,7 @@ pub(crate) mod status;
 pub(crate) mod tail;
 
 use crate::config::ShardConfig;
+use crate::limits::RECOVERY_TERMS;
 use crate::pacer::Pacer;
 use crate::peers::Peers;
 use crate::types::{DiskSpace, Effect, FailureCause, LogConfig, OpenedGroup, ReplicaDescription, ShardAlarm};
@@ -173,7 +174,8 @@ impl Group {
         let changes = partition.changes.as_deref();
         group.left = changes.filter(|changes| changes.former.contains(&node)).map(|changes| changes.settled);
         // Any new replica begins in the present epoch.
-        group.left = group.left.max(partition.recovery().map(|recovery| recovery.term));
+        group.left =
+            group.left.or(changes.map(|changes| changes.settled).filter(|term| term.0 >= RECOVERY_TERMS / 2));
         group.place(partition, preferred);
         group
     }

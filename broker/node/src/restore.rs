@@ -1,0 +1,294 @@
+//! A new cluster from copies of an old one's data directories (docs/decisions/0026).
+//!
+//! The copies may be of different moments, and some may be missing, so their votes mean nothing. Of each group the most complete log is taken, and
+//! every replica gets that. The copies are only read.
+
+use crate::identity::{Identity, IdentityError};
+use bytes::Bytes;
+use raftline_proto::entry::{EntryBody, EntryInfo};
+use raftline_proto::ids::{
+    ClusterId, EntryId, GroupId, HardState, Incarnation, Index, Membership, NodeId, Offset, Position, Term,
+};
+use raftline_proto::metadata::{PartitionRecord, ReplicaChanges};
+use raftline_shard::coordinator::apply::apply;
+use raftline_shard::coordinator::recovery::unused_producer_id;
+use raftline_shard::coordinator::snapshots;
+use raftline_shard::image::{MetadataImage, TopicImage};
+use raftline_shard::limits::FEATURE_LEVEL_MAX;
+use raftline_storage::{Disk, GroupState, Log, LogOptions, RealDisk, Replacement, StateFile};
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// What a restore would make.
+pub struct Restore {
+    /// The old cluster's name, which the new one keeps.
+    pub cluster_name: String,
+    /// The brokers of the new cluster, each with its number of shards.
+    pub nodes: BTreeMap<NodeId, u32>,
+    /// By topic and index.
+    pub partitions: Vec<RestoredPartition>,
+    image: MetadataImage,
+}
+
+/// What becomes of one partition.
+pub struct RestoredPartition {
+    /// `TOPIC/PARTITION`.
+    pub name: String,
+    /// Where its replicas are to be.
+    pub record: PartitionRecord,
+    /// `None` if no directory has a log of it that can be read: it begins empty.
+    pub source: Option<BestLog>,
+}
+
+/// The most complete copy of a group's log.
+pub struct BestLog {
+    pub node: NodeId,
+    pub offsets: Range<Offset>,
+    /// Whether it ends before its time: it is damaged, or was copied while it was written.
+    pub is_cut: bool,
+    last: EntryId,
+    end: Position,
+    files: Vec<PathBuf>,
+}
+
+/// Why there is no new cluster.
+#[derive(Debug, thiserror::Error)]
+pub enum RestoreError {
+    /// A directory is no broker's, or cannot be made one.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The directories do not belong together.
+    #[error("{} is of another cluster than those before it, or of the same node as one: name one copy of each broker", .0.display())]
+    Misfit(PathBuf),
+    /// Nothing says which logs are which partitions.
+    #[error(
+        "no directory has a copy of the metadata that can be read: `raftline log verify DIR` says what is wrong"
+    )]
+    NoMetadata,
+    /// Nothing is ever written over.
+    #[error("{} is there already: remove it, or restore to another place", .0.display())]
+    Exists(PathBuf),
+    /// The disk failed, or is full.
+    #[error("{} could not be written: {error}. Remove what was made, and restore again", directory.display())]
+    Io { directory: PathBuf, error: io::Error },
+}
+
+/// One of the directories.
+struct Backup<'p> {
+    directory: &'p Path,
+    states: BTreeMap<GroupId, GroupState>,
+}
+
+impl Restore {
+    /// Reads every log of the copies.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    pub fn plan<D: Disk>(disk: &D, directories: &[PathBuf]) -> Result<Self, RestoreError> {
+        let (mut nodes, mut backups, mut cluster) = (BTreeMap::new(), BTreeMap::new(), None);
+        for directory in directories {
+            let (node, id) = Identity::owner(directory)?;
+            let shards = u32::try_from(Identity::promised(directory)?.len().max(1)).unwrap_or(1);
+            if *cluster.get_or_insert(id) != id || nodes.insert(node, shards).is_some() {
+                return Err(RestoreError::Misfit(directory.clone()));
+            }
+            let states = (0..shards)
+                .flat_map(|shard| StateFile::inspect(disk, &directory.join(format!("shard-{shard}")), shard));
+            backups.insert(node, Backup { directory, states: states.flatten().collect() });
+        }
+        let old = best_log(disk, &backups, GroupId::COORDINATOR).and_then(|(log, _)| read_image(&log));
+        let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
+            return Err(RestoreError::NoMetadata);
+        };
+        // The brokers register anew.
+        let mut image = MetadataImage {
+            cluster: Some((ClusterId(rand::random()), cluster_name.clone())),
+            feature_level: FEATURE_LEVEL_MAX,
+            next_group: old.next_group,
+            next_producer: unused_producer_id(&old),
+            schemas: old.schemas.clone(),
+            ..MetadataImage::default()
+        };
+        let mut partitions = Vec::new();
+        let mut topics: Vec<TopicImage> = old.topics.iter().map(|topic| TopicImage::clone(topic)).collect();
+        topics.sort_by(|left, right| left.name.cmp(&right.name));
+        for mut topic in topics {
+            for (index, record) in topic.partitions.iter_mut().enumerate() {
+                let source = best_log(disk, &backups, record.group).map(|(_, best)| best);
+                *record = placed(record, &nodes, source.as_ref());
+                partitions.push(RestoredPartition {
+                    name: format!("{}/{index}", topic.name),
+                    record: record.clone(),
+                    source,
+                });
+            }
+            image.topics.insert(Arc::new(topic));
+        }
+        Ok(Self { cluster_name, nodes, partitions, image })
+    }
+
+    /// Where [`Restore::write`] puts a broker's data directory.
+    #[must_use]
+    pub fn data_dir(to: &Path, node: NodeId) -> PathBuf {
+        to.join(format!("node-{node}"))
+    }
+
+    /// Makes the data directories, durably. One that is not whole has another name.
+    ///
+    /// # Errors
+    /// See [`RestoreError`].
+    pub fn write(&self, to: &Path) -> Result<(), RestoreError> {
+        let names =
+            |node: &NodeId| [Self::data_dir(to, *node), Self::data_dir(to, *node).with_extension("partial")];
+        if let Some(taken) = self.nodes.keys().flat_map(names).find(|name| name.exists()) {
+            return Err(RestoreError::Exists(taken));
+        }
+        for (node, shards) in &self.nodes {
+            let [directory, partial] = names(node);
+            let identity = Identity::claim(&partial, *node, &self.cluster_name, Incarnation(rand::random()))?;
+            identity.configure_members(self.nodes.keys().copied().collect())?;
+            self.image.cluster.iter().try_for_each(|(id, _)| identity.learn_cluster(*id))?;
+            identity.learn_feature_level(self.image.feature_level)?;
+            let written = self.write_groups(&partial, *node, *shards).and_then(|()| {
+                rustix::fs::syncfs(File::open(to)?)?;
+                std::fs::rename(&partial, &directory)?;
+                File::open(to)?.sync_all()
+            });
+            written.map_err(|error| RestoreError::Io { directory: partial, error })?;
+        }
+        Ok(())
+    }
+
+    fn write_groups(&self, directory: &Path, node: NodeId, shards: u32) -> io::Result<()> {
+        let disk = RealDisk::new(directory)?;
+        let options = LogOptions { segment_bytes: u64::MAX, segment_ms: i64::MAX };
+        let open = |group, floor| {
+            Log::open(disk.clone(), &log_dir(directory, group), group, options, floor)
+                .map_err(io::Error::other)
+        };
+        // As if all before the snapshot had been let go.
+        let mut metadata = open(GroupId::COORDINATOR, Position::ZERO)?;
+        metadata.reset(EntryId::new(Term(1), Index(1)), Offset::ZERO, None).map_err(io::Error::other)?;
+        let snapshot = snapshots::parts(&self.image).into_iter().map(EntryBody::Snapshot);
+        let mut states = BTreeMap::from([(GroupId::COORDINATOR, commit(metadata, Term(1), snapshot)?)]);
+        for RestoredPartition { record, source, .. } in
+            self.partitions.iter().filter(|it| it.record.replicas.contains(&node))
+        {
+            let (Some(source), Some(changes)) = (source, &record.changes) else { continue };
+            let dir = log_dir(directory, record.group);
+            std::fs::create_dir_all(&dir)?;
+            for file in &source.files {
+                // Not with its permissions: a backup may be read-only.
+                io::copy(
+                    &mut File::open(file)?,
+                    &mut File::create(dir.join(file.file_name().unwrap_or_default()))?,
+                )?;
+            }
+            let members = EntryBody::Membership(Membership {
+                wish: changes.wish,
+                ..Membership::of_voters(record.replicas.clone())
+            });
+            states.insert(record.group, commit(open(record.group, source.end)?, changes.settled, [members])?);
+        }
+        (0..shards).try_for_each(|shard| {
+            let groups =
+                states.extract_if(.., |group, _| group.0 % u64::from(shards) == u64::from(shard)).collect();
+            let replacement = Replacement { groups, ..Replacement::default() };
+            StateFile::replace(disk.clone(), &directory.join(format!("shard-{shard}")), shard, replacement)
+                .map_err(io::Error::other)
+        })
+    }
+}
+
+/// Appends entries that every replica gets, and gives the state of a replica that knows them to be committed.
+fn commit(
+    mut log: Log<RealDisk>,
+    term: Term,
+    bodies: impl IntoIterator<Item = EntryBody>,
+) -> io::Result<GroupState> {
+    for body in bodies {
+        let entry =
+            EntryInfo::new(log.group(), EntryId::new(term, log.last().index.next()), log.next_offset(), body);
+        log.append(entry.header, [entry.body.encode_payload().unwrap_or_default().into(), Bytes::new()]);
+        log.write().map_err(io::Error::other)?;
+    }
+    if let Some(ticket) = log.begin_sync() {
+        ticket.run()?;
+        log.durable_through(ticket.through());
+    }
+    let hard_state = HardState { term, ..HardState::default() };
+    Ok(GroupState { hard_state, commit_hint: log.last().index, floor: log.durable_position() })
+}
+
+/// The partition on the brokers that there are: where it was, and on others for those that are missing.
+fn placed(old: &PartitionRecord, nodes: &BTreeMap<NodeId, u32>, source: Option<&BestLog>) -> PartitionRecord {
+    let mut replicas: Vec<NodeId> = old.wanted().chain(old.awaited()).collect();
+    let count = replicas.len();
+    let others: Vec<NodeId> = nodes.keys().copied().filter(|node| !replicas.contains(node)).collect();
+    replicas.retain(|node| nodes.contains_key(node));
+    replicas.extend(others);
+    replicas.truncate(count);
+    let changes = source.map(|source| ReplicaChanges {
+        first: old.first().to_vec(),
+        settled: source.last.term.next(),
+        wish: 1,
+        ..ReplicaChanges::default()
+    });
+    PartitionRecord { group: old.group, replicas, changes: changes.map(Box::new) }
+}
+
+fn best_log<D: Disk>(
+    disk: &D,
+    backups: &BTreeMap<NodeId, Backup<'_>>,
+    group: GroupId,
+) -> Option<(Log<D>, BestLog)> {
+    let read = |(node, backup): (&NodeId, &Backup<'_>)| {
+        let log =
+            Log::inspect(disk.clone(), &log_dir(backup.directory, group), group, Position::ZERO).ok()?;
+        let (last, end) = (log.last(), log.durable_position());
+        let files = log
+            .recovery()
+            .segments
+            .iter()
+            .filter(|segment| segment.live)
+            .map(|segment| segment.file.clone())
+            .collect();
+        let is_cut = backup.states.get(&group).map_or(log.recovery().torn, |state| state.floor > end);
+        let best =
+            BestLog { node: *node, offsets: log.start().1..log.next_offset(), is_cut, last, end, files };
+        (last != EntryId::ZERO).then_some((log, best))
+    };
+    backups.iter().filter_map(read).max_by_key(|(_, best)| (best.last, !best.is_cut))
+}
+
+/// What all of a coordinator's log says.
+fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
+    let (mut image, mut parts) = (MetadataImage::default(), Vec::new());
+    for entry in log.replay(Index::ZERO) {
+        let (header, payload) = entry.ok()?;
+        match EntryInfo::decode(header, &payload).ok()?.body {
+            // What cannot apply, brokers have passed over, too.
+            EntryBody::Metadata(records) => {
+                records.iter().for_each(|record| apply(&mut image, record).unwrap_or_default())
+            }
+            EntryBody::Snapshot(part) => {
+                parts.truncate(part.part as usize);
+                let is_whole = part.is_last && parts.len() == part.part as usize;
+                parts.push(part);
+                if is_whole {
+                    image = snapshots::restored(&image, &parts).ok()?;
+                }
+            }
+            _ => {}
+        }
+    }
+    Some(image)
+}
+
+fn log_dir(directory: &Path, group: GroupId) -> PathBuf {
+    directory.join("groups").join(group.to_string())
+}

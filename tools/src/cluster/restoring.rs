@@ -1,0 +1,68 @@
+//! `raftline cluster restore`: the way back from a backup.
+
+use super::removing::tell;
+use crate::cli::Common;
+use crate::log::disk::ReadOnlyDisk;
+use clap::Args;
+use raftline_broker::restore::{BestLog, Restore, RestoredPartition};
+use serde_json::{Value, json};
+use std::path::PathBuf;
+
+/// From where, and where to.
+#[derive(Clone, Debug, Args)]
+pub struct RestoreArgs {
+    /// Copies of the old cluster's data directories, one for each broker of the new one. They are only read.
+    #[arg(required = true, value_name = "DIR")]
+    copies: Vec<PathBuf>,
+    /// Where the new data directories are made, as node-1, node-2 and so on.
+    #[arg(long, value_name = "DIR", required_unless_present = "dry_run")]
+    to: Option<PathBuf>,
+    /// Only say what each partition would hold.
+    #[arg(long)]
+    dry_run: bool,
+}
+
+pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
+    let restore = Restore::plan(&ReadOnlyDisk, &args.copies)?;
+    let mut lines: Vec<String> = restore.partitions.iter().map(line).collect();
+    match args.to.as_ref().filter(|_| !args.dry_run).map(std::path::absolute).transpose()? {
+        None => lines.push("nothing is written: this was a dry run".to_owned()),
+        Some(to) => {
+            restore.write(&to)?;
+            lines.push("The new cluster has another id. Start its brokers, with --adopt-copy once where a directory was moved to another disk:".to_owned());
+            let peers: Vec<String> =
+                restore.nodes.keys().map(|node| format!("--peer {node}=HOST:PORT")).collect();
+            let (name, peers) = (&restore.cluster_name, peers.join(" "));
+            lines.extend(restore.nodes.iter().map(|(node, shards)| {
+                let directory = Restore::data_dir(&to, *node);
+                format!(
+                    "  raftlined --node-id {node} --cluster {name} --shards {shards} --data-dir {} {peers}",
+                    directory.display()
+                )
+            }));
+        }
+    }
+    let partitions: Vec<Value> = restore.partitions.iter().map(document).collect();
+    tell(common, &json!({ "partitions": partitions, "done": !args.dry_run }), &lines.join("\n"))
+}
+
+fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> String {
+    let Some(BestLog { node, offsets, is_cut, .. }) = source else {
+        return format!("{name}: EMPTY, since no directory has a log of it that can be read");
+    };
+    let cut =
+        if *is_cut { "; CUT THERE, since the copy is damaged or was made while it was written" } else { "" };
+    format!(
+        "{name}: the offsets from {} up to {}, from node {node}; replicas: {}{cut}",
+        offsets.start,
+        offsets.end,
+        record.replicas.len()
+    )
+}
+
+fn document(RestoredPartition { name, record, source }: &RestoredPartition) -> Value {
+    let source = source.as_ref().map(|BestLog { node, offsets, is_cut, .. }| {
+        json!({ "node": node.0, "start_offset": offsets.start.0, "end_offset": offsets.end.0, "cut": is_cut })
+    });
+    json!({ "partition": name, "replication": record.replicas.len(), "source": source })
+}
