@@ -1272,6 +1272,20 @@ pub struct RecoverCoordinator {
     #[prost(btree_map = "uint32, fixed64", tag = "1")]
     pub lost: ::prost::alloc::collections::BTreeMap<u32, u64>,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadTermsRequest {
+    #[prost(string, tag = "1")]
+    pub cluster_name: ::prost::alloc::string::String,
+    /// The metadata have to be known through this entry.
+    #[prost(uint64, tag = "2")]
+    pub applied: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ReadTermsReply {
+    /// By group.
+    #[prost(btree_map = "uint64, uint64", tag = "1")]
+    pub terms: ::prost::alloc::collections::BTreeMap<u64, u64>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum RefusedReason {
@@ -2054,6 +2068,28 @@ pub mod forwarding_client {
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadEnds"));
             self.inner.unary(req, path, codec).await
         }
+        /// The terms of all replicas here, for a broker that has lost its own. UNAVAILABLE while one is not known. Since feature level 7.
+        pub async fn read_terms(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadTermsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReadTermsReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.peer.v1.Forwarding/ReadTerms",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadTerms"));
+            self.inner.unary(req, path, codec).await
+        }
         /// What a broker has to know that is about to join the cluster. FAILED_PRECONDITION: it cannot yet. Since feature level 6.
         pub async fn describe_members(
             &mut self,
@@ -2139,6 +2175,11 @@ pub mod forwarding_server {
             &self,
             request: tonic::Request<super::ReadEndsRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadEndsReply>, tonic::Status>;
+        /// The terms of all replicas here, for a broker that has lost its own. UNAVAILABLE while one is not known. Since feature level 7.
+        async fn read_terms(
+            &self,
+            request: tonic::Request<super::ReadTermsRequest>,
+        ) -> std::result::Result<tonic::Response<super::ReadTermsReply>, tonic::Status>;
         /// What a broker has to know that is about to join the cluster. FAILED_PRECONDITION: it cannot yet. Since feature level 6.
         async fn describe_members(
             &self,
@@ -2440,6 +2481,51 @@ pub mod forwarding_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ReadEndsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.peer.v1.Forwarding/ReadTerms" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadTermsSvc<T: Forwarding>(pub Arc<T>);
+                    impl<
+                        T: Forwarding,
+                    > tonic::server::UnaryService<super::ReadTermsRequest>
+                    for ReadTermsSvc<T> {
+                        type Response = super::ReadTermsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadTermsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Forwarding>::read_terms(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadTermsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -4,7 +4,7 @@ mod common;
 
 use common::three::{PATIENCE, Three};
 use std::io::{BufRead, BufReader};
-use std::time::Instant;
+use tokio::time::Instant;
 
 #[test]
 fn a_lost_data_directory_is_replaced_by_one_command() {
@@ -72,6 +72,17 @@ fn a_cordoned_broker_gets_no_new_replicas() {
     assert_eq!(three.run(&["partition", "move", "u/0", "--replicas", "1,2"]).0, Some(0));
 }
 
+/// Waits until each replica of t/0 knows so many records to be committed.
+fn until_all_hold(three: &Three, records: u64) {
+    let holds = |replica: &serde_json::Value| replica["high_watermark"] == records;
+    until_said("true", || {
+        three.run(&["partition", "describe", "t/0"]).1["replicas"]
+            .as_array()
+            .is_some_and(|all| all.iter().all(holds))
+            .to_string()
+    });
+}
+
 /// Asks until the answer has these words.
 fn until_said(words: &str, ask: impl Fn() -> String) -> String {
     let until = Instant::now() + PATIENCE;
@@ -90,13 +101,7 @@ fn the_last_of_three_brokers_is_recovered_and_the_others_come_back_empty() {
     three.write("t", "1\n2\n");
     assert!(three.text(&["cluster", "recover"]).contains("while a majority answers"));
     assert!(three.text(&["partition", "recover", "t/0"]).contains("where there is a leader"));
-    let has_both = |replica: &serde_json::Value| replica["high_watermark"] == 2;
-    until_said("true", || {
-        three.run(&["partition", "describe", "t/0"]).1["replicas"]
-            .as_array()
-            .is_some_and(|all| all.iter().all(has_both))
-            .to_string()
-    });
+    until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
     until_said("t/0: node 1 has the offsets from 0 up to 2", || {
@@ -154,4 +159,52 @@ fn a_new_cluster_is_restored_from_directories_of_different_moments() {
     three.kill(1);
     three.write("t", "4\n");
     assert_eq!(three.numbers(), [1, 2, 3, 4]);
+}
+
+/// Turns a byte of a file in a data directory.
+fn flip(three: &Three, node: usize, file: &str, at: impl Fn(&[u8]) -> Option<usize>) {
+    let path = three.data_dir(node).join(file);
+    let mut bytes = std::fs::read(&path).expect("readable");
+    let at = at(&bytes).expect("a place");
+    bytes[at] ^= 0x40;
+    std::fs::write(path, bytes).expect("written");
+}
+
+#[test]
+fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
+    let mut three = Three::start(3);
+    three.write("t", "1\n");
+    for (node, file, says) in
+        [(1, "shard-0/state", "readmitted"), (2, "groups/0/0000000000000001.segment", "replica repaired")]
+    {
+        three.kill(node);
+        flip(&three, node, file, |_| Some(80));
+        three.start_one(node, &[]);
+        until_said(says, || three.log(node));
+        three.until_healthy();
+        // Answered when all brokers have applied it.
+        assert_eq!(three.run(&["topic", "create", &format!("after-{node}")]).0, Some(0));
+    }
+    three.kill(3);
+    three.write("t", "2\n");
+    assert_eq!(three.run(&["topic", "delete", "after-1"]).0, Some(0), "both vote again");
+    assert_eq!(three.numbers(), [1, 2]);
+}
+
+#[test]
+fn replicas_that_are_all_damaged_at_different_places_repair_each_other() {
+    let mut three = Three::start(1);
+    (7_000_000..7_000_012).for_each(|number| three.write("t", &format!("{number}\n")));
+    until_all_hold(&three, 12);
+    (1..=3).for_each(|node| three.kill(node));
+    for node in 1..=3 {
+        let record = (7_000_000 + 3 * node).to_string();
+        flip(&three, node, "groups/1/0000000000000001.segment", |bytes| {
+            bytes.windows(7).position(|it| it == record.as_bytes())
+        });
+        three.start_one(node, &[]);
+    }
+    three.until_healthy();
+    assert!(three.numbers().into_iter().eq(7_000_000..7_000_012));
+    assert!((1..=3).all(|node| three.log(node).contains("replica repaired")));
 }

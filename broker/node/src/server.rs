@@ -33,6 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 mod joining;
 mod listeners;
+mod readmitting;
 mod serving;
 
 pub use listeners::{ADDRESS_FILE, HTTP_ADDRESS_FILE, KAFKA_ADDRESS_FILE};
@@ -122,13 +123,19 @@ pub async fn serve_behind(
         joins = joining::learn_members(&config, &identity, &peers) => joins?,
         () = asked.in_order.cancelled() => return Ok(()),
     };
+    let disk =
+        RealDisk::new(&config.data_dir).map_err(|error| io("look at the data directory's disk", error))?;
+    tokio::select! {
+        readmitted = readmitting::readmit(&config, &identity, &peers, &disk) => readmitted?,
+        () = asked.in_order.cancelled() => return Ok(()),
+    }
     // Whoever reads it finds this process's address or none.
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     remove_addresses(&config);
 
     let own = Own { identity: &identity, boot, clock, joins };
     let clock_note = ClockNote::read(&config.data_dir);
-    let mut engine = start_engine(&config, own, &clock_note, &peers)?;
+    let mut engine = start_engine(&config, own, &clock_note, &peers, disk)?;
     // Before anybody hears of this node.
     let noted = identity.note_shards(engine.generations().to_vec(), engine.recorded());
     let is_right = noted.is_ok();
@@ -161,9 +168,8 @@ fn start_engine(
     Own { identity, boot, clock, .. }: Own<'_>,
     clock_note: &ClockNote,
     peers: &Peers,
+    disk: RealDisk,
 ) -> Result<Engine, ServeError> {
-    let disk =
-        RealDisk::new(&config.data_dir).map_err(|error| io("look at the data directory's disk", error))?;
     if disk.kernel_is_too_old() {
         tracing::info!(
             "files are synced one by one, which costs more with many active partitions: before Linux 5.8 a sync of the \

@@ -5,13 +5,14 @@ use crate::limits::ENDS_MAX;
 use crate::peer::{coordinate, forwarding, group_requests};
 use crate::services::broker::Broker;
 use raftline_machines::consumer_groups::types::{GroupError, ListGroups};
-use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::peer::forwarding_server::Forwarding;
 use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{
     ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply, DescribeMembersRequest,
     ListConsumerGroupsReply, ListConsumerGroupsRequest, MetadataPart, ReadEndsReply, ReadEndsRequest,
-    ReadMetadataRequest, TransferLeadershipReply, TransferLeadershipRequest,
+    ReadMetadataRequest, ReadTermsReply, ReadTermsRequest, TransferLeadershipReply,
+    TransferLeadershipRequest,
 };
 use raftline_shard::coordinator::{levels, snapshots};
 use raftline_shard::limits::MOVES_LEVEL;
@@ -87,6 +88,22 @@ impl Forwarding for ForwardingService {
         let ends = self.0.ends_here(groups.into_iter().map(GroupId)).await;
         let ends = ends.into_iter().map(|(group, end)| End { group: group.0, high_watermark: end.0 });
         Ok(Response::new(ReadEndsReply { ends: ends.collect() }))
+    }
+
+    async fn read_terms(
+        &self,
+        request: Request<ReadTermsRequest>,
+    ) -> Result<Response<ReadTermsReply>, Status> {
+        let ReadTermsRequest { cluster_name, applied } = request.into_inner();
+        self.check(&cluster_name)?;
+        let terms = self
+            .0
+            .terms_here(Index(applied))
+            .await
+            .ok_or_else(|| Status::unavailable("not all its replicas are open yet"))?;
+        Ok(Response::new(ReadTermsReply {
+            terms: terms.into_iter().map(|(group, term)| (group.0, term.0)).collect(),
+        }))
     }
 
     async fn describe_members(

@@ -9,7 +9,7 @@ use raftline_machines::consumer_groups::types::{
 };
 use raftline_proto::api::ListConsumerGroupsRequest;
 use raftline_proto::api::broker_client::BrokerClient;
-use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
+use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::peer as pb;
@@ -184,6 +184,13 @@ impl OtherBroker {
         let request = pb::ReadEndsRequest { cluster_name: self.cluster_name, groups };
         let reply = client(self.channel).read_ends(timed(request)).await?.into_inner();
         Ok(reply.ends.into_iter().map(|end| (GroupId(end.group), Offset(end.high_watermark))).collect())
+    }
+
+    /// The terms of its replicas, by metadata that are at least that far.
+    pub(crate) async fn read_terms(self, applied: Index) -> Result<Vec<(GroupId, Term)>, Status> {
+        let request = pb::ReadTermsRequest { cluster_name: self.cluster_name, applied: applied.0 };
+        let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
+        Ok(reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect())
     }
 
     /// Asks it for what this node has to know that is about to join.

@@ -3,7 +3,7 @@
 use super::broker::Broker;
 use crate::engine::payload::OutReply;
 use crate::engine::view::NodeView;
-use raftline_proto::ids::{GroupId, NodeId, Offset};
+use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::types::{Event, ReplicaDescription};
 use std::collections::BTreeSet;
@@ -39,6 +39,25 @@ impl Broker {
             Ok(_) => ReplicaReport::Stuck,
             Err(_) => ReplicaReport::Busy,
         }
+    }
+
+    /// The term of each replica here, by metadata that are at least that far; `None` while one is not known.
+    pub(crate) async fn terms_here(&self, applied: Index) -> Option<Vec<(GroupId, Term)>> {
+        let (image, own) =
+            (Some(self.view.image()).filter(|image| image.applied >= applied)?, self.identity.node());
+        let here = image
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|partition| partition.replicas.contains(&own));
+        let groups: Vec<GroupId> =
+            here.map(|partition| partition.group).chain([GroupId::COORDINATOR]).collect();
+        let mut terms = Vec::new();
+        for group in groups {
+            let ReplicaReport::Open(found) = self.replica(group).await else { return None };
+            terms.push((group, found.term));
+        }
+        Some(terms)
     }
 
     /// How far partitions are committed, as far as their replicas here know; without those that have none here, or none that is open.

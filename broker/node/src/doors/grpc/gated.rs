@@ -167,7 +167,7 @@ const METHODS: [(&str, Work); 38] = [
 ];
 
 /// The methods of `peer.proto`.
-const METHODS_OF_BROKERS: [(&str, Work); 9] = [
+const METHODS_OF_BROKERS: [(&str, Work); 10] = [
     ("Bulk", Work::Alter),
     ("Control", Work::Alter),
     ("Coordinate", Work::Alter),
@@ -176,6 +176,7 @@ const METHODS_OF_BROKERS: [(&str, Work); 9] = [
     ("TransferLeadership", Work::Alter),
     ("ReadMetadata", Work::Describe),
     ("ReadEnds", Work::Describe),
+    ("ReadTerms", Work::Describe),
     ("DescribeMembers", Work::Describe),
 ];
 

@@ -232,6 +232,8 @@ impl<D: Disk> Executor<D> {
     pub(super) fn completed(&self, reply: Reply) -> OutReply {
         match reply {
             Reply::Described(Some(mut description)) => {
+                // The shard knows none of a log that is not open.
+                description.term = description.term.max(self.state.get(description.group).hard_state.term);
                 for follower in &mut description.followers {
                     follower.bytes_behind =
                         self.log(description.group).map_or(0, |log| log.bytes_after(follower.matched));
