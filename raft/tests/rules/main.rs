@@ -6,9 +6,11 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod changing;
 mod confirming;
 mod receivers;
 mod returning;
 mod roles;
 mod tested;
+mod wandering;
 mod wishes;

@@ -10,6 +10,7 @@ mod bounding;
 mod campaign;
 mod compacting;
 mod coordinating;
+mod crowding;
 mod deleting;
 mod failing;
 mod fetching;

@@ -1,0 +1,135 @@
+//! Many clients of one group, and many groups on one node.
+
+use crate::weather::Random;
+use crate::world::{End, N1, N2, N3, World};
+use raftline_proto::ids::{GroupId, NodeId, Offset};
+use raftline_raft::types::Role;
+use raftline_shard::types::{Event, FetchError};
+use std::time::Duration;
+
+/// Ten clients write or read at once, each at a node of its own choice, and the leader is killed now and then.
+#[test]
+fn ten_clients_of_random_nodes_read_their_own_writes() {
+    let (mut world, group) = World::with_topic();
+    let mut random = Random::new(1);
+    // For each client: how many writes it has read back, and the offset of the one that it has not.
+    let mut clients: [(u32, Option<Offset>); 10] = [(0, None); 10];
+    for round in 1..=300_u32 {
+        let mut asked = Vec::new();
+        for (producer, (sequence, unread)) in (1_u64..).zip(clients) {
+            let (node, text) = (random.pick(&[N1, N2, N3]), format!("{producer}-{sequence}"));
+            let request = match unread {
+                None => world.send_with(node, group, &text, (producer, 0, sequence)),
+                Some(offset) => world.fetch_from(node, group, offset.0, 0, Duration::ZERO),
+            };
+            asked.push((request, text));
+        }
+        for ((sequence, unread), (request, text)) in clients.iter_mut().zip(asked) {
+            if unread.is_none() {
+                *unread = world.produced(request).ok().map(|produced| produced.base_offset);
+                continue;
+            }
+            match world.fetched(request) {
+                Ok((texts, _)) => {
+                    assert_eq!(texts.first(), Some(&text), "round {round}");
+                    (*sequence, *unread) = (*sequence + 1, None);
+                }
+                Err(why) => assert!(!matches!(why, FetchError::OffsetOutOfRange { .. }), "{text}: {why:?}"),
+            }
+        }
+        if round.is_multiple_of(50) {
+            let leader = world.leader(group);
+            world.end(leader, End::Killed);
+            world.leader(group);
+            world.start(leader);
+        }
+    }
+    assert!(clients.iter().all(|(read, _)| *read >= 10), "{clients:?}");
+    world.assert_no_alarms();
+}
+
+#[test]
+fn a_fetch_that_may_not_wait_is_answered_at_once() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "a").expect("acknowledged");
+    let leader = world.leader(group);
+    let began = world.now;
+    for (from, texts) in [(0, vec!["a".to_owned()]), (1, Vec::new())] {
+        let fetch = world.fetch_from(leader, group, from, 10_000, Duration::ZERO);
+        assert_eq!(world.fetched(fetch), Ok((texts, Offset(1))));
+    }
+    assert_eq!(world.now, began);
+}
+
+#[test]
+fn a_thousand_groups_outlive_what_happens_to_whole_nodes() {
+    drain_kill_and_isolate(1);
+}
+
+#[test]
+fn ten_thousand_groups_outlive_what_happens_to_whole_nodes() {
+    drain_kill_and_isolate(10);
+}
+
+/// Every group takes a record after each event, and has all of them in the end.
+fn drain_kill_and_isolate(thousands: u32) {
+    let mut world = World::registered();
+    let mut groups: Vec<GroupId> = Vec::new();
+    for topic in 0..thousands {
+        let name = format!("t{topic}");
+        world.create_topic(&name, 1000);
+        groups.extend((0..1000).map(|partition| world.group(&name, partition)));
+    }
+    write_to_all(&mut world, &groups, 0);
+
+    assert!(leads_any(&world, N1));
+    world.node(N1).submit(Event::Drain);
+    world.until("both shards drained", |world| (world.drained == 2).then_some(()));
+    assert!(!leads_any(&world, N1));
+    world.end(N1, End::Killed);
+    write_to_all(&mut world, &groups, 1);
+    world.start(N1);
+    world.run_for(Duration::from_secs(3));
+
+    world.end(N2, End::Killed);
+    write_to_all(&mut world, &groups, 2);
+    world.start(N2);
+    world.run_for(Duration::from_secs(3));
+
+    world.isolate(N3);
+    world.run_for(Duration::from_secs(3));
+    write_to_all(&mut world, &groups, 3);
+    world.heal();
+    for group in groups {
+        let texts: Vec<String> = world.converged(group).into_iter().map(|(_, text)| text).collect();
+        assert_eq!(texts, ["0", "1", "2", "3"], "{group:?}");
+    }
+    world.assert_no_alarms();
+}
+
+fn leads_any(world: &World, node: NodeId) -> bool {
+    let process = world.nodes[&node].process.as_ref().expect("runs");
+    process.leaders.values().any(|(role, _)| *role == Role::Leader)
+}
+
+/// Writes as an idempotent producer, which tries again where leadership has moved meanwhile.
+fn write_to_all(world: &mut World, groups: &[GroupId], sequence: u32) {
+    let mut left = groups.to_vec();
+    for _ in 0..10 {
+        let mut asked = Vec::new();
+        for group in std::mem::take(&mut left) {
+            let leader = world.leader(group);
+            asked.push((group, world.send_with(leader, group, &sequence.to_string(), (1, 0, sequence))));
+        }
+        for (group, request) in asked {
+            if world.produced(request).is_err() {
+                left.push(group);
+            }
+        }
+        if left.is_empty() {
+            return;
+        }
+        world.run_for(Duration::from_millis(500));
+    }
+    panic!("{} groups do not take record {sequence}", left.len());
+}

@@ -1,0 +1,95 @@
+//! What a leader confirms and refuses while its group's members change.
+
+use crate::tested::{A, Tested, membership};
+use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
+use raftline_raft::Pursuit;
+use raftline_raft::types::{AppendResult, Input, Message, Output, ProposeError, Round};
+
+const NEWCOMER: NodeId = NodeId(4);
+
+/// A leader of three in term 1 whose first entry is committed.
+fn leader() -> Tested {
+    let mut tested = Tested::fresh();
+    tested.win();
+    commit_all(&mut tested);
+    tested
+}
+
+fn commit_all(tested: &mut Tested) {
+    let last = tested.raft.last().index;
+    tested.synced();
+    tested.matched(A, 1, last.get());
+    assert_eq!(tested.raft.commit(), last);
+}
+
+fn change(tested: &mut Tested, target: Membership) -> Result<EntryId, ProposeError> {
+    tested.raft.propose(tested.now, 100, Some(target), &mut Vec::new())
+}
+
+/// Begins a round that the leader cannot confirm alone, and sends it.
+fn ask(tested: &mut Tested) -> Round {
+    let mut outputs = Vec::new();
+    let round = tested.raft.confirm(&mut outputs).unwrap();
+    outputs.extend(tested.tell(Input::Tick));
+    assert!(!outputs.contains(&Output::Confirmed { through: round }), "{outputs:?}");
+    round
+}
+
+/// Whether the round is confirmed by the answer of a follower that holds only the first entry.
+fn confirms(tested: &mut Tested, from: NodeId, round: Round) -> bool {
+    let held = Index(1);
+    let result = AppendResult::Matched { durable: held, received: held, commit: held, joining: false };
+    let outputs = tested.hear(from, Message::AppendReply { term: Term(1), result, round });
+    outputs.contains(&Output::Confirmed { through: round })
+}
+
+#[test]
+fn a_read_needs_both_majorities_while_voters_change() {
+    for (first, second) in [(A, NEWCOMER), (NEWCOMER, A)] {
+        let mut tested = leader();
+        change(&mut tested, Membership::of_voters(vec![NodeId(1), NEWCOMER, NodeId(5)])).unwrap();
+        let round = ask(&mut tested);
+        assert!(!confirms(&mut tested, first, round), "node {first} makes only one majority");
+        assert!(confirms(&mut tested, second, round));
+    }
+}
+
+#[test]
+fn reads_are_confirmed_while_three_voters_become_one() {
+    let mut tested = leader();
+    let before = ask(&mut tested);
+    change(&mut tested, membership(1)).unwrap();
+    assert!(confirms(&mut tested, A, before));
+    // The answer that commits the joint entry was sent before this question. Nobody is left to answer it afterwards.
+    let during = ask(&mut tested);
+    let mut outputs = tested.synced();
+    outputs.extend(tested.matched(A, 1, 2));
+    outputs.extend(tested.synced());
+    assert_eq!(tested.raft.settled_membership(), Some(&membership(1)));
+    assert!(outputs.contains(&Output::Confirmed { through: during }), "the read waits on: {outputs:?}");
+}
+
+#[test]
+fn voters_do_not_change_while_another_change_is_uncommitted() {
+    let mut tested = leader();
+    change(&mut tested, Membership { learners: vec![NEWCOMER], ..membership(3) }).unwrap();
+    assert_eq!(change(&mut tested, membership(4)), Err(ProposeError::ChangeUnderWay));
+    commit_all(&mut tested);
+    change(&mut tested, membership(4)).unwrap();
+}
+
+#[test]
+fn a_node_that_does_not_run_stays_a_learner_until_it_has_caught_up() {
+    let pursue = |tested: &mut Tested| tested.raft.pursue(tested.now, &membership(4), &mut Vec::new());
+    let mut tested = leader();
+    tested.tell(Input::PeerDown { node: NEWCOMER });
+    for _ in 0..3 {
+        assert_eq!(pursue(&mut tested), Pursuit::UnderWay);
+        commit_all(&mut tested);
+        assert_eq!(*tested.raft.membership(), Membership { learners: vec![NEWCOMER], ..membership(3) });
+    }
+    tested.tell(Input::PeerUp { node: NEWCOMER });
+    tested.matched(NEWCOMER, 1, 2);
+    assert_eq!(pursue(&mut tested), Pursuit::UnderWay);
+    assert!(tested.raft.membership().is_voter(NEWCOMER));
+}
