@@ -24,6 +24,7 @@ import traceback
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 TARGET = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
 BROKERS = 3
+CLI = os.environ.get("RAFTLINE", TARGET / "debug/raftline")
 
 
 def wait_for(what, condition, seconds=30):
@@ -44,10 +45,11 @@ def plain_environment():
 
 
 class Cluster:
-    """Three brokers. `kill` and `stop` take a broker's number, from 1. With `http`, each has that listener, too. In the
+    """`size` brokers. `kill` and `stop` take a broker's number, from 1. With `http`, each has that listener, too. In the
     value of a flag, `{broker}` stands for its number."""
 
-    def __init__(self, http=False, **flags):
+    def __init__(self, http=False, size=BROKERS, **flags):
+        self.size = size
         self.directory = pathlib.Path(tempfile.mkdtemp(prefix="raftline-clients-"))
         given = pathlib.Path(os.environ.get("RAFTLINED", TARGET / "debug/raftlined"))
         # A copy: it stays the same binary, whatever is built meanwhile.
@@ -66,8 +68,8 @@ class Cluster:
         self.deaths = []
         self.twins = []
         kinds = 3 if http else 2
-        ports = self._free_ports(kinds * BROKERS)
-        self.grpc, self.kafka, self.http = (ports[first : first + BROKERS] for first in (0, BROKERS, 2 * BROKERS))
+        ports = self._free_ports(kinds * size)
+        self.grpc, self.kafka, self.http = (ports[first : first + size] for first in (0, size, 2 * size))
         atexit.register(self.close)
         for signum in (signal.SIGTERM, signal.SIGHUP):
             signal.signal(signum, lambda *_: sys.exit(1))
@@ -99,6 +101,9 @@ class Cluster:
     def registries(self):
         return [f"http://127.0.0.1:{port}" for port in self.http]
 
+    def data_dir(self, broker):
+        return self.directory / f"broker-{broker}"
+
     def log(self, broker):
         return self.directory / f"broker-{broker}.log"
 
@@ -115,7 +120,7 @@ class Cluster:
             self.binary,
             f"--node-id={broker}",
             "--cluster=clients",
-            f"--data-dir={self.directory / f'broker-{broker}'}",
+            f"--data-dir={self.data_dir(broker)}",
             f"--grpc=127.0.0.1:{self.grpc[broker - 1]}",
             f"--kafka=127.0.0.1:{self.kafka[broker - 1]}",
             "--shards=1",
@@ -129,11 +134,11 @@ class Cluster:
             )
 
     def start_all(self):
-        for broker in range(1, BROKERS + 1):
+        for broker in range(1, self.size + 1):
             self.start(broker)
         self.wait_until_ready()
 
-    def wait_until_ready(self, brokers=BROKERS):
+    def wait_until_ready(self, brokers=None):
         """Waits until every running broker tells of that many, and all partitions have leaders."""
 
         def ready():
@@ -144,7 +149,7 @@ class Cluster:
                     found, topics = self.metadata(broker)
                 except OSError:
                     return False
-                if len(found) < brokers or any(leader < 0 for leaders in topics.values() for leader in leaders):
+                if len(found) < (brokers or self.size) or any(-1 in leaders for leaders in topics.values()):
                     return False
             return True
 
@@ -179,6 +184,26 @@ class Cluster:
         self.processes = {}
         if not os.environ.get("KEEP"):
             shutil.rmtree(self.directory, ignore_errors=True)
+
+    def cli(self, line):
+        brokers = ",".join(f"127.0.0.1:{self.grpc[broker - 1]}" for broker in self.processes)
+        command = [CLI, "--brokers", brokers, *line.split()]
+        caught = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
+        return subprocess.run(command, env=plain_environment(), timeout=180, **caught)
+
+    def do(self, line):
+        done = self.cli(line)
+        print(f"        $ raftline {line}", *done.stdout.splitlines()[-2:], sep="\n        ", flush=True)
+        assert done.returncode == 0, done.stdout
+
+    def is_healthy(self):
+        return self.cli("cluster health").returncode == 0
+
+    def wait_until_healthy(self, seconds=90):
+        try:
+            wait_for("health", self.is_healthy, seconds)
+        except AssertionError as error:
+            raise AssertionError(self.cli("cluster health").stdout) from error
 
     # The least of Kafka's protocol that is needed to know what to do.
 
@@ -283,9 +308,9 @@ class Cluster:
         wait_for(f"a new leader of {topic}/{partition}", lambda: self.leader(topic, partition) not in (-1, dead))
 
     def create(self, topic, partitions=1, **configs):
-        """Makes a topic with three replicas; in a config's name `_` stands for a dot."""
+        """Makes a topic with a replica on each broker; in a config's name `_` stands for a dot."""
 
-        body = struct.pack(">i", 1) + text(topic) + struct.pack(">ihii", partitions, BROKERS, 0, len(configs))
+        body = struct.pack(">i", 1) + text(topic) + struct.pack(">ihii", partitions, self.size, 0, len(configs))
         for name, value in configs.items():
             body += text(name.replace("_", ".")) + text(str(value))
         answer = self.ask(self.any_broker(), 19, 2, body + struct.pack(">ib", 10_000, 0))
@@ -302,14 +327,14 @@ class Cluster:
 
     def warned_of_transactions(self, client):
         """Whether a broker's log says that this client, by its id, wanted a transaction."""
-        text = "".join(self.log(broker).read_text(errors="replace") for broker in range(1, BROKERS + 1))
+        text = "".join(self.log(broker).read_text(errors="replace") for broker in range(1, self.size + 1))
         lines = [line for line in text.splitlines() if "produce without transactional.id" in line]
         return any(f'client="{client}"' in line and " WARN " in line for line in lines)
 
     def complaints(self):
         """What the brokers' logs have that no well-behaved client should cause."""
         found = list(self.deaths)
-        for broker in range(1, BROKERS + 1):
+        for broker in range(1, self.size + 1):
             for line in self.log(broker).read_text(errors="replace").splitlines():
                 if re.search(r"panicked| ERROR |Kafka connection closed", line):
                     found.append(f"broker {broker}: {line}")
@@ -325,11 +350,11 @@ class Reader:
     """Takes an answer apart."""
 
     def __init__(self, rest):
-        self.rest = rest
+        self.rest = memoryview(rest)
 
     def take(self, count):
         taken, self.rest = self.rest[:count], self.rest[count:]
-        return taken
+        return bytes(taken)
 
     def i16(self):
         return struct.unpack(">h", self.take(2))[0]
@@ -363,18 +388,19 @@ class StandardError:
 
 
 class Cases:
-    """Runs cases and counts them. Arguments of the script choose cases by a part of their names.
+    """Runs cases and counts them. Arguments of the script, or `chosen`, choose cases by a part of their names.
 
     What the client writes to standard error while a case runs fails it, if `warning` is found in a line and the
     case's own `expected` is not.
     """
 
-    def __init__(self, warning=None):
+    def __init__(self, warning=None, chosen=None):
+        self.chosen = sys.argv[1:] if chosen is None else chosen
         self.passed = self.failed = self.skipped = 0
         self.warning = warning
 
     def run(self, name, case, *args, expected=None, **options):
-        if len(sys.argv) > 1 and not any(part in name for part in sys.argv[1:]):
+        if self.chosen and not any(part in name for part in self.chosen):
             return
         began = time.monotonic()
         said = StandardError()
@@ -421,6 +447,9 @@ class Cases:
             self.passed += 1
             print("ok      the brokers have nothing to complain of")
         cluster.close()
+        self.end()
+
+    def end(self):
         if self.skipped:
             print(f"{self.skipped} skipped")
         print(f"{self.passed} passed, {self.failed} failed", flush=True)

@@ -470,6 +470,7 @@ impl<D: Disk> Executor<D> {
             Effect::LeaderChanged { group, term, leader, role } => {
                 outside.leader_changed(group, term, leader, role);
             }
+            Effect::FirstCommit { group, term } => outside.first_commit(group, term),
             Effect::Closed { group, reason } => outside.replica_closed(group, &reason),
             Effect::InSync { group, term, nodes } => outside.in_sync(group, term, nodes),
             Effect::Behind { group, nodes } => outside.behind(group, nodes),

@@ -380,6 +380,10 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         self.links.view.set_leader(group, GroupLeader { term, leader, role });
     }
 
+    fn first_commit(&mut self, group: GroupId, term: Term) {
+        tracing::debug!(partition = self.links.view.place_of(group), %term, "first commit as leader");
+    }
+
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm) {
         let partition = self.links.view.place_of(group);
         tracing::error!(partition, "alarm: {alarm}");

@@ -168,7 +168,14 @@ impl Group {
                 turn.effects.push(Effect::Replicate { group, to, from, up_to, bytes_max, message });
             }
             Output::Send { to, message } => turn.effects.push(Effect::Send { group, to, message }),
-            Output::Committed { through } => return OutputNews::Committed(through),
+            Output::Committed { through } => {
+                if let (Some(term), Stage::Open(raft)) = (self.leading, &self.stage)
+                    && raft.id_at(self.tail.applied()).is_some_and(|before| before.term < term)
+                {
+                    turn.effects.push(Effect::FirstCommit { group, term });
+                }
+                return OutputNews::Committed(through);
+            }
             Output::Received { through } => return OutputNews::Received(through),
             Output::Confirmed { through } => return OutputNews::Confirmed(through),
             Output::RoleChanged { role, term, leader } => {

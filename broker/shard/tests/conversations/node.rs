@@ -459,7 +459,10 @@ impl Node {
                 process.leaders.insert(group, (role, leader));
             }
             // For clients and operators.
-            Effect::Closed { .. } | Effect::InSync { .. } | Effect::Behind { .. } => {}
+            Effect::Closed { .. }
+            | Effect::InSync { .. }
+            | Effect::FirstCommit { .. }
+            | Effect::Behind { .. } => {}
             Effect::Report(report) => out.reports.push(*report),
             Effect::Alarm { group, alarm } => out.alarms.push((group, alarm)),
             Effect::Drained => out.drained += 1,

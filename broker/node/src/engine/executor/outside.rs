@@ -60,6 +60,9 @@ pub trait Outside<D: Disk> {
     /// What this node knows of a group's leader changed.
     fn leader_changed(&mut self, group: GroupId, term: Term, leader: Option<NodeId>, role: Role);
 
+    /// This node has committed its first entry as the leader of a term. For people.
+    fn first_commit(&mut self, _group: GroupId, _term: Term) {}
+
     /// Something that cannot happen did: for the operator.
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm);
 

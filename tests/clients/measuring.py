@@ -1,0 +1,104 @@
+"""What the measuring scripts share: options, figures against their bars, and what the kernel and the logs say of a broker."""
+
+import argparse
+import contextlib
+import datetime
+import math
+import os
+import re
+
+from harness import Cluster
+
+MIB, GIB = 1 << 20, 1 << 30
+TICKS = os.sysconf("SC_CLK_TCK")
+# Flags for a log line whenever a group opens or changes its role.
+ROLES_LOGGED = {"log-level": "info,raftline_broker::engine::shard_thread=debug"}
+
+
+def parse_options(description, **options):
+    """Each option is given as (default, meaning)."""
+    parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("cases", nargs="*", help="parts of the names of the cases to run [default: all]")
+    for name, (default, meaning) in options.items():
+        flag = "--" + name.replace("_", "-")
+        parser.add_argument(flag, type=type(default), default=default, help=f"{meaning} [default: {default}]")
+    return parser.parse_args()
+
+
+@contextlib.contextmanager
+def own_cluster(kind=Cluster, **flags):
+    """A cluster for one case, which fails if a broker complains."""
+    with contextlib.closing(kind(**flags)) as cluster:
+        yield cluster
+        complaints = cluster.complaints()
+        assert not complaints, "\n".join(complaints[:10])
+
+
+def say(line):
+    print(f"        {line}", flush=True)
+
+
+def judge(what, figure, bar, unit):
+    line = f"{what}: {figure:.2f} {unit}, and {bar:g} {unit} are allowed"
+    say(line)
+    assert figure <= bar, line
+
+
+def percentile(values, percent):
+    """By the nearest rank."""
+    return sorted(values)[math.ceil(len(values) * percent / 100) - 1]
+
+
+def spread(seconds):
+    ranks = {"p50": 50, "p99": 99, "max": 100}
+    return ", ".join(f"{name} {percentile(seconds, percent) * 1000:.1f} ms" for name, percent in ranks.items())
+
+
+def stroke(value, most, width=30):
+    """One row of a plot."""
+    return ("#" * round(width * value / (most or 1))).ljust(width)
+
+
+def first_logged(cluster, brokers, pattern, since):
+    """For each text that the pattern's group matches, the wall clock of the first such line in these brokers' logs."""
+    found = {}
+    for broker in brokers:
+        for line in cluster.log(broker).read_text(errors="replace").splitlines():
+            if match := re.search(pattern, line):
+                at = datetime.datetime.fromisoformat(line.split()[0].replace("Z", "+00:00")).timestamp()
+                if at >= since:
+                    found[match[1]] = min(at, found.get(match[1], at))
+    return found
+
+
+class Process:
+    def __init__(self, pid):
+        self.pid = pid
+
+    def cpu_seconds(self):
+        """In its own code, and in the kernel."""
+        with open(f"/proc/{self.pid}/stat") as stat:
+            fields = stat.read().rsplit(")", 1)[1].split()
+        return int(fields[11]) / TICKS, int(fields[12]) / TICKS
+
+    def private_bytes(self):
+        """Without what is mapped of files, which the kernel takes back as it likes."""
+        return self._field("status", "RssAnon") << 10
+
+    def resident_bytes(self):
+        return self._field("status", "VmRSS") << 10
+
+    def disk_read_bytes(self):
+        """What came from the disk and not from the page cache, also through mappings."""
+        return self._field("io", "read_bytes")
+
+    def descriptors(self):
+        return len(os.listdir(f"/proc/{self.pid}/fd"))
+
+    def mappings(self):
+        with open(f"/proc/{self.pid}/maps") as maps:
+            return len(maps.readlines())
+
+    def _field(self, file, name):
+        with open(f"/proc/{self.pid}/{file}") as lines:
+            return next(int(line.split()[1]) for line in lines if line.startswith(name))
