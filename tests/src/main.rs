@@ -18,6 +18,7 @@ use raftline_tests::mutations::judge::{self, Choice};
 use raftline_tests::sim::campaign::{self, OnBad, Summary};
 use raftline_tests::sim::plan::{Fault, Plan};
 use raftline_tests::sim::run::{self, Outcome, Story, Verdict};
+use raftline_tests::sim::shrink::shrink;
 use raftline_tests::versions;
 
 /// Raftline's proof.
@@ -91,6 +92,9 @@ struct Sim {
     /// The first of them.
     #[arg(long, default_value_t = 0)]
     start: u64,
+    /// With --seed: first leave out the faults, clients and nodes that it fails without.
+    #[arg(long, requires = "seed")]
+    shrink: bool,
     /// Pass over seeds whose runs lack this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
@@ -180,7 +184,8 @@ const DEFAULT_SEEDS: u64 = 1000;
 fn main() -> ExitCode {
     match Cli::parse().command {
         Command::Sim(sim) => match sim.seed {
-            Some(seed) => story(seed, sim.lines),
+            Some(seed) if sim.shrink => story(shrunk(seed), sim.lines),
+            Some(seed) => story(Plan::draw(seed), sim.lines),
             None => many(&sim),
         },
         Command::Idle(args) => idle_cost(&args),
@@ -263,9 +268,23 @@ fn exit_code(done: anyhow::Result<()>) -> ExitCode {
     }
 }
 
-fn story(seed: u64, lines: usize) -> ExitCode {
+/// The least plan that breaks the same property as the seed.
+fn shrunk(seed: u64) -> Plan {
+    let broken = |plan: &Plan| match campaign::run_guarded(plan.clone()).verdict {
+        Verdict::Bad(violation) => Some(violation.check),
+        Verdict::Good | Verdict::Void => None,
+    };
+    let plan = Plan::draw(seed);
+    let Some(property) = broken(&plan) else { return plan };
+    let least = shrink(plan, |plan| broken(plan) == Some(property));
+    println!("{least:#?}");
+    least
+}
+
+fn story(plan: Plan, lines: usize) -> ExitCode {
+    let seed = plan.seed;
     name_seed_on_panic(seed);
-    let outcome = run::run(seed, Story::Lines(lines));
+    let outcome = run::run_plan(plan, Story::Lines(lines));
     println!("   seconds  node group what           detail");
     for line in &outcome.lines {
         println!("{line}");

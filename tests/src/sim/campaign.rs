@@ -5,6 +5,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use super::marks::{Mark, Marks};
+use super::plan::{Fault, Plan};
 use super::run::{self, Outcome, Story, Verdict};
 use super::trace::mix;
 use super::world::Counts;
@@ -28,6 +29,8 @@ pub struct Summary {
     pub facts: u64,
     /// Virtual time.
     pub elapsed: Duration,
+    /// Of that, in runs where bytes rot and replicas move or brokers join.
+    pub elapsed_moving_rotten: Duration,
     /// The longest that a cluster took to become whole.
     pub recovery_max: Duration,
     /// The seed that took it.
@@ -48,6 +51,10 @@ impl Summary {
         self.events += outcome.events;
         self.facts += outcome.facts;
         self.elapsed += outcome.elapsed;
+        let plan = Plan::draw(outcome.seed);
+        if plan.has(Fault::Rot) && (plan.upkeep.moving.is_some() || plan.founders < plan.nodes) {
+            self.elapsed_moving_rotten += outcome.elapsed;
+        }
         if outcome.recovery > self.recovery_max {
             (self.recovery_max, self.slowest) = (outcome.recovery, outcome.seed);
         }
@@ -130,6 +137,11 @@ impl fmt::Display for Summary {
             self.recovery_max.as_secs_f64(),
             self.slowest
         )?;
+        writeln!(
+            formatter,
+            "with changes of membership and rot together: {} virtual seconds",
+            self.elapsed_moving_rotten.as_secs()
+        )?;
         writeln!(formatter, "trace hash of all: {:016x}", self.hash)?;
         write!(formatter, "marks:\n{}", self.marks)
     }
@@ -159,7 +171,7 @@ pub fn campaign(
         for _ in 0..threads.max(1) {
             scope.spawn(|| {
                 while let Some(seed) = next() {
-                    let outcome = run_guarded(seed);
+                    let outcome = run_guarded(Plan::draw(seed));
                     let mut summary = summary.lock().expect("no holder of this lock panics");
                     summary.add(&outcome);
                     progress(&outcome, &summary);
@@ -173,10 +185,11 @@ pub fn campaign(
     summary.into_inner().expect("no holder of this lock panics")
 }
 
-/// Runs a seed; a panic of the code under test is a broken property like any other.
+/// Runs a plan; a panic of the code under test is a broken property like any other.
 #[must_use]
-pub fn run_guarded(seed: u64) -> Outcome {
-    match std::panic::catch_unwind(|| run::run(seed, Story::Hash)) {
+pub fn run_guarded(plan: Plan) -> Outcome {
+    let seed = plan.seed;
+    match std::panic::catch_unwind(|| run::run_plan(plan, Story::Hash)) {
         Ok(outcome) => outcome,
         Err(panic) => {
             let text = panic

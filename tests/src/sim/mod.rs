@@ -21,5 +21,6 @@ pub mod node;
 pub mod plan;
 pub mod random;
 pub mod run;
+pub mod shrink;
 pub mod trace;
 pub mod world;

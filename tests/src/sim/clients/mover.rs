@@ -15,14 +15,16 @@ pub struct Mover {
     topics: Vec<u32>,
     /// Mean pause between two of his wishes.
     pause: Duration,
+    /// So many replicas at least.
+    replicas_min: usize,
     leader: Option<NodeId>,
     next_tag: u64,
 }
 
 impl Mover {
     #[must_use]
-    pub fn new(topics: Vec<u32>, pause: Duration) -> Self {
-        Self { topics, pause, leader: None, next_tag: 0 }
+    pub fn new(topics: Vec<u32>, pause: Duration, replicas_min: usize) -> Self {
+        Self { topics, pause, replicas_min, leader: None, next_tag: 0 }
     }
 
     pub(super) fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
@@ -35,7 +37,8 @@ impl Mover {
         let mut replicas = around.nodes.to_vec();
         around.rng.shuffle(&mut replicas);
         // None: he has changed his mind.
-        replicas.truncate(around.rng.index_through(replicas.len().min(4)));
+        let count = around.rng.index_through(replicas.len().min(4));
+        replicas.truncate(if count == 0 { 0 } else { count.max(self.replicas_min) });
         let command =
             CoordinatorCommand::PlacePartition { name: format!("topic-{}", topic + 1), index, replicas };
         let to = around.node_or_any(self.leader);

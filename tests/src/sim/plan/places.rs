@@ -54,6 +54,12 @@ impl Plan {
         let scale = self.timings.election_max;
         self.upkeep.moving = Some(rng.span(scale * 2, scale * 30));
         // Who is to hold what else is decided once there.
-        self.faults.retain(|(fault, _)| !matches!(fault, Fault::Rot | Fault::WrongDisk));
+        self.faults.retain(|(fault, _)| *fault != Fault::WrongDisk);
+    }
+
+    /// With fewer replicas, a damaged one is no minority.
+    #[must_use]
+    pub fn replicas_min(&self) -> usize {
+        if self.has(Fault::Rot) { 3 } else { 1 }
     }
 }

@@ -95,7 +95,9 @@ impl World {
                 self.trace(Place::at(to, group), "arrive", u64::from(from.0), || {
                     format!("from n{from} {message:?}")
                 });
-                let payload = (!entries.is_empty()).then(|| Payload::Entries(entries.concat().into()));
+                let mut bytes = entries.concat();
+                self.garbles(&mut bytes);
+                let payload = (!bytes.is_empty()).then(|| Payload::Entries(bytes.into()));
                 self.deliver(to, self.shard_of(group), Event::Side { from, group, message, payload });
             }
             PeerBody::Raft { message, entries } => {
@@ -107,6 +109,10 @@ impl World {
                 );
                 let mut bytes = BytesMut::new();
                 entries.iter().for_each(|part| bytes.extend_from_slice(part));
+                if self.garbles(&mut bytes) {
+                    assert!(decode_run(&bytes.freeze()).is_err(), "a flipped bit passes for an entry");
+                    return;
+                }
                 let bytes = bytes.freeze();
                 let entries = match decode_run(&bytes) {
                     Ok(entries) => entries,
@@ -122,6 +128,15 @@ impl World {
                 self.deliver(to, shard, Event::Peer { from, group, message, entries, payload });
             }
         }
+    }
+
+    /// Where messages are lost, as many have a bit of their entries flipped. Says whether this one has.
+    fn garbles(&mut self, entries: &mut [u8]) -> bool {
+        let does = !entries.is_empty() && self.calm_since.is_none() && self.rng.hit(self.plan.network.loss);
+        if does {
+            entries[self.rng.index_through(entries.len() - 1)] ^= 1 << self.rng.between(0, 7);
+        }
+        does
     }
 
     /// A process started: it dials everybody, and everybody who still holds a connection to its predecessor finds

@@ -232,7 +232,11 @@ impl World {
             self.add_client(Client::Replacer(Replacer::default()));
         }
         if let Some(pause) = self.plan.upkeep.moving {
-            self.add_client(Client::Mover(Mover::new(self.plan.topics.clone(), pause)));
+            self.add_client(Client::Mover(Mover::new(
+                self.plan.topics.clone(),
+                pause,
+                self.plan.replicas_min(),
+            )));
         }
     }
 
