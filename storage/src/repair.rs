@@ -33,6 +33,8 @@ pub struct Repair<D: Disk> {
     at: u64,
     /// So much of the hole may stay empty: the headers of segments that are lost.
     headers_bytes: u64,
+    /// Files without a sound header whose entries the hole takes.
+    superseded: Vec<PathBuf>,
     /// What follows the hole in the file stays, up to here.
     kept_up_to: u64,
 }
@@ -108,6 +110,11 @@ impl<D: Disk> Repair<D> {
                 }
                 (None, _) => return Ok(None),
             };
+        let lost = next
+            .filter(|_| headers_bytes > 0)
+            .into_iter()
+            .flat_map(|next| header.sequence + 1..next.sequence);
+        let superseded = lost.map(|sequence| path.with_file_name(file_name(sequence))).collect();
         let (path, lacks) = (path.to_path_buf(), EntryRange { previous, last });
         Ok(Some(Self {
             disk,
@@ -117,6 +124,7 @@ impl<D: Disk> Repair<D> {
             hole: end..hole_end,
             at: end,
             headers_bytes,
+            superseded,
             kept_up_to,
         }))
     }
@@ -141,6 +149,8 @@ impl<D: Disk> Repair<D> {
         let file = self.disk.open(&aside).map_err(failed)?;
         file.write_at(&[IoSlice::new(entries)], self.at).map_err(failed)?;
         if last == self.lacks.last {
+            // One that was damaged only in the page cache would cut the log after a power cut. What stays goes when the log is opened.
+            self.superseded.iter().for_each(|lost| drop(self.disk.remove(lost)));
             return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Whole);
         }
         (self.lacks.previous, self.at) = (last, self.at + entries.len() as u64);

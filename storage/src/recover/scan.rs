@@ -323,7 +323,7 @@ impl Expected {
 }
 
 /// Cuts a segment's view so that `from` and all after it are gone. `from` is one of its entries or the next, and not
-/// within a gap.
+/// within a gap. `InvalidData` if an entry on the way there is damaged.
 pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index) -> io::Result<()> {
     assert!(segment.base_index() <= from && from <= segment.up_to, "entry {from} is not in this segment");
     if from == segment.up_to {
@@ -332,32 +332,26 @@ pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index
     let mut index = segment.index.clone();
     let point = index.truncate(from);
     let mut at = point.map_or(segment.header.entries_at(), |point| point.at);
-    let mut next_offset = point.map_or(segment.header.base_offset, |point| point.offset);
-    let mut next_index = point.map_or(segment.base_index(), |point| point.index);
+    let next_offset = point.map_or(segment.header.base_offset, |point| point.offset);
+    let next_index = point.map_or(segment.base_index(), |point| point.index);
     let mut reader = Reader::new(file, segment.end);
-    while next_index < from {
-        let head = reader.bytes(at, entry::HEADER_BYTES as u64)?.unwrap_or(&[]);
-        let header = EntryHeader::decode(head).map_err(io::Error::other)?;
-        let payload_at = at + entry::HEADER_BYTES as u64;
-        let payload = reader.bytes(payload_at, u64::from(header.payload_bytes))?.unwrap_or(&[]);
-        if header.id.index != next_index || header.base_offset != next_offset {
-            let found = Damage::Index { expected: next_index, found: header.id.index };
-            return Err(io::Error::other(found));
-        }
-        let gap = gap_in(&header, payload).map_err(io::Error::other)?;
-        index.note(&header, at, batch_time_max(header.kind, [payload, &[]]));
-        at += header.entry_bytes();
-        next_offset = header.next_offset();
-        next_index = gap.map_or(next_index.next(), |gap| gap.up_to());
+    let previous = EntryId::new(segment.header.previous.term, Index(next_index.0 - 1));
+    let mut expected = Expected::after(segment.header.group, previous, next_offset);
+    let damaged = |damage| io::Error::new(io::ErrorKind::InvalidData, damage);
+    while expected.index < from {
+        let frame = next_entry(&mut reader, at, &expected)?.map_err(damaged)?;
+        index.note(&frame.header, at, batch_time_max(frame.header.kind, [frame.payload(), &[]]));
+        at += frame.header.entry_bytes();
+        expected.advance(&frame);
     }
-    if next_index != from {
-        return Err(io::Error::other(Damage::Index { expected: from, found: next_index }));
+    if expected.index != from {
+        return Err(io::Error::other(Damage::Index { expected: from, found: expected.index }));
     }
     segment.dirty.time = segment.dirty.time.filter(|(index, _)| *index < from);
     segment.index = index;
     segment.up_to = from;
     segment.end = at;
-    segment.next_offset = next_offset;
+    segment.next_offset = expected.offset;
     Ok(())
 }
 

@@ -1,7 +1,7 @@
 //! Holes in a log are filled with another replica's entries, and with nothing else.
 
 use crate::common::{GROUP, contents, dir, fill, fresh, open, random, segment_files, sync};
-use raftline_proto::ids::{EntryId, EntryRange, Position};
+use raftline_proto::ids::{EntryId, EntryRange, Index, Position};
 use raftline_storage::repair::{Patched, Repair, discard, salvage};
 use raftline_storage::sim::Rot;
 use raftline_storage::{Disk, Log, SimDisk};
@@ -86,4 +86,11 @@ fn a_discarded_log_opens_empty_under_its_old_floor() {
     let (disk, floor, _) = flipped(1000);
     discard(&disk, &dir(), GROUP, floor).unwrap();
     assert_eq!(open(&disk.durable(), 3000, floor).unwrap().last(), EntryId::ZERO);
+}
+
+#[test]
+fn a_truncation_does_not_go_by_a_damaged_count_of_records() {
+    let (disk, mut log) = replica(1, 100);
+    assert!(disk.rot(&segment_files(&disk)[0], Rot::Flip { at: 64 + 32, bit: 3 }).unwrap());
+    assert_eq!(log.truncate(Index(2)).unwrap_err().source.kind(), std::io::ErrorKind::InvalidData);
 }

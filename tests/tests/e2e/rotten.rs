@@ -79,8 +79,8 @@ impl Story {
     /// The replica is closed by name and rebuilt, and then makes a majority with one other. The rest of its broker goes on.
     async fn ends_well(mut self) {
         let damaged = self.leader;
-        wait_for("a new copy", async || self.cluster.log(damaged).contains("copied anew from").then_some(()))
-            .await;
+        let heals = |log: String| log.contains("replica repaired") || log.contains("copied anew from");
+        wait_for("a repair or a new copy", async || heals(self.cluster.log(damaged)).then_some(())).await;
         wait_for("the new copy to vote", async || {
             let status = self.client.admin().node_status(damaged).await.ok()?;
             let replica = status.replicas.into_iter().find(|replica| replica.group == self.group.0)?;

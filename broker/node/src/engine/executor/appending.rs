@@ -158,7 +158,13 @@ impl<D: Disk> Executor<D> {
             // The log holds what raft has given up, so the two disagree: the replica has to stay closed.
             Err(AppendError { last, source }) => {
                 let reason = format!("the log could not be cut and ends at entry {last}: {source}");
-                self.fail(group, FailureCause::Other, reason, outside, answers);
+                let cause = match source.kind() {
+                    io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound => {
+                        FailureCause::Damage
+                    }
+                    _ => FailureCause::Other,
+                };
+                self.fail(group, cause, reason, outside, answers);
             }
         }
     }

@@ -180,7 +180,8 @@ impl<D: Disk> Executor<D> {
                 }
                 answers.push(Event::CompactionFailed { group });
                 match error {
-                    CompactionError::Corrupt { .. } => {
+                    CompactionError::Corrupt { ref file, .. } => {
+                        self.set_damaged(group).suspect = Some(file.clone());
                         self.fail(group, FailureCause::Damage, error.to_string(), outside, answers)
                     }
                     CompactionError::Cancelled => {}
