@@ -368,6 +368,7 @@ impl Admin {
         let mut backoff = Backoff::new(&self.cluster.config);
         let mut last_failure = "nobody was found to ask".to_owned();
         let mut hint = None;
+        let mut was_refused = false;
         let mut silent: Option<String> = None;
         if let Whom::Leader { topic, .. } = whom {
             self.cluster.note_interest(topic);
@@ -386,6 +387,8 @@ impl Admin {
                     )
                     .await
                     {
+                        // It had only what was left of the time: the last refusal says more.
+                        Err(_) if was_refused => {}
                         Err(_) => last_failure = format!("no answer from {address}"),
                         Ok(None) => {
                             last_failure = format!("no answer from {address}");
@@ -403,7 +406,7 @@ impl Admin {
                             if !is_retriable(refusal.code) {
                                 return Err(refusal.into());
                             }
-                            last_failure = refusal.message;
+                            (last_failure, was_refused) = (refusal.message, true);
                         }
                     }
                 }
