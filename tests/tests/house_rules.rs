@@ -69,7 +69,7 @@ const HOUSES: [House; 3] = [
             "shutdown",
         ],
         // `gate` is a name for a part of `services`, for those outside.
-        above: &["lib", "main", "server", "greeting", "gate"],
+        above: &["lib", "main", "server", "restore", "greeting", "gate"],
     },
     House {
         sources: "broker/shard/src",
@@ -81,7 +81,7 @@ const HOUSES: [House; 3] = [
             ("replica", &["group", "coordinator", "partition", "kind"]),
             ("shard", &["group", "coordinator", "partition", "kind", "replica"]),
         ],
-        beside: &["config", "group_ranges", "image", "limits", "peers", "pulse", "types", "wall"],
+        beside: &["config", "group_ranges", "image", "limits", "pacer", "peers", "pulse", "types", "wall"],
         above: &["lib"],
     },
     House {

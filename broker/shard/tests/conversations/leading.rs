@@ -107,6 +107,8 @@ fn led_with(world: &mut World, groups: &[GroupId], priorities: [u32; 3]) -> [usi
     for (node, priority) in [N1, N2, N3].into_iter().zip(priorities) {
         let configs = [("leader.priority".to_owned(), Some(priority.to_string()))].into();
         world.command(CoordinatorCommand::AlterBroker { node, configs }).expect("set");
+        // The coordinator may be handed over for it.
+        world.run_for(Duration::from_secs(1));
     }
     world.run_for(AFTER * 3);
     led(world, groups)

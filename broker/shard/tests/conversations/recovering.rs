@@ -46,7 +46,9 @@ fn recovered() -> (World, GroupId) {
     world.run_for(Duration::from_secs(3));
     let command = recover(&mut world, group, 1);
     world.command(command.clone()).expect("taken");
-    world.produce(group, "new").expect("written");
+    world.run_for(Duration::from_secs(1));
+    let sent = world.send(N1, group, "new");
+    world.produced(sent).expect("written");
     world.run_for(Duration::from_secs(3));
     assert!(matches!(world.command(command), Err(CoordinatorError::InvalidRecovery { .. })), "not twice");
     (world, group)
