@@ -177,7 +177,7 @@ impl<'a> Reader<'a> {
         for (at, &byte) in self.rest.iter().enumerate() {
             let bits = u64::from(byte & 0x7f);
             // Shifting out and back shows whether bits were lost at the top.
-            if shift > 63 || bits << shift >> shift != bits {
+            if shift > max.ilog2() || bits << shift >> shift != bits {
                 return Err(CursorError::Varint);
             }
             value |= bits << shift;

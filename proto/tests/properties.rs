@@ -81,6 +81,12 @@ fn encoded_entry() -> impl Strategy<Value = (EntryInfo, Vec<u8>)> {
     })
 }
 
+#[test]
+fn a_varint_that_is_padded_beyond_five_bytes_is_refused() {
+    assert_eq!(Reader::new(&[0x80, 0x80, 0x80, 0x80, 0]).varint(), Ok(0));
+    assert!(Reader::new(&[0x80, 0x80, 0x80, 0x80, 0x80, 0]).varint().is_err());
+}
+
 proptest! {
     #![proptest_config(config(512))]
 
