@@ -277,6 +277,9 @@ pub struct PartitionInfo {
     /// The id of the last change of its replicas, counted from 1; 0 if there was none.
     #[prost(uint64, tag = "9")]
     pub change: u64,
+    /// Brokers whose replica keeps no records, now or whenever they have one again.
+    #[prost(uint32, repeated, tag = "10")]
+    pub witnesses: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitProducerRequest {}
@@ -369,6 +372,9 @@ pub struct MovePartitionRequest {
     /// Where the replicas are to be, the preferred leader first; none: back to where they were before what is under way.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
+    /// One of the replicas, not the first, that is to vote without keeping records.
+    #[prost(uint32, optional, tag = "4")]
+    pub witness: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AdminReply {

@@ -154,6 +154,8 @@ pub struct PlacePartition {
     /// Where they are to be, the preferred leader first; none: where they were before what is under way.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint32, optional, tag = "4")]
+    pub witness: ::core::option::Option<u32>,
 }
 /// The leader of a partition reports that its replicas are where they were wanted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -225,6 +225,8 @@ pub struct Membership {
     pub outgoing: alloc::vec::Vec<NodeId>,
     /// Which of the wishes for the replicas that answers, if there are any: the group never goes back to an earlier one.
     pub wish: u64,
+    /// Nodes that keep no records and never lead, if they are members. Sorted, with the bound of `voters`. Since feature level 7.
+    pub witnesses: alloc::vec::Vec<NodeId>,
 }
 
 impl Membership {
@@ -240,6 +242,11 @@ impl Membership {
     #[must_use]
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.voters.binary_search(&node).is_ok() || self.outgoing.binary_search(&node).is_ok()
+    }
+
+    /// The voters to come that keep records.
+    pub fn data_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.voters.iter().copied().filter(|node| !self.witnesses.contains(node))
     }
 
     /// Whether the voters are changing.

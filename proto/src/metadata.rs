@@ -168,6 +168,8 @@ pub struct ReplicaChanges {
     pub wish: u64,
     /// The last time that the group went on without a majority. Since level 7.
     pub recovery: Option<UnsafeRecovery>,
+    /// Brokers whose replica keeps no records, now or whenever they have one again. Ascending. Since level 7.
+    pub witnesses: Vec<NodeId>,
 }
 
 /// A partition goes on with the log of one replica (docs/decisions/0026).
@@ -182,6 +184,12 @@ pub struct UnsafeRecovery {
 }
 
 impl PartitionRecord {
+    /// See [`ReplicaChanges::witnesses`].
+    #[must_use]
+    pub fn witnesses(&self) -> &[NodeId] {
+        self.changes.as_ref().map_or(&[], |changes| &changes.witnesses)
+    }
+
     /// See [`ReplicaChanges::recovery`].
     #[must_use]
     pub fn recovery(&self) -> Option<UnsafeRecovery> {

@@ -28,7 +28,8 @@
 //!  19 CoordinatorVoters u32 how many are wanted or 0, u8 voters, u32 each
 //!  20 Broker           as 2, text rack, and its listeners, however many
 //!  21 BrokerConfigured u32 node, configs
-//!  22 PartitionPlaced  as 17, u32 recovery epoch, u64 its term, u8 survivors (0 or 1), u32 each; since level 7, as the next
+//!  22 PartitionPlaced  as 17, u8 witnesses, u32 each, u32 recovery epoch, and unless that is 0: u64 its term, u8 survivors (0 or 1),
+//!                      u32 each; since level 7, as the next
 //!  23 CoordinatorRecovered u64 epoch
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
@@ -57,13 +58,15 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use partitions::{get_partitions, get_placed, get_recovered, put_partitions, put_placed};
+use partitions::{get_extended, get_partitions, get_placed, is_extended, put_partitions, put_placed};
 
 /// The layouts described above.
 pub const VERSION: u16 = 1;
 
 /// That of a membership which has changed, or is changing.
 const CHANGED_VERSION: u16 = 2;
+/// The same, and then u8 witnesses, u32 each. They come by a wish. Since feature level 7.
+const WITNESS_VERSION: u16 = 3;
 
 /// Encodes a membership.
 ///
@@ -73,12 +76,20 @@ pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadErro
     check_membership(membership)?;
     let mut writer = Writer::new();
     let has_changed = membership.is_joint() || membership.wish > 0;
-    writer.u16(if has_changed { CHANGED_VERSION } else { VERSION });
+    let has_witnesses = !membership.witnesses.is_empty();
+    writer.u16(match has_changed {
+        true if has_witnesses => WITNESS_VERSION,
+        true => CHANGED_VERSION,
+        false => VERSION,
+    });
     put_nodes(&mut writer, &membership.voters);
     put_nodes(&mut writer, &membership.learners);
     if has_changed {
         put_nodes(&mut writer, &membership.outgoing);
         writer.u64(membership.wish);
+        if has_witnesses {
+            put_voters(&mut writer, &membership.witnesses)?;
+        }
     }
     Ok(writer.into_bytes())
 }
@@ -89,20 +100,22 @@ pub fn encode_membership(membership: &Membership) -> Result<Vec<u8>, PayloadErro
 /// Says what is malformed, unordered or over its bound.
 pub fn decode_membership(bytes: &[u8]) -> Result<Membership, PayloadError> {
     let mut reader = Reader::new(bytes);
-    let has_changed = match reader.u16()? {
+    let version = reader.u16()?;
+    let has_changed = match version {
         VERSION => false,
-        CHANGED_VERSION => true,
+        CHANGED_VERSION | WITNESS_VERSION => true,
         found => return Err(PayloadError::Version { found }),
     };
     let voters = get_nodes(&mut reader)?;
     let learners = get_nodes(&mut reader)?;
     let outgoing = if has_changed { get_nodes(&mut reader)? } else { Vec::new() };
     let wish = if has_changed { reader.u64()? } else { 0 };
+    let witnesses = if version == WITNESS_VERSION { get_voters(&mut reader)? } else { Vec::new() };
     reader.finish()?;
     if has_changed && outgoing.is_empty() && wish == 0 {
         return Err(PayloadError::NoVoters);
     }
-    let membership = Membership { voters, learners, outgoing, wish };
+    let membership = Membership { voters, learners, outgoing, wish, witnesses };
     check_membership(&membership)?;
     Ok(membership)
 }
@@ -200,7 +213,7 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             put_partitions(writer, partitions)?;
         }
         MetadataRecord::PartitionPlaced { id, index, partition } => {
-            writer.u8(partition.recovery().map_or(TAG_PARTITION_PLACED, |_| TAG_PARTITION_RECOVERED));
+            writer.u8(if is_extended(partition) { TAG_PARTITION_EXTENDED } else { TAG_PARTITION_PLACED });
             writer.u128(id.0);
             writer.u32(index.0);
             put_placed(writer, partition)?;
@@ -308,10 +321,10 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             partitions: get_partitions(reader)?,
         },
         TAG_COORDINATOR_RECOVERED => MetadataRecord::CoordinatorRecovered { epoch: reader.u64()? },
-        tag @ (TAG_PARTITION_PLACED | TAG_PARTITION_RECOVERED) => MetadataRecord::PartitionPlaced {
+        tag @ (TAG_PARTITION_PLACED | TAG_PARTITION_EXTENDED) => MetadataRecord::PartitionPlaced {
             id: TopicId(reader.u128()?),
             index: PartitionIndex(reader.u32()?),
-            partition: if tag == TAG_PARTITION_PLACED { get_placed(reader)? } else { get_recovered(reader)? },
+            partition: if tag == TAG_PARTITION_PLACED { get_placed(reader)? } else { get_extended(reader)? },
         },
         TAG_BROKER_REMOVED => MetadataRecord::BrokerRemoved {
             node: NodeId(reader.u32()?),
@@ -502,7 +515,7 @@ fn check_version(reader: &mut Reader<'_>) -> Result<(), PayloadError> {
 }
 
 fn check_membership(membership: &Membership) -> Result<(), PayloadError> {
-    let Membership { voters, learners, outgoing, wish: _ } = membership;
+    let Membership { voters, learners, outgoing, .. } = membership;
     at_most("voters", voters.len().max(outgoing.len()), limits::VOTERS_MAX)?;
     at_most("replicas", voters.len() + learners.len(), limits::REPLICAS_MAX)?;
     if voters.is_empty() {
@@ -547,7 +560,7 @@ const TAG_BROKER_REMOVED: u8 = 18;
 const TAG_COORDINATOR_VOTERS: u8 = 19;
 const TAG_BROKER_IN_RACK: u8 = 20;
 const TAG_BROKER_CONFIGURED: u8 = 21;
-const TAG_PARTITION_RECOVERED: u8 = 22;
+const TAG_PARTITION_EXTENDED: u8 = 22;
 const TAG_COORDINATOR_RECOVERED: u8 = 23;
 
 /// The shortest record: a tag, an empty text and a `u32`.

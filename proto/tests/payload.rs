@@ -94,6 +94,7 @@ fn a_partition_whose_replicas_move_is_as_the_layout_says() {
         settled: Term(9),
         wish: 2,
         recovery: None,
+        witnesses: Vec::new(),
     };
     let partition = PartitionRecord {
         group: GroupId(6),

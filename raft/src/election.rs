@@ -53,6 +53,12 @@ impl Raft {
             return;
         }
         assert!(self.is_voter(), "only voters wait for elections");
+        if self.is_witness() {
+            // Its doubt was not dispelled: it may vote for another.
+            (self.leader, self.election) = (None, None);
+            self.announce(outputs);
+            return;
+        }
         if self.hard_state.joining {
             self.arm_election(now);
             return;

@@ -316,6 +316,11 @@ impl Raft {
         // 1. (2, 2) is on S1 and S2; S5 leads term 3 and has (3, 2) of its own; 2. S1 leads term 4 and brings (2, 2) to
         // S3: a majority has it; 3. S1 crashes; S5 wins with its later last term, and replaces (2, 2) everywhere.
         let in_term = |index: Index| self.log.id_at(index).is_some_and(|id| id.term == self.hard_state.term);
+        if in_term(durable) {
+            leading.agreed = durable;
+        }
+        let durable = self.held_with_records(durable);
+        let RoleState::Leader(leading) = &mut self.state else { return };
         let commit = if durable > self.commit && in_term(durable) { durable } else { self.commit };
         let received = if in_term(received) { received.max(commit) } else { commit };
         let news = received > leading.received.max(commit);
@@ -346,11 +351,14 @@ impl Raft {
     /// Orders what is to be sent to each peer.
     pub(crate) fn flush_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         let (term, ack_wanted) = (self.hard_state.term, self.ack_wanted);
+        let witnessed = self.await_data_voters(now, outputs);
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.state else { return };
         leading.held = last;
         let round = leading.round_leaves(now);
         for progress in &mut leading.peers {
+            let limit = witnessed.filter(|_| self.log.membership().witnesses.contains(&progress.node));
+            let last = limit.map_or(last, |limit| limit.max(Index(progress.next.get() - 1)));
             let Some(order) = progress.order(last, (self.commit, round), &self.config) else { continue };
             let before = Index(order.from.get() - 1);
             let previous =

@@ -8,6 +8,7 @@ use crate::progress::{BareAppend, Phase, ProbeContent, Progress, Sent};
 use crate::quorum;
 use crate::transfer::HandOver;
 use crate::types::Round;
+use crate::witness::Lag;
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use raftline_proto::ids::{Index, Membership, NodeId};
@@ -32,6 +33,9 @@ pub(crate) struct Leading {
     /// The latest round that a majority has answered.
     pub(crate) confirmed: Round,
     pub(crate) lease: Lease,
+    /// A majority holds this entry of this term; zero before any. The commit index, unless a witness votes.
+    pub(crate) agreed: Index,
+    pub(crate) lag: Option<Lag>,
     /// A hand-over under way.
     pub(crate) hand_over: Option<HandOver>,
     /// By when the live voters must be a majority, if they are not yet: it was elected by nodes that are not known to
@@ -70,6 +74,8 @@ impl Leading {
             round: (Round(0), RoundStage::Left),
             confirmed: Round(0),
             lease: Lease::default(),
+            agreed: Index::ZERO,
+            lag: None,
             hand_over: None,
             quorum_by: None,
         }
@@ -107,7 +113,7 @@ impl Leading {
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         let peers = self.peers.iter().filter_map(Progress::deadline);
         let hand_over = self.hand_over.map(|hand_over| hand_over.deadline);
-        peers.chain(hand_over).chain(self.quorum_by).min()
+        peers.chain(hand_over).chain(self.quorum_by).chain(self.lag.and_then(|lag| lag.deadline)).min()
     }
 
     /// Asks all peers whether they still follow, with the next flush; returns the round.

@@ -38,6 +38,7 @@ mod term_map;
 mod torn;
 mod transfer;
 mod views;
+mod witness;
 
 pub use config::Config;
 pub use membership::Pursuit;

@@ -53,7 +53,7 @@ impl Raft {
                 || leading.progress_mut(*node).is_some_and(|progress| progress.keeps_up(now, last, within))
         };
         let next = if learners != current.learners {
-            Membership { learners, wish: target.wish, ..Membership::of_voters(current.voters.clone()) }
+            Membership { voters: current.voters.clone(), learners, ..target.clone() }
         } else {
             // There is no way back from the joint membership without a majority of those to come, be they new or not.
             let ready: Vec<NodeId> = target.voters.iter().copied().filter(keeps_up).collect();

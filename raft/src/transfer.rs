@@ -37,7 +37,7 @@ impl Raft {
             return;
         }
         // Who is on its way out would have to hand over again.
-        let suits = |node: NodeId, alive: bool| alive && membership.voters.contains(&node);
+        let suits = |node: NodeId, alive: bool| alive && membership.data_voters().any(|voter| voter == node);
         let target = match to {
             Some(node) => leading.progress(node).filter(|progress| suits(progress.node, progress.alive)),
             None => leading

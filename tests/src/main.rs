@@ -95,6 +95,9 @@ struct Sim {
     /// With --seed: first leave out the faults, clients and nodes that it fails without.
     #[arg(long, requires = "seed")]
     shrink: bool,
+    /// Pass over seeds in whose runs no partition moves.
+    #[arg(long)]
+    moving: bool,
     /// Pass over seeds whose runs lack this fault.
     #[arg(long, value_name = "FAULT")]
     with: Option<Fault>,
@@ -313,7 +316,10 @@ fn many(sim: &Sim) -> ExitCode {
     let begun = wall_clock();
     let shown = std::sync::Mutex::new(begun);
     let seeds = sim.seeds;
-    let chosen = (sim.start..).filter(|seed| sim.with.is_none_or(|fault| Plan::draw(*seed).has(fault)));
+    let chosen = (sim.start..).filter(|seed| {
+        (!sim.moving || Plan::draw(*seed).upkeep.moving.is_some())
+            && sim.with.is_none_or(|fault| Plan::draw(*seed).has(fault))
+    });
     let chosen = chosen.take(usize::try_from(seeds).unwrap_or(usize::MAX));
     let summary = campaign::campaign(chosen, threads, on_bad, |outcome, summary| {
         progress(outcome, summary, seeds, begun, &shown);
@@ -322,7 +328,7 @@ fn many(sim: &Sim) -> ExitCode {
     let spent = begun.elapsed().as_secs_f64();
     println!("took {spent:.1} s, {:.1} seeds per second", f64_of(summary.seeds()) / spent);
     // Chosen seeds need not reach every mark.
-    match summary.complaint().filter(|_| sim.with.is_none() || !summary.bad.is_empty()) {
+    match summary.complaint().filter(|_| sim.with.is_none() && !sim.moving || !summary.bad.is_empty()) {
         Some(complaint) => {
             println!("RED: {complaint}");
             ExitCode::FAILURE

@@ -123,6 +123,7 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
                 "in_sync": partition.in_sync, "under_replicated": is_under_replicated(partition),
                 "adding": partition.adding, "removing": partition.removing,
                     "change": partition.change,
+                    "witnesses": partition.witnesses,
                     "catching_up": backlogs.of_partitions([partition]).map(Backlog::json),
             })).collect();
             Ok(print_json(&documents)?)
@@ -134,7 +135,7 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
                         format!("{topic}/{}", partition.partition),
                         output::node(partition.leader_node),
                         partition.term.to_string(),
-                        output::nodes(&partition.replicas),
+                        replicas(partition),
                         output::nodes(&partition.in_sync),
                         format!("{}{}", state(partition), remark(backlogs.of_partitions([partition]))),
                         partition.group.to_string(),
@@ -146,6 +147,17 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
                 &rows,
             ))?)
         }
+    }
+}
+
+/// A witness comes last.
+fn replicas(partition: &PartitionInfo) -> String {
+    let (witnesses, others): (Vec<u32>, Vec<u32>) =
+        partition.replicas.iter().partition(|node| partition.witnesses.contains(node));
+    if witnesses.is_empty() {
+        output::nodes(&others)
+    } else {
+        format!("{}, witness {}", output::nodes(&others), output::nodes(&witnesses))
     }
 }
 

@@ -208,3 +208,32 @@ fn replicas_that_are_all_damaged_at_different_places_repair_each_other() {
     assert!(three.numbers().into_iter().eq(7_000_000..7_000_012));
     assert!((1..=3).all(|node| three.log(node).contains("replica repaired")));
 }
+
+#[test]
+fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
+    let mut three = Three::start(1);
+    three.run(&["topic", "create", "w", "--partitions", "1", "--replication", "2"]);
+    let placed = three.run(&["partition", "list", "--topic", "w"]).1;
+    let [first, second]: [usize; 2] = serde_json::from_value(placed[0]["replicas"].clone()).expect("two");
+    let witness = 6 - first - second;
+    three.write("w", "before the witness\n");
+    let moved = three.text(&[
+        "partition",
+        "move",
+        "w/0",
+        "--replicas",
+        &format!("{first},{second}"),
+        "--witness",
+        &witness.to_string(),
+    ]);
+    assert!(moved.contains(" now"), "{moved}");
+    three.kill(first);
+    three.write("w", "with the witness\n");
+    until_said("one more loss loses data", || three.text(&["cluster", "health"]));
+    let records_on = |node| {
+        let file =
+            three.data_dir(node).join(format!("groups/{}/0000000000000001.segment", placed[0]["group"]));
+        String::from_utf8_lossy(&std::fs::read(file).expect("readable")).matches("the witness").count()
+    };
+    assert_eq!([second, witness].map(records_on), [2, 0]);
+}

@@ -100,7 +100,7 @@ impl Restore {
                 .flat_map(|shard| StateFile::inspect(disk, &directory.join(format!("shard-{shard}")), shard));
             backups.insert(node, Backup { directory, states: states.flatten().collect() });
         }
-        let old = best_log(disk, &backups, GroupId::COORDINATOR).and_then(|(log, _)| read_image(&log));
+        let old = best_log(disk, &backups, GroupId::COORDINATOR, &[]).and_then(|(log, _)| read_image(&log));
         let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
             return Err(RestoreError::NoMetadata);
         };
@@ -118,7 +118,7 @@ impl Restore {
         topics.sort_by(|left, right| left.name.cmp(&right.name));
         for mut topic in topics {
             for (index, record) in topic.partitions.iter_mut().enumerate() {
-                let source = best_log(disk, &backups, record.group).map(|(_, best)| best);
+                let source = best_log(disk, &backups, record.group, record.witnesses()).map(|(_, best)| best);
                 *record = placed(record, &nodes, source.as_ref());
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
@@ -245,6 +245,7 @@ fn best_log<D: Disk>(
     disk: &D,
     backups: &BTreeMap<NodeId, Backup<'_>>,
     group: GroupId,
+    witnesses: &[NodeId],
 ) -> Option<(Log<D>, BestLog)> {
     let read = |(node, backup): (&NodeId, &Backup<'_>)| {
         let log =
@@ -262,7 +263,11 @@ fn best_log<D: Disk>(
             BestLog { node: *node, offsets: log.start().1..log.next_offset(), is_cut, last, end, files };
         (last != EntryId::ZERO).then_some((log, best))
     };
-    backups.iter().filter_map(read).max_by_key(|(_, best)| (best.last, !best.is_cut))
+    backups
+        .iter()
+        .filter(|(node, _)| !witnesses.contains(node))
+        .filter_map(read)
+        .max_by_key(|(_, best)| (best.last, !best.is_cut))
 }
 
 /// What all of a coordinator's log says.

@@ -25,7 +25,12 @@ fn joining(directory: &Path, node: u32, grpc: &str, cluster: &str, by: &[&str]) 
 }
 
 async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
-    let request = MovePartitionRequest { topic: topic.to_owned(), partition: 0, replicas: replicas.to_vec() };
+    let request = MovePartitionRequest {
+        topic: topic.to_owned(),
+        partition: 0,
+        replicas: replicas.to_vec(),
+        witness: None,
+    };
     let reply = client.move_partition(request).await.unwrap().into_inner();
     assert_eq!(reply.error, None);
     let moved = async {

@@ -19,11 +19,30 @@ impl Admin {
         partition: PartitionIndex,
         replicas: &[NodeId],
     ) -> Result<(), AdminError> {
+        self.move_witnessed(topic, partition, replicas, None).await
+    }
+
+    /// The same with a witness beside these, if one is named: it votes, keeps no records, and never leads.
+    ///
+    /// # Errors
+    /// As [`Admin::move_partition`].
+    pub async fn move_witnessed(
+        &self,
+        topic: &str,
+        partition: PartitionIndex,
+        replicas: &[NodeId],
+        witness: Option<NodeId>,
+    ) -> Result<(), AdminError> {
         let question = format!("move the replicas of topic `{topic}` partition {partition}");
-        let replicas: Vec<u32> = replicas.iter().map(|node| node.get()).collect();
+        let replicas: Vec<u32> = replicas.iter().chain(&witness).map(|node| node.get()).collect();
         self.ask(&question, Whom::Coordinator, |mut stub| {
             let (topic, replicas) = (topic.to_owned(), replicas.clone());
-            let request = api::MovePartitionRequest { topic, partition: partition.0, replicas };
+            let request = api::MovePartitionRequest {
+                topic,
+                partition: partition.0,
+                replicas,
+                witness: witness.map(NodeId::get),
+            };
             async move { stub.move_partition(request).await }
         })
         .await?;

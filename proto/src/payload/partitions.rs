@@ -49,8 +49,12 @@ pub(super) fn put_placed(writer: &mut Writer, partition: &PartitionRecord) -> Re
         put_count(writer, nodes.len());
         nodes.iter().for_each(|node| writer.u32(node.0));
     }
-    if let Some(UnsafeRecovery { epoch, term, survivor }) = recovery {
-        writer.u32(*epoch);
+    if is_extended(partition) {
+        at_most("witnesses", changes.witnesses.len(), limits::VOTERS_MAX)?;
+        put_nodes(writer, &changes.witnesses);
+        writer.u32(recovery.map_or(0, |recovery| recovery.epoch));
+    }
+    if let Some(UnsafeRecovery { term, survivor, .. }) = recovery {
         writer.u64(term.0);
         put_nodes(writer, survivor.as_slice());
     }
@@ -66,20 +70,43 @@ pub(super) fn get_placed(reader: &mut Reader<'_>) -> Result<PartitionRecord, Pay
     let replicas = nodes()?;
     let (first, before, leaving) = (nodes()?, nodes()?, nodes()?);
     let (lost, returning, former) = (nodes()?, nodes()?, nodes()?);
-    let changes =
-        ReplicaChanges { first, before, leaving, lost, returning, former, settled, wish, recovery: None };
+    let changes = ReplicaChanges {
+        first,
+        before,
+        leaving,
+        lost,
+        returning,
+        former,
+        settled,
+        wish,
+        recovery: None,
+        witnesses: Vec::new(),
+    };
     let changes = Some(changes.into());
     Ok(PartitionRecord { group, replicas, changes })
 }
 
-/// The same, of a partition that was recovered.
-pub(super) fn get_recovered(reader: &mut Reader<'_>) -> Result<PartitionRecord, PayloadError> {
+/// Whether it has what came with feature level 7.
+pub(super) fn is_extended(partition: &PartitionRecord) -> bool {
+    partition.recovery().is_some() || !partition.witnesses().is_empty()
+}
+
+pub(super) fn get_extended(reader: &mut Reader<'_>) -> Result<PartitionRecord, PayloadError> {
     let mut partition = get_placed(reader)?;
-    let (epoch, term, survivor) = (reader.u32()?, Term(reader.u64()?), get_nodes(reader)?);
-    at_most("survivors", survivor.len(), 1)?;
-    partition.changes.get_or_insert_default().recovery =
-        Some(UnsafeRecovery { epoch, term, survivor: survivor.first().copied() });
-    Ok(partition)
+    let changes = partition.changes.get_or_insert_default();
+    changes.witnesses = get_nodes(reader)?;
+    at_most("witnesses", changes.witnesses.len(), limits::VOTERS_MAX)?;
+    let is_sorted = changes.witnesses.is_sorted_by(|left, right| left < right);
+    if let epoch @ 1.. = reader.u32()? {
+        let (term, survivor) = (Term(reader.u64()?), get_nodes(reader)?);
+        at_most("survivors", survivor.len(), 1)?;
+        changes.recovery = Some(UnsafeRecovery { epoch, term, survivor: survivor.first().copied() });
+    }
+    if is_sorted && is_extended(&partition) {
+        Ok(partition)
+    } else {
+        Err(PayloadError::Order { what: "witnesses" })
+    }
 }
 
 /// A group and no replicas.

@@ -105,6 +105,7 @@ pub fn membership() -> impl Strategy<Value = Membership> {
         learners: learners.difference(&voters).map(|node| NodeId(*node)).collect(),
         voters: voters.into_iter().map(NodeId).collect(),
         outgoing: outgoing.into_iter().map(NodeId).collect(),
+        witnesses: Vec::new(),
     })
 }
 
@@ -175,6 +176,7 @@ fn placed() -> impl Strategy<Value = PartitionRecord> {
             settled,
             wish: settled.0,
             recovery: None,
+            witnesses: Vec::new(),
         };
         PartitionRecord { group: GroupId(group), replicas, changes: Some(changes.into()) }
     })

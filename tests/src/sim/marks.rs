@@ -115,6 +115,8 @@ pub enum Mark {
     DiskReplaced,
     /// A rotten replica made way for a new one.
     RotReplaced,
+    /// An entry was committed in a group in which a witness votes.
+    Witnessed,
     /// A damaged log of the coordinator group began anew.
     MetadataDiscarded,
     /// A hole in a log was filled with another replica's entries.
@@ -128,7 +130,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 60] = [
+pub const ALL: [Mark; 61] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -184,6 +186,7 @@ pub const ALL: [Mark; 60] = [
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::RotReplaced,
+    Mark::Witnessed,
     Mark::MetadataDiscarded,
     Mark::RangeRepaired,
     Mark::FollowerReadIndex,

@@ -234,7 +234,23 @@ fn out_of_sync(sight: &Sight) -> Vec<String> {
              take its place (raftline cluster drain {node})"
         ),
     };
-    lacking.into_iter().map(line).collect()
+    lacking.into_iter().map(line).chain(last_copies(sight)).collect()
+}
+
+/// Partitions that go on with a witness and one copy of their records.
+fn last_copies(sight: &Sight) -> Option<String> {
+    let is_at_risk = |partition: &PartitionInfo| {
+        let witnesses = partition.in_sync.iter().filter(|node| partition.witnesses.contains(node)).count();
+        witnesses > 0 && partition.in_sync.len() == witnesses + 1
+    };
+    let places: Vec<String> =
+        partitions(sight).filter(|(_, it)| is_at_risk(it)).map(|(place, _)| place).collect();
+    (!places.is_empty()).then(|| {
+        format!(
+            "only one broker has the new records of {}, beside a witness: one more loss loses data",
+            named(&places)
+        )
+    })
 }
 
 fn is_closed(sight: &Sight, node: u32, group: u64) -> bool {

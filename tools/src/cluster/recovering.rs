@@ -76,7 +76,8 @@ impl<'s> Loss<'s> {
             for partition in
                 topic.partitions.iter().filter(|partition| only.is_none_or(|group| group == partition.group))
             {
-                let survivors = Survivors::of(sight, partition.group);
+                let mut survivors = Survivors::of(sight, partition.group);
+                survivors.0.retain(|(node, _)| !partition.witnesses.contains(node));
                 if !survivors.is_led() {
                     losses.push(Self { topic: &topic.name, partition, survivor: survivors.choose(to, "it") });
                 }

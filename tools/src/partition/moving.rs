@@ -21,6 +21,9 @@ pub struct MoveArgs {
     /// The brokers that are to have its replicas, the preferred leader first, for example 4,1,2.
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', required_unless_present = "cancel")]
     replicas: Vec<u32>,
+    /// One more broker, which votes but keeps no records and never leads. It must never have had them, and never can.
+    #[arg(long, value_name = "NODE", conflicts_with = "cancel")]
+    witness: Option<u32>,
     /// Take back the move that is under way.
     #[arg(long, conflicts_with = "replicas")]
     cancel: bool,
@@ -32,7 +35,7 @@ pub struct MoveArgs {
 pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyhow::Result<()> {
     let PartitionArg { topic, partition } = &args.partition;
     let replicas: Vec<NodeId> = args.replicas.iter().copied().map(NodeId).collect();
-    admin.move_partition(topic, *partition, &replicas).await?;
+    admin.move_witnessed(topic, *partition, &replicas, args.witness.map(NodeId)).await?;
     let mut say_at = Instant::now();
     let mut info = lookup(admin, &args.partition).await?;
     let change = info.change;

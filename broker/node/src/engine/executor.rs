@@ -441,8 +441,12 @@ impl<D: Disk> Executor<D> {
                     log.reset(start.previous, start.offset, membership.clone())
                 });
             }
-            Effect::Replicate { group, to, from, up_to, bytes_max, message } => {
-                self.replicate(Replicate { group, to, from, up_to, bytes_max, message }, outside, answers);
+            Effect::Replicate { group, to, from, up_to, bytes_max, message, headers_only } => {
+                self.replicate(
+                    Replicate { group, to, from, up_to, bytes_max, message, headers_only },
+                    outside,
+                    answers,
+                );
             }
             Effect::Send { group, to, message } => self.say(group, to, message, outside),
             Effect::SendSide { group, to, message } => {

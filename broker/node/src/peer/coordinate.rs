@@ -65,11 +65,12 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
         CoordinatorCommand::AddPartitions { name, total, assignment } => {
             Command::AddPartitions(pb::AddPartitions { name, total, assignment: replicas(assignment) })
         }
-        CoordinatorCommand::PlacePartition { name, index, replicas } => {
+        CoordinatorCommand::PlacePartition { name, index, replicas, witness } => {
             Command::PlacePartition(pb::PlacePartition {
                 name,
                 partition: index.0,
                 replicas: numbers(replicas),
+                witness: witness.map(NodeId::get),
             })
         }
         CoordinatorCommand::SettlePartition { id, index, voters, term, wish } => {
@@ -149,6 +150,7 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
         },
         Command::PlacePartition(placed) => CoordinatorCommand::PlacePartition {
             name: placed.name,
+            witness: placed.witness.map(NodeId),
             index: PartitionIndex(placed.partition),
             replicas: placed.replicas.into_iter().map(NodeId).collect(),
         },
@@ -340,6 +342,7 @@ mod tests {
                 name: name(),
                 index: PartitionIndex(4),
                 replicas: vec![NodeId(2), NodeId(1)],
+                witness: None,
             },
             CoordinatorCommand::SettlePartition {
                 id: TopicId(u128::MAX - 1),

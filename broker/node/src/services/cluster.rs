@@ -198,7 +198,7 @@ impl Cluster {
         let assignment = match command {
             CoordinatorCommand::CreateTopic { assignment, .. }
             | CoordinatorCommand::AddPartitions { assignment, .. } => assignment,
-            CoordinatorCommand::PlacePartition { name, index, replicas } => {
+            CoordinatorCommand::PlacePartition { name, index, replicas, .. } => {
                 let partition =
                     image.topics.named(name).and_then(|topic| topic.partitions.get(index.0 as usize));
                 let is_there = |node: &NodeId| partition.is_some_and(|known| known.replicas.contains(node));
@@ -331,7 +331,7 @@ impl Cluster {
             CoordinatorCommand::CreateTopic { name, .. } => self.is_led(name),
             // Where they go back to was never said.
             CoordinatorCommand::PlacePartition { replicas, .. } if replicas.is_empty() => true,
-            CoordinatorCommand::PlacePartition { name, index, replicas } => {
+            CoordinatorCommand::PlacePartition { name, index, replicas, .. } => {
                 let topic = self.topic(name);
                 let partition = topic.as_ref().and_then(|topic| topic.partitions.get(index.0 as usize));
                 partition.is_some_and(|partition| partition.wanted().eq(replicas.iter().copied()))

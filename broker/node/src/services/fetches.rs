@@ -40,7 +40,7 @@ impl Broker {
         let (own, image) = (self.identity.node(), self.view.image());
         let leader = self.view.leader(record.group).and_then(|known| known.leader);
         let mut near = self.outlook().replicas(&self.view, record, leader).in_sync;
-        near.retain(|node| image.rack(*node) == Some(rack));
+        near.retain(|node| image.rack(*node) == Some(rack) && !record.witnesses().contains(node));
         match near.first() {
             _ if near.contains(&own) => ReadRoute::Here(ServedBy::AnyReplica),
             Some(follower) if leader == Some(own) => ReadRoute::Follower(*follower),

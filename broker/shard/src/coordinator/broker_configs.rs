@@ -68,7 +68,10 @@ pub fn leader_priority(image: &MetadataImage, node: NodeId) -> u32 {
 /// Who is to lead a partition: the first of the replicas with the highest priority.
 #[must_use]
 pub fn preferred_leader(image: &MetadataImage, partition: &PartitionRecord) -> Option<NodeId> {
-    partition.wanted().min_by_key(|node| Reverse(leader_priority(image, *node)))
+    partition
+        .wanted()
+        .filter(|node| !partition.witnesses().contains(node))
+        .min_by_key(|node| Reverse(leader_priority(image, *node)))
 }
 
 /// The record that cordons a broker, unless it is.

@@ -5,12 +5,13 @@ use super::levels::raise_first;
 use super::placement::check_assignment;
 use super::plan::{Plan, Situation, check_held, find_topic};
 use crate::image::TopicImage;
-use crate::limits::MOVES_LEVEL;
+use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
 use crate::types::{CoordinatorError, CoordinatorReply};
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
 use alloc::format;
+use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
 use core::slice;
@@ -18,7 +19,13 @@ use raftline_proto::ids::{NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord, ReplicaChanges, UnsafeRecovery};
 
 /// A partition's replicas are to be on these brokers, the preferred leader first; none: back to where they were when the group settled last.
-pub(super) fn place(situation: Situation<'_>, name: &str, index: PartitionIndex, wanted: &[NodeId]) -> Plan {
+pub(super) fn place(
+    situation: Situation<'_>,
+    name: &str,
+    index: PartitionIndex,
+    wanted: &[NodeId],
+    witness: Option<NodeId>,
+) -> Plan {
     let image = situation.image;
     let topic = find_topic(image, name)?;
     let partition = find_partition(topic, index)?;
@@ -57,6 +64,7 @@ pub(super) fn place(situation: Situation<'_>, name: &str, index: PartitionIndex,
     let mut placed = placed(partition, &wanted);
     if let Some(changes) = &mut placed.changes {
         changes.returning.clear();
+        changes.witnesses = witnesses(partition, &wanted, witness, image.feature_level).map_err(refused)?;
     }
     if placed != *partition
         && let Some(changes) = &mut placed.changes
@@ -67,6 +75,37 @@ pub(super) fn place(situation: Situation<'_>, name: &str, index: PartitionIndex,
     let more = PartitionRecord { replicas: wanted.iter().filter(more).copied().collect(), ..placed.clone() };
     check_held(situation, &[more])?;
     Ok((change(topic, index, placed), CoordinatorReply::Done))
+}
+
+/// Who is a witness once `new` is one. A broker has one role in a partition for ever: it may miss any change of the metadata, and a log without
+/// records must never pass for one with them.
+fn witnesses(
+    partition: &PartitionRecord,
+    wanted: &[NodeId],
+    new: Option<NodeId>,
+    feature_level: u32,
+) -> Result<Vec<NodeId>, String> {
+    let ReplicaChanges { mut witnesses, former, .. } = changes_of(partition);
+    if let Some(node) = new.filter(|node| !witnesses.contains(node)) {
+        if feature_level < RECOVERY_LEVEL {
+            return Err(raise_first(RECOVERY_LEVEL, feature_level));
+        }
+        if !wanted.contains(&node) || partition.replicas.contains(&node) || former.contains(&node) {
+            return Err(format!(
+                "broker {node} cannot be a witness: choose one that has never had the partition's records"
+            ));
+        }
+        witnesses.push(node);
+        witnesses.sort_unstable();
+    }
+    let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();
+    match of_wanted[..] {
+        [] => Ok(witnesses),
+        [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
+        [.., node] => Err(format!(
+            "broker {node} can only be a witness of the partition: there may be one, beside at least two brokers with records, and not first"
+        )),
+    }
 }
 
 /// The group of a partition has these voters alone, and they lead it in this term. Changes nothing if that answers an earlier wish: the group
@@ -97,6 +136,7 @@ pub(super) fn settle(
     let former: BTreeSet<NodeId> = former.copied().collect();
     let changes = ReplicaChanges {
         first: changes.first.clone(),
+        witnesses: changes.witnesses.clone(),
         before: Vec::new(),
         leaving: Vec::new(),
         lost: Vec::new(),
@@ -214,7 +254,7 @@ mod tests {
     }
 
     fn wants(image: &mut MetadataImage, wanted: &[u32]) -> Result<usize, CoordinatorError> {
-        decide(image, |situation| place(situation, "t", FIRST, &nodes(wanted)))
+        decide(image, |situation| place(situation, "t", FIRST, &nodes(wanted), None))
     }
 
     /// By the wish of this number.
@@ -275,7 +315,7 @@ mod tests {
         for wrong in [&[1, 1][..], &[1, 9], &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]] {
             assert!(wants(&mut image, wrong).is_err(), "{wrong:?}");
         }
-        let nowhere = |situation: Situation<'_>| place(situation, "t", PartitionIndex(1), &nodes(&[1]));
+        let nowhere = |situation: Situation<'_>| place(situation, "t", PartitionIndex(1), &nodes(&[1]), None);
         assert!(decide(&mut image, nowhere).is_err());
         assert!(wants(&mut self::image(MOVES_LEVEL - 1), &[1, 2]).is_err());
         assert_eq!(told(&image)[0], nodes(&[1, 2, 3]));

@@ -87,8 +87,8 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         CoordinatorCommand::AddPartitions { name, total, assignment } => {
             add_partitions(situation, name, *total, assignment)
         }
-        CoordinatorCommand::PlacePartition { name, index, replicas } => {
-            moves::place(situation, name, *index, replicas)
+        CoordinatorCommand::PlacePartition { name, index, replicas, witness } => {
+            moves::place(situation, name, *index, replicas, *witness)
         }
         CoordinatorCommand::ReportReplica(report) => losses::rebuild(image, *report),
         CoordinatorCommand::SettlePartition { id, index, voters, term, wish } => {

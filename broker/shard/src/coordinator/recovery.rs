@@ -28,9 +28,12 @@ pub(super) fn partition(
     if before.wish != wish {
         return Err(refused(format!("the replicas of {name}/{index} have changed meanwhile: look again")));
     }
-    if !partition.replicas.contains(&survivor) || !situation.alive.contains(&survivor) {
+    if !partition.replicas.contains(&survivor)
+        || partition.witnesses().contains(&survivor)
+        || !situation.alive.contains(&survivor)
+    {
         return Err(refused(format!(
-            "node {survivor} does not answer, or has no replica of {name}/{index}: choose another"
+            "node {survivor} does not answer, or has no records of {name}/{index}: choose another"
         )));
     }
     let (epoch, last) = before.recovery.map_or((0, Term::ZERO), |last| (last.epoch, last.term));

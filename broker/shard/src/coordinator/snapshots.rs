@@ -394,6 +394,7 @@ mod tests {
             settled: Term(4),
             wish: 5,
             recovery: None,
+            witnesses: Vec::new(),
         };
         let moving = PartitionRecord {
             group: GroupId(21),

@@ -86,6 +86,9 @@ impl<'a, 't, P> Context<'a, 't, P> {
     /// All that answers go by, and where they go; or why this replica can tell nothing.
     pub fn served(&mut self) -> Result<(RaftStatus<'_>, &Tail, &mut Vec<Effect<P>>), FetchError> {
         match &self.group.stage {
+            Stage::Open(raft) if self.group.is_witness(self.group.node) => {
+                Err(FetchError::NotLeader { leader: raft.leader(), term: raft.term() })
+            }
             Stage::Open(raft) => {
                 let status = RaftStatus::of(raft, self.group.leading, self.group.node);
                 Ok((status, &self.group.tail, &mut *self.turn.effects))

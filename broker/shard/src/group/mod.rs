@@ -188,6 +188,7 @@ impl Group {
         let changes = partition.changes.as_deref();
         let wanted = changes.map(|changes| Membership {
             wish: changes.wish,
+            witnesses: changes.witnesses.clone(),
             ..Membership::of_voters(partition.wanted().collect())
         });
         let wish = changes.filter(|_| partition.is_moving()).map(|changes| changes.wish);
@@ -298,6 +299,13 @@ impl Group {
         let is_news = self.wanted != wanted;
         self.wanted = wanted;
         is_news
+    }
+
+    /// Whether the replica on `node` keeps no records. The metadata say so from its beginning, and so does each membership that has it.
+    pub fn is_witness(&self, node: NodeId) -> bool {
+        let is_by_log =
+            matches!(&self.stage, Stage::Open(raft) if raft.membership().witnesses.contains(&node));
+        is_by_log || self.wanted.as_ref().is_some_and(|wanted| wanted.witnesses.contains(&node))
     }
 
     /// Whether the group has a replica on `node`.

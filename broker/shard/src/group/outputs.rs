@@ -165,7 +165,15 @@ impl Group {
             Output::Reset { start, membership } => return OutputNews::Reset(start, membership),
             Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round } => {
                 let message = Message::Append { term, previous, commit, ack, round };
-                turn.effects.push(Effect::Replicate { group, to, from, up_to, bytes_max, message });
+                turn.effects.push(Effect::Replicate {
+                    group,
+                    to,
+                    from,
+                    up_to,
+                    bytes_max,
+                    message,
+                    headers_only: self.is_witness(to),
+                });
             }
             Output::Send { to, message } => turn.effects.push(Effect::Send { group, to, message }),
             Output::Committed { through } => {

@@ -79,6 +79,11 @@ impl Shard {
 /// Whether a stop now would cost others an election timeout, or leave somebody without an answer that may come.
 fn holds_up_drain(replica: &Replica, alive: &BTreeSet<NodeId>) -> bool {
     let Some(status) = replica.group.status() else { return false };
-    let has_heir = || status.voting_followers().iter().any(|follower| alive.contains(&follower.node));
+    let has_heir = || {
+        status
+            .voting_followers()
+            .iter()
+            .any(|follower| alive.contains(&follower.node) && !replica.group.is_witness(follower.node))
+    };
     (status.leads() && has_heir()) || replica.kind.has_writers()
 }

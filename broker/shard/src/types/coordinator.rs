@@ -73,6 +73,8 @@ pub enum CoordinatorCommand {
         index: PartitionIndex,
         /// Where they are to be, the preferred leader first; none: where they were before what is under way.
         replicas: Vec<NodeId>,
+        /// One of them that is to keep no records.
+        witness: Option<NodeId>,
     },
     /// Who leads a partition reports that its replicas are where they were wanted.
     SettlePartition {

@@ -98,6 +98,8 @@ pub enum Effect<P> {
         bytes_max: u64,
         /// The append that carries them.
         message: Message,
+        /// Whether a gap goes in the place of each batch: the peer is a witness.
+        headers_only: bool,
     },
     /// Send a message to a peer's replica of the group. Votes and their like go ahead of bulk. An
     /// [`AppendReply`](Message::AppendReply) that says "matched" vouches for the entries of every earlier effect: they

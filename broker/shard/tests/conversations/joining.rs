@@ -19,8 +19,13 @@ impl World {
 
     fn move_to(&mut self, topic: &str, replicas: &[NodeId]) {
         let (name, index) = (topic.to_owned(), PartitionIndex(0));
-        self.command(CoordinatorCommand::PlacePartition { name, index, replicas: replicas.to_vec() })
-            .expect("taken");
+        self.command(CoordinatorCommand::PlacePartition {
+            name,
+            index,
+            replicas: replicas.to_vec(),
+            witness: None,
+        })
+        .expect("taken");
         self.until("the replicas where they are wanted", |world| {
             let settled = |id: &NodeId| {
                 let image = world.nodes[id].process.as_ref()?.shards[0].image().clone();

@@ -3,6 +3,7 @@
 mod log;
 mod node;
 mod weather;
+mod witnessing;
 mod world;
 
 mod asking;

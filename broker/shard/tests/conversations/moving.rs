@@ -24,7 +24,12 @@ impl World {
 
     pub fn place(&mut self, replicas: &[NodeId]) -> Result<CoordinatorReply, CoordinatorError> {
         let (name, index) = (TOPIC.to_owned(), PartitionIndex(0));
-        self.command(CoordinatorCommand::PlacePartition { name, index, replicas: replicas.to_vec() })
+        self.command(CoordinatorCommand::PlacePartition {
+            name,
+            index,
+            replicas: replicas.to_vec(),
+            witness: None,
+        })
     }
 
     /// The partition, as soon as all running nodes take it to be where it is wanted.

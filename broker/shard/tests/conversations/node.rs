@@ -362,7 +362,7 @@ impl Node {
                 (log.start, log.start_membership) = (start, membership.map(|membership| *membership));
                 process.dirty.insert(group);
             }
-            Effect::Replicate { group, to, from, up_to, bytes_max, message } => {
+            Effect::Replicate { group, to, from, up_to, bytes_max, message, .. } => {
                 self.replicate(group, to, (from.get(), up_to.get()), bytes_max, message, out);
             }
             // It would vouch for what the disk refused.

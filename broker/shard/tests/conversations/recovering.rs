@@ -13,6 +13,7 @@ fn place(replicas: &[NodeId]) -> CoordinatorCommand {
         name: "orders".to_owned(),
         index: PartitionIndex(0),
         replicas: replicas.to_vec(),
+        witness: None,
     }
 }
 

@@ -110,6 +110,7 @@ fn a_broker_without_replicas_goes_and_another_one_decides_in_its_place() {
         name: "orders".into(),
         index: PartitionIndex(0),
         replicas: vec![N1, N3, N4],
+        witness: None,
     };
     world.command(command).expect("possible");
     world.until("its replicas elsewhere", |world| (world.replicas("orders")? == [N1, N3, N4]).then_some(()));

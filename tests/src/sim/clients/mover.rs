@@ -7,6 +7,7 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Reply};
 
 use super::{Around, Ask, Call, Wishes};
+use crate::sim::plan::{Fault, Plan};
 
 /// Moves the partitions of these topics.
 #[derive(Debug)]
@@ -17,14 +18,20 @@ pub struct Mover {
     pause: Duration,
     /// So many replicas at least.
     replicas_min: usize,
+    /// Whether he tries to make the last one a witness.
+    wants_witnesses: bool,
     leader: Option<NodeId>,
     next_tag: u64,
 }
 
 impl Mover {
     #[must_use]
-    pub fn new(topics: Vec<u32>, pause: Duration, replicas_min: usize) -> Self {
-        Self { topics, pause, replicas_min, leader: None, next_tag: 0 }
+    pub fn new(plan: &Plan, pause: Duration) -> Self {
+        // With fewer than three copies, a damaged or lost one may be the only one that has a record.
+        let replicas_min = if plan.has(Fault::Rot) { 3 } else { 1 };
+        let (topics, wants_witnesses) =
+            (plan.topics.clone(), !plan.has(Fault::Rot) && !plan.has(Fault::LostDisk));
+        Self { topics, pause, replicas_min, wants_witnesses, leader: None, next_tag: 0 }
     }
 
     pub(super) fn wake(&mut self, around: &mut Around<'_>, wishes: &mut Wishes) {
@@ -39,8 +46,17 @@ impl Mover {
         // None: he has changed his mind.
         let count = around.rng.index_through(replicas.len().min(4));
         replicas.truncate(if count == 0 { 0 } else { count.max(self.replicas_min) });
-        let command =
-            CoordinatorCommand::PlacePartition { name: format!("topic-{}", topic + 1), index, replicas };
+        // Of more nodes than a topic begins with, the last one is everybody's witness, if it can be.
+        let spare = around.nodes.last().copied().filter(|_| self.wants_witnesses && around.nodes.len() > 3);
+        let witness = spare.filter(|_| replicas.len() >= 2 && around.rng.coin());
+        replicas.retain(|node| Some(*node) != spare);
+        replicas.extend(witness);
+        let command = CoordinatorCommand::PlacePartition {
+            name: format!("topic-{}", topic + 1),
+            index,
+            replicas,
+            witness,
+        };
         let to = around.node_or_any(self.leader);
         self.next_tag += 1;
         wishes.calls.push(Call { tag: self.next_tag, to, ask: Ask::Coordinate(command) });

@@ -56,10 +56,4 @@ impl Plan {
         // Who is to hold what else is decided once there.
         self.faults.retain(|(fault, _)| *fault != Fault::WrongDisk);
     }
-
-    /// With fewer replicas, a damaged one is no minority.
-    #[must_use]
-    pub fn replicas_min(&self) -> usize {
-        if self.has(Fault::Rot) { 3 } else { 1 }
-    }
 }

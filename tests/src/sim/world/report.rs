@@ -49,7 +49,7 @@ impl World {
         last: raftline_proto::ids::EntryId,
         hard_state: raftline_proto::ids::HardState,
     ) {
-        if self.users.is_gone(group) {
+        if self.users.is_gone(group) || self.is_witness(life.node, group) {
             return;
         }
         self.trace(Place::at(life.node, group), "opened", last.index.0, || {
@@ -81,6 +81,12 @@ impl World {
         }
     }
 
+    /// A witness's votes and acknowledgements are judged, and its log is not: it has other bytes than all others.
+    pub(super) fn is_witness(&self, node: NodeId, group: GroupId) -> bool {
+        let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        partitions.any(|partition| partition.group == group && partition.witnesses().contains(&node))
+    }
+
     /// What the turn's effects are about to cut, judged by what was known committed before the turn.
     pub(super) fn report_cuts(&mut self, life: Life, effects: &[Effect<Payload>]) {
         for effect in effects {
@@ -93,7 +99,8 @@ impl World {
                     self.judge.fact(&Fact::Truncated { life, group: *group, from: *from, commit });
                     self.mark(Mark::FollowerTruncates);
                 }
-                Effect::Reset { group, .. } if self.users.is_gone(*group) => {}
+                Effect::Reset { group, .. }
+                    if self.users.is_gone(*group) || self.is_witness(life.node, *group) => {}
                 Effect::Delete { group, .. } if !self.users.is_gone(*group) => {
                     self.views.remove(&(life.node, *group));
                     self.judge.fact(&Fact::Left { node: life.node, group: *group });
@@ -259,6 +266,10 @@ impl World {
         let rolls = self.durable.rolls();
         let voters: BTreeSet<NodeId> = memberships.iter().flat_map(Membership::electors).collect();
         for voter in voters {
+            let is_witness = memberships.iter().any(|membership| membership.witnesses.contains(&voter));
+            if is_witness {
+                self.judge.marks.hit(Mark::Witnessed);
+            }
             let Some(node) = self.nodes.get(&voter) else { continue };
             // What it has acknowledged is on the right disk, which it gets back.
             let right = node.right_image.as_ref().map(|image| DurableLog::of(image, group));
@@ -267,7 +278,10 @@ impl World {
             let former = node.former_image.as_ref().filter(|_| log.last() == EntryId::ZERO);
             let right = right.or_else(|| former.map(|image| DurableLog::of(image, group)));
             for (entry, held_by) in entries.iter().zip(&mut holders) {
-                if log.holds(entry) || right.as_ref().is_some_and(|log| log.holds(entry)) {
+                if log.holds(entry)
+                    || is_witness && log.has(entry.id())
+                    || right.as_ref().is_some_and(|log| log.holds(entry))
+                {
                     held_by.push(voter);
                 }
             }

@@ -232,11 +232,7 @@ impl World {
             self.add_client(Client::Replacer(Replacer::default()));
         }
         if let Some(pause) = self.plan.upkeep.moving {
-            self.add_client(Client::Mover(Mover::new(
-                self.plan.topics.clone(),
-                pause,
-                self.plan.replicas_min(),
-            )));
+            self.add_client(Client::Mover(Mover::new(&self.plan, pause)));
         }
     }
 

@@ -62,6 +62,7 @@ pub(super) async fn move_partition(
         name: request.topic,
         index: PartitionIndex(request.partition),
         replicas: request.replicas.into_iter().map(NodeId).collect(),
+        witness: request.witness.map(NodeId),
     };
     execute(broker, Ok(command), deadline).await
 }

@@ -111,6 +111,7 @@ fn topic_info(broker: &Broker, topic: &TopicImage) -> TopicInfo {
             term: known.map_or(0, |group| group.term.0),
             in_sync: in_sync.into_iter().map(|node| node.0).collect(),
             change: record.changes.as_ref().map_or(0, |changes| changes.wish),
+            witnesses: record.witnesses().iter().map(|node| node.0).collect(),
             adding: record.adding().map(|node| node.0).collect(),
             removing: record.removing().iter().map(|node| node.0).collect(),
         }

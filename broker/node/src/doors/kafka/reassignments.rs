@@ -82,6 +82,7 @@ async fn place(
         name: topic.to_string(),
         index: PartitionIndex(index),
         replicas,
+        witness: None,
     };
     let placed = listener.broker.cluster.execute(command, call.context.deadline).await;
     placed.map(drop).map_err(|found| errors::placement(found, true))

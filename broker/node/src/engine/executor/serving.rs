@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::command::Command;
-use raftline_proto::entry::{EntryBody, EntryInfo, decode_run};
+use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind, decode_run};
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated};
 use raftline_shard::types::{
@@ -23,6 +23,7 @@ pub(super) struct Replicate {
     pub(super) up_to: Index,
     pub(super) bytes_max: u64,
     pub(super) message: Message,
+    pub(super) headers_only: bool,
 }
 
 impl<D: Disk> Executor<D> {
@@ -33,7 +34,7 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let Replicate { group, to, from, up_to, bytes_max, message } = replicate;
+        let Replicate { group, to, from, up_to, bytes_max, message, headers_only } = replicate;
         let Message::Append { term, .. } = message else {
             panic!("entries go out with an append: {message:?}")
         };
@@ -64,6 +65,8 @@ impl<D: Disk> Executor<D> {
             }
         };
         let EntriesRead { parts, up_to, bytes, failed } = read;
+        let parts =
+            if headers_only { parts.iter().map(|part| without_records(part)).collect() } else { parts };
         let body = PeerBody::Raft { message, entries: parts };
         answers.push(match outside.send(to, PeerMessage { group, body }) {
             SendOutcome::Sent => answer(up_to, bytes, ReplicateOutcome::Sent),
@@ -250,6 +253,23 @@ impl<D: Disk> Executor<D> {
         self.touch(group)
             .ok_or_else(|| FetchError::Storage(format!("the replica of group {group} is not open")))
     }
+}
+
+/// Entries that were read and verified, with a gap for each batch.
+fn without_records(mut entries: &[u8]) -> Bytes {
+    let mut kept = Vec::new();
+    while let Ok(header) = EntryHeader::decode(entries)
+        && let Some(entry) =
+            usize::try_from(header.entry_bytes()).ok().and_then(|bytes| entries.split_off(..bytes))
+    {
+        match header.kind {
+            EntryKind::Data => {
+                kept.extend(EntryHeader { kind: EntryKind::Gap, payload_bytes: 0, ..header }.encode(&[]))
+            }
+            _ => kept.extend(entry),
+        }
+    }
+    kept.into()
 }
 
 /// Who gets no answer asks again.

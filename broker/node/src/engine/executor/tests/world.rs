@@ -288,7 +288,7 @@ pub fn replicate_effect((from, up_to): (Index, Index), bytes_max: u64, term: Ter
         ack: AckWanted::Durable,
         round: Round(0),
     };
-    Effect::Replicate { group: GROUP, to: PEER, from, up_to, bytes_max, message }
+    Effect::Replicate { group: GROUP, to: PEER, from, up_to, bytes_max, message, headers_only: false }
 }
 
 pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Effect<Payload> {
