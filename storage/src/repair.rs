@@ -101,6 +101,9 @@ impl<D: Disk> Repair<D> {
                     if next.previous.index >= up_to && next.base_position > header.position(end) =>
                 {
                     let lost_files = next.sequence - header.sequence - 1;
+                    if lost_files > 0 && sound.is_snapshot {
+                        return Ok(None);
+                    }
                     (
                         next.previous,
                         next.base_position.since(header.base_position),
@@ -168,7 +171,9 @@ impl<D: Disk> Repair<D> {
             let follows = header.group == self.group
                 && header.id.index == last.index.next()
                 && header.id.term >= last.term;
-            if !follows || is_compacted(&header, &entry[HEADER_BYTES..]) {
+            // A snapshot has segments to itself.
+            let is_misplaced = header.kind == EntryKind::Snapshot && self.headers_bytes > 0;
+            if !follows || is_misplaced || is_compacted(&header, &entry[HEADER_BYTES..]) {
                 return None;
             }
             (rest, last) = (after, header.id);

@@ -178,7 +178,7 @@ fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
         [(1, "shard-0/state", "readmitted"), (2, "groups/0/0000000000000001.segment", "replica repaired")]
     {
         three.kill(node);
-        flip(&three, node, file, |_| Some(80));
+        flip(&three, node, file, |_| Some(20));
         three.start_one(node, &[]);
         until_said(says, || three.log(node));
         three.until_healthy();
@@ -199,6 +199,11 @@ fn replicas_that_are_all_damaged_at_different_places_repair_each_other() {
     (1..=3).for_each(|node| three.kill(node));
     for node in 1..=3 {
         let record = (7_000_000 + 3 * node).to_string();
+        // The cluster's first record names it, and each broker's has its address.
+        let named = ["health", "127.0.0.1", "health"][node - 1].as_bytes();
+        flip(&three, node, "groups/0/0000000000000001.segment", |bytes| {
+            bytes.windows(named.len()).rposition(|it| it == named)
+        });
         flip(&three, node, "groups/1/0000000000000001.segment", |bytes| {
             bytes.windows(7).position(|it| it == record.as_bytes())
         });

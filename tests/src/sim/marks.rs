@@ -117,8 +117,8 @@ pub enum Mark {
     RotReplaced,
     /// An entry was committed in a group in which a witness votes.
     Witnessed,
-    /// A damaged log of the coordinator group began anew.
-    MetadataDiscarded,
+    /// A damaged log of the coordinator group was repaired, or began anew.
+    MetadataHealed,
     /// A hole in a log was filled with another replica's entries.
     RangeRepaired,
     /// A replica that does not lead answered a linearizable read.
@@ -187,7 +187,7 @@ pub const ALL: [Mark; 61] = [
     Mark::DiskReplaced,
     Mark::RotReplaced,
     Mark::Witnessed,
-    Mark::MetadataDiscarded,
+    Mark::MetadataHealed,
     Mark::RangeRepaired,
     Mark::FollowerReadIndex,
     Mark::LeaseRead,

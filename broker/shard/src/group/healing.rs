@@ -1,9 +1,9 @@
 //! What a damaged replica does about it (docs/decisions/0024). It is closed meanwhile: it neither votes nor leads nor serves clients.
 //!
-//! A partition's replica asks the others for the range that it lacks, one after the other. That needs no majority. If nobody helps, it has itself
+//! It asks the others for the range that it lacks, one after the other. That needs no majority. If nobody helps, a partition has it
 //! rebuilt as a whole (`Group::take_damage`), and goes on asking, less and less often: a rebuild does need one.
 //!
-//! The coordinator's replica discards its log, which is small, once a leader has shown that the group has a majority without it.
+//! The coordinator's replica discards its log instead, which is small, once a leader has shown that the group has a majority without it.
 
 use super::{Closed, Group, Stage, Turn};
 use crate::limits::RECOVERY_LEVEL;
@@ -13,10 +13,12 @@ use raftline_proto::ids::{EntryRange, GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 
 /// How far a damaged replica is.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Healing {
-    /// What the others are asked.
-    question: Option<SideMessage>,
+    /// What the others are asked for.
+    range: Option<EntryRange>,
+    /// With which a leader is asked for a ReadIndex.
+    ticket: u64,
     /// How often that was asked.
     asked: u32,
     /// When to ask again; `None` while the executor is at work, or there is nothing to ask.
@@ -25,13 +27,10 @@ pub(super) struct Healing {
 
 impl Healing {
     pub(super) fn begin<P>(group: GroupId, turn: &mut Turn<'_, P>) -> Self {
-        if group != GroupId::COORDINATOR {
-            turn.effects.push(Effect::Repair { group, order: RepairOrder::Locate });
-            return Self::default();
-        }
+        turn.effects.push(Effect::Repair { group, order: RepairOrder::Locate });
         // Those of reads count up from the same number.
         let ticket = turn.config.boot.0.wrapping_sub(turn.now.monotonic.0);
-        Self { question: Some(SideMessage::ReadIndex { ticket }), asked: 0, due: Some(turn.now.monotonic) }
+        Self { range: None, ticket, asked: 0, due: None }
     }
 
     /// Whether it is time for a rebuild.
@@ -51,17 +50,18 @@ impl Group {
 
     /// The executor has gone a step, and the log is not whole yet.
     pub fn repair_went(&mut self, outcome: RepairOutcome, now: Monotonic, wait: core::time::Duration) {
+        let may_discard = self.id == GroupId::COORDINATOR;
         let Some(healing) = self.healing() else { return };
         match outcome {
-            RepairOutcome::Lacks(range) if healing.question != Some(SideMessage::FetchRange(range)) => {
-                *healing =
-                    Healing { question: Some(SideMessage::FetchRange(range)), asked: 0, due: Some(now) };
+            RepairOutcome::Lacks(range) if healing.range != Some(range) => {
+                *healing = Healing { range: Some(range), asked: 0, due: Some(now), ..*healing };
             }
             RepairOutcome::Lacks(_) => {
                 healing.due = Some(now + wait * healing.asked.saturating_sub(ASKED_MAX).min(WAITS_MAX))
             }
             RepairOutcome::Failed => {
-                (healing.asked, healing.due) = (ASKED_MAX + 1, healing.question.map(|_| now + wait))
+                (healing.asked, healing.due) =
+                    (ASKED_MAX + 1, (may_discard || healing.range.is_some()).then_some(now + wait))
             }
             RepairOutcome::Done => {}
         }
@@ -69,7 +69,7 @@ impl Group {
 
     /// Another replica has answered a request for entries.
     pub fn told_range<P>(&mut self, range: EntryRange, entries: Option<P>, turn: &mut Turn<'_, P>) {
-        if self.awaits(SideMessage::FetchRange(range)) {
+        if self.awaits(|healing| healing.range == Some(range)) {
             match entries {
                 Some(entries) => {
                     turn.effects.push(Effect::Repair { group: self.id, order: RepairOrder::Patch(entries) })
@@ -85,15 +85,14 @@ impl Group {
 
     /// A leader has answered a ReadIndex. If this replica asked that while it was closed, the others are a majority.
     pub fn told_of_majority<P>(&mut self, ticket: u64, turn: &mut Turn<'_, P>) {
-        if self.awaits(SideMessage::ReadIndex { ticket }) {
+        if self.id == GroupId::COORDINATOR && self.awaits(|healing| healing.ticket == ticket) {
             turn.effects.push(Effect::Repair { group: self.id, order: RepairOrder::Discard });
         }
     }
 
-    /// Whether an answer to this was waited for. It is not any more.
-    fn awaits(&mut self, question: SideMessage) -> bool {
-        self.healing()
-            .is_some_and(|healing| healing.question == Some(question) && healing.due.take().is_some())
+    /// Whether such an answer was waited for. It is not any more.
+    fn awaits(&mut self, has_asked: impl Fn(&Healing) -> bool) -> bool {
+        self.healing().is_some_and(|healing| has_asked(healing) && healing.due.take().is_some())
     }
 
     /// Asks for help, or tells that the replica is open again, if it is time.
@@ -106,17 +105,21 @@ impl Group {
             self.reopened = Some(now + wait);
             send(self.id, &self.others_up(turn), SideMessage::Reopened, turn);
         }
-        let Some(Healing { question: Some(question), .. }) =
-            self.healing().filter(|it| it.due.is_some_and(|due| due <= now))
-        else {
+        if self.healing().and_then(|healing| healing.due).is_none_or(|due| now < due) {
             return;
-        };
-        let (question, group, others) = (*question, self.id, self.others_up(turn));
+        }
+        let (group, others) = (self.id, self.others_up(turn));
         let Some(healing) = self.healing() else { return };
-        if group == GroupId::COORDINATOR {
-            send(group, &others, question, turn);
-        } else if !others.is_empty() {
-            send(group, &[others[healing.asked as usize % others.len()]], question, turn);
+        if group == GroupId::COORDINATOR && healing.is_in_vain() {
+            send(group, &others, SideMessage::ReadIndex { ticket: healing.ticket }, turn);
+        }
+        if let Some(range) = healing.range.filter(|_| !others.is_empty()) {
+            send(
+                group,
+                &[others[healing.asked as usize % others.len()]],
+                SideMessage::FetchRange(range),
+                turn,
+            );
             healing.asked += 1;
         }
         healing.due = Some(now + wait * healing.asked.saturating_sub(ASKED_MAX).clamp(1, WAITS_MAX));

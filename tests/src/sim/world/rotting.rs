@@ -91,7 +91,7 @@ impl World {
         self.trace(Place::at(id, group), "repaired", 0, String::new);
         self.durable.forget_log(id, group);
         self.rotten.remove(&group);
-        self.mark(if group == GroupId::COORDINATOR { Mark::MetadataDiscarded } else { Mark::RangeRepaired });
+        self.mark(if group == GroupId::COORDINATOR { Mark::MetadataHealed } else { Mark::RangeRepaired });
         if let Some(process) = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut()) {
             process.metadata_closed &= group != GroupId::COORDINATOR;
         }
