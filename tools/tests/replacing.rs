@@ -242,3 +242,19 @@ fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
     };
     assert_eq!([second, witness].map(records_on), [2, 0]);
 }
+
+#[test]
+fn an_only_copy_is_not_cut_where_its_floor_is_lost_with_the_votes() {
+    let mut three = Three::start(1);
+    three.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
+    ["first\n", "second\n"].into_iter().for_each(|line| three.write("one", line));
+    let placed = three.run(&["partition", "list", "--topic", "one"]).1;
+    let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
+    three.kill(node);
+    flip(&three, node, "shard-0/state", |_| Some(20));
+    std::fs::write(three.data_dir(node).join("shard-0/floors"), [0; 256]).expect("written");
+    let segment = format!("groups/{}/0000000000000001.segment", placed[0]["group"]);
+    flip(&three, node, &segment, |bytes| bytes.windows(5).position(|it| it == b"first"));
+    three.start_one(node, &[]);
+    until_said("Nothing was cut", || three.log(node));
+}

@@ -101,9 +101,9 @@ pub enum StateError {
     /// old identity.
     #[error(
         "{}: damaged at byte {at}, in a record that was synced: {reason}. It may hold a vote, \
-         so this node must not vote without it: start it while all other brokers are up, and it is readmitted; or \
+         so this node must not vote without it: start it while all other brokers are up and a majority, and it is readmitted; or \
          put the file back as it was. If neither can be done, \
-         empty the data directory, and run `raftline cluster replace NODE`",
+         run `raftline cluster replace NODE`, and only if that agrees empty the data directory",
         file.display()
     )]
     Damaged {
@@ -115,9 +115,9 @@ pub enum StateError {
     /// The file is not as long as it was: the votes at its end are gone.
     #[error(
         "{}: the file was shortened, to {bytes} bytes: votes at its end are gone, and this node must not \
-         vote without them: start it while all other brokers are up, and it is readmitted; or \
+         vote without them: start it while all other brokers are up and a majority, and it is readmitted; or \
          put the file back as it was. If neither can be done, \
-         empty the data directory, and run `raftline cluster replace NODE`",
+         run `raftline cluster replace NODE`, and only if that agrees empty the data directory",
         file.display()
     )]
     Shortened {
@@ -223,7 +223,7 @@ impl<D: Disk> StateFile<D> {
         })
     }
 
-    /// Puts a file with this content in the place of whatever is there, durably. A floor that the file `floors` still tells is kept.
+    /// Puts a file with this content in the place of whatever is there, durably. A floor that the file `floors` still tells goes first.
     ///
     /// # Errors
     /// As the disk says.
@@ -234,7 +234,7 @@ impl<D: Disk> StateFile<D> {
         let mut stale = BTreeSet::new();
         for (group, floor) in found.floors {
             match groups.get_mut(&group) {
-                Some(state) => state.floor = state.floor.max(floor),
+                Some(state) => state.floor = floor,
                 None => drop(stale.insert(group)),
             }
         }

@@ -9,13 +9,14 @@ use crate::engine::EngineError;
 use crate::identity::Identity;
 use crate::peer::Peers;
 use crate::peer::forwarding::OtherBroker;
-use raftline_proto::ids::{GroupId, HardState, NodeId, Term};
+use raftline_proto::ids::{GroupId, HardState, NodeId, Position, Term};
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::RECOVERY_LEVEL;
 use raftline_shard::types::CoordinatorCommand;
-use raftline_storage::{GroupState, RealDisk, Replacement, StateError, StateFile};
+use raftline_storage::{GroupState, Log, RealDisk, Replacement, SegmentFacts, StateError, StateFile};
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 /// Replaces the state files that are damaged. If the others do not help in time, all stays as it is, and the engine refuses to start.
@@ -37,11 +38,25 @@ pub(super) async fn readmit(
             continue;
         };
         tracing::warn!(file = %file.display(), "votes are damaged: look at the disk. All other brokers are asked for their terms");
-        let Ok((image, terms)) = tokio::time::timeout(OTHERS_WAIT, ask_all(identity, peers)).await else {
+        let mut awaited = None;
+        let Ok((image, terms)) =
+            tokio::time::timeout(OTHERS_WAIT, ask_all(identity, peers, &mut awaited)).await
+        else {
+            match awaited {
+                Some(node) => {
+                    tracing::error!(%node, "not readmitted: that broker does not tell its terms. Start it, or replace it")
+                }
+                None => tracing::error!(
+                    "not readmitted: the other brokers are no majority. Start them, or see `raftline cluster recover`"
+                ),
+            }
             return Ok(());
         };
         let mut groups = states_after(&image, &terms, config.node);
         groups.retain(|group, _| group.0 % generations.len() as u64 == u64::from(shard));
+        for (group, state) in groups.iter_mut().filter(|(_, state)| !state.hard_state.joining) {
+            state.floor = cautious_floor(disk, &config.data_dir, *group);
+        }
         // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
         let recorded = identity.starts().saturating_mul(1 << 40).min(u64::MAX >> 8);
         let replacement = Replacement { groups, followed: image.applied, generation, recorded };
@@ -75,11 +90,24 @@ fn states_after(
     partitions.chain([(GroupId::COORDINATOR, true)]).map(state).collect()
 }
 
-async fn ask_all(identity: &Identity, peers: &Peers) -> (MetadataImage, BTreeMap<GroupId, Term>) {
+/// The floor of a log that counts at once, should its own be lost too. Damage cannot be told from a torn tail then, so nothing is cut.
+fn cautious_floor(disk: &RealDisk, data_dir: &Path, group: GroupId) -> Position {
+    let dir = data_dir.join("groups").join(group.to_string());
+    let Ok(log) = Log::inspect(disk.clone(), &dir, group, Position::ZERO) else { return Position::ZERO };
+    let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
+    let goes_on = log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }));
+    log.durable_position() + u64::from(goes_on)
+}
+
+async fn ask_all(
+    identity: &Identity,
+    peers: &Peers,
+    awaited: &mut Option<NodeId>,
+) -> (MetadataImage, BTreeMap<GroupId, Term>) {
     loop {
         for (address, _) in peers.states().values() {
             if let Some(image) = confirmed_metadata(identity, address).await
-                && let Some(terms) = highest_terms(identity, peers, &image).await
+                && let Some(terms) = highest_terms(identity, peers, &image, awaited).await
             {
                 return (image, terms);
             }
@@ -101,9 +129,11 @@ async fn highest_terms(
     identity: &Identity,
     peers: &Peers,
     image: &MetadataImage,
+    awaited: &mut Option<NodeId>,
 ) -> Option<BTreeMap<GroupId, Term>> {
     let (known, mut highest) = (peers.states(), BTreeMap::new());
     for other in image.brokers.values().filter(|broker| broker.node != identity.node()) {
+        *awaited = Some(other.node);
         let address = known.get(&other.node).map_or(&other.grpc_address, |(address, _)| address);
         let broker = OtherBroker::connect(address, identity.cluster_name()).await.ok()?;
         for (group, term) in broker.read_terms(image.applied).await.ok()? {
