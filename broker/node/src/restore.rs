@@ -31,6 +31,8 @@ pub struct Restore {
     pub nodes: BTreeMap<NodeId, u32>,
     /// By topic and index.
     pub partitions: Vec<RestoredPartition>,
+    /// Whether the best copy of the metadata ends before its time: topics, configs and schemas are missing.
+    pub are_metadata_cut: bool,
     image: MetadataImage,
 }
 
@@ -100,7 +102,9 @@ impl Restore {
                 .flat_map(|shard| StateFile::inspect(disk, &directory.join(format!("shard-{shard}")), shard));
             backups.insert(node, Backup { directory, states: states.flatten().collect() });
         }
-        let old = best_log(disk, &backups, GroupId::COORDINATOR, &[]).and_then(|(log, _)| read_image(&log));
+        let (log, BestLog { is_cut: are_metadata_cut, .. }) =
+            best_log(disk, &backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
+        let old = read_image(&log);
         let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
             return Err(RestoreError::NoMetadata);
         };
@@ -128,7 +132,7 @@ impl Restore {
             }
             image.topics.insert(Arc::new(topic));
         }
-        Ok(Self { cluster_name, nodes, partitions, image })
+        Ok(Self { cluster_name, nodes, partitions, are_metadata_cut, image })
     }
 
     /// Where [`Restore::write`] puts a broker's data directory.

@@ -44,10 +44,11 @@ impl<'s> Survivors<'s> {
 
     /// The one on `to`, or the most complete one. No other is taken: that would lose more than is lost.
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
-        let (most, best) = *self
-            .0
-            .last()
-            .with_context(|| format!("no open copy of {what} answers: start a broker that has one"))?;
+        let (most, best) = *self.0.last().with_context(|| {
+            format!(
+                "no open copy of {what} answers: start a broker that has one, or had one and is empty now"
+            )
+        })?;
         let node = to.unwrap_or(most);
         let is_as_good = |replica: &ReplicaStatus| {
             (replica.last_term, replica.last_index) == (best.last_term, best.last_index)
@@ -93,7 +94,7 @@ impl<'s> Loss<'s> {
                 "{place}: node {node} has the offsets from {start_offset} up to {end_offset}; what was acknowledged from {} on may be lost\n",
                 self.unsure_from().unwrap_or_default()
             ),
-            Err(why) => format!("{place}: {why}\n"),
+            Err(why) => format!("{place}: ALL its records may be lost: {why}\n"),
         }
     }
 
@@ -219,7 +220,11 @@ async fn look_now(common: &Common) -> anyhow::Result<Sight> {
 }
 
 async fn confirm(plan: &str) -> anyhow::Result<()> {
-    writeln!(io::stderr(), "{plan}This cannot be undone. To go on, type `{CONFIRMATION}`:")?;
+    writeln!(
+        io::stderr(),
+        "{plan}Keep the lost brokers from starting: by themselves they would take records, and lose them.\n\
+         This cannot be undone. To go on, type `{CONFIRMATION}`:"
+    )?;
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
     ensure!(
         typed.as_deref().map(str::trim) == Some(CONFIRMATION),

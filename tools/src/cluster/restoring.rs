@@ -25,6 +25,15 @@ pub struct RestoreArgs {
 pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
     let restore = Restore::plan(&ReadOnlyDisk, &args.copies)?;
     let mut lines: Vec<String> = restore.partitions.iter().map(line).collect();
+    if restore.are_metadata_cut {
+        lines.push(
+            "THE METADATA ARE CUT, since each copy is damaged: later topics, configs and schemas are missing"
+                .to_owned(),
+        );
+    }
+    if restore.nodes.len() < 3 {
+        lines.push("Once more brokers have joined, `raftline topic alter TOPIC --replication 3` makes more copies: of __consumer_offsets, too".to_owned());
+    }
     match args.to.as_ref().filter(|_| !args.dry_run).map(std::path::absolute).transpose()? {
         None => lines.push("nothing is written: this was a dry run".to_owned()),
         Some(to) => {
@@ -43,7 +52,11 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
         }
     }
     let partitions: Vec<Value> = restore.partitions.iter().map(document).collect();
-    tell(common, &json!({ "partitions": partitions, "done": !args.dry_run }), &lines.join("\n"))
+    tell(
+        common,
+        &json!({ "partitions": partitions, "metadata_cut": restore.are_metadata_cut, "done": !args.dry_run }),
+        &lines.join("\n"),
+    )
 }
 
 fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> String {

@@ -267,8 +267,8 @@ fn shown(versions: &RangeInclusive<u32>) -> String {
 /// What a broker is told whose disk is no part of the cluster any more.
 pub(super) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
     format!(
-        "node {node} was removed from the cluster with its disk {disk}, and the others have gone on without what is on it: nothing of it is \
-         needed any more. To have the node join again, start it with an empty data directory and --join"
+        "node {node} was removed from the cluster with its disk {disk}, and the others have gone on without what is on it: if it has the \
+         last copy of records, `raftline cluster restore` brings them back in another cluster. To have the node join again, start it with an empty data directory and --join"
     )
 }
 
