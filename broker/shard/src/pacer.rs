@@ -1,7 +1,7 @@
 //! How fast replicas catch up: as fast as leaves producers unharmed (docs/decisions/0025).
 //!
-//! A shard times entries from their append to their commit. While nobody catches up, the p99 of each window makes the baseline. While somebody
-//! does, the rate rises if the p99 stays near the baseline, and falls if it does not.
+//! A shard times entries from their append to their commit. While nobody catches up, the p99 and mean of each window make the baseline. While somebody
+//! does, the rate rises if both stay near the baseline, and falls if not.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -17,9 +17,35 @@ pub(crate) struct Pacer {
     filled: Monotonic,
     window_began: Monotonic,
     latencies: Vec<Duration>,
-    baseline: Option<Duration>,
+    baseline: Option<Latency>,
     /// Whether somebody has asked in this window, and if so, whether somebody was refused.
     was_refused: Option<bool>,
+}
+
+/// Of the commits of a window.
+#[derive(Clone, Copy, Debug, Default)]
+struct Latency {
+    p99: Duration,
+    mean: Duration,
+}
+
+impl Latency {
+    fn of(latencies: &mut [Duration]) -> Option<Self> {
+        latencies.sort_unstable();
+        let p99 = *latencies.get(latencies.len() * 99 / 100)?;
+        Some(Self { p99, mean: latencies.iter().sum::<Duration>() / u32::try_from(latencies.len()).ok()? })
+    }
+
+    /// A moving average over some eight seconds.
+    fn towards(self, latest: Self) -> Self {
+        Self { p99: (self.p99 * 31 + latest.p99) / 32, mean: (self.mean * 31 + latest.mean) / 32 }
+    }
+
+    /// The mean counts, too: producers have a bounded number of requests in flight, so it bounds their throughput. Beyond that their records
+    /// queue where no broker sees it.
+    fn exceeds(self, baseline: Self) -> bool {
+        self.p99 > baseline.p99 * 3 / 2 + SLACK || self.mean > baseline.mean * 9 / 8 + SLACK
+    }
 }
 
 impl Default for Pacer {
@@ -73,17 +99,16 @@ impl Pacer {
             return;
         }
         self.window_began = now;
-        self.latencies.sort_unstable();
-        let p99 = self.latencies.get(self.latencies.len() * 99 / 100).copied();
+        let latest = Latency::of(&mut self.latencies);
         self.latencies.clear();
         // What is still slow at the lowest rate is the producers' own doing.
-        if let Some(p99) = p99.filter(|_| self.was_refused.is_none() || self.rate == RATE_MIN) {
-            self.baseline = Some(self.baseline.map_or(p99, |baseline| (baseline * 7 + p99) / 8));
+        if let Some(latest) = latest.filter(|_| self.was_refused.is_none() || self.rate == RATE_MIN) {
+            self.baseline = Some(self.baseline.map_or(latest, |baseline| baseline.towards(latest)));
         }
-        let tolerated = self.baseline.unwrap_or_default() * 3 / 2 + SLACK;
-        let rate = match (self.was_refused.take(), p99) {
+
+        let rate = match (self.was_refused.take(), latest) {
             (None, _) => RATE_FIRST,
-            (Some(_), Some(p99)) if p99 > tolerated => self.rate / 4 * 3,
+            (Some(_), Some(latest)) if latest.exceeds(self.baseline.unwrap_or_default()) => self.rate / 4 * 3,
             (Some(true), Some(_)) => self.rate + self.rate / 8,
             (Some(true), None) => self.rate * 2,
             (Some(false), _) => self.rate,
@@ -109,17 +134,17 @@ const RATE_MAX: u64 = 16 << 30;
 mod tests {
     use super::*;
 
-    /// MiB that leave in the last of twenty seconds of catching up, where commits take so many milliseconds at so many MiB a second.
+    /// MiB that leave in the last of forty seconds of catching up, where commits take so many milliseconds at so many MiB a second.
     fn settles_at(latency_ms: impl Fn(u64) -> Option<u64>) -> u64 {
         let (mut pacer, mut sent) = (Pacer::default(), 0);
-        for ms in (0..22_000).step_by(10) {
+        for ms in (0..42_000).step_by(10) {
             let (now, catches_up) = (Monotonic(ms * 1000), ms >= 2000);
             if let Some(latency) = latency_ms(if catches_up { pacer.rate >> 20 } else { 0 }) {
                 pacer.observe(now, Duration::from_millis(latency));
             }
             while catches_up && let Some(bytes) = pacer.grant(now) {
                 pacer.spend(bytes);
-                sent += if ms >= 21_000 { bytes } else { 0 };
+                sent += if ms >= 41_000 { bytes } else { 0 };
             }
         }
         sent >> 20
