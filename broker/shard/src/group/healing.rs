@@ -21,6 +21,8 @@ pub(super) struct Healing {
     ticket: u64,
     /// How often that was asked.
     asked: u32,
+    /// A leader has answered while the executor was at work.
+    has_majority: bool,
     /// When to ask again; `None` while the executor is at work, or there is nothing to ask.
     pub(super) due: Option<Monotonic>,
 }
@@ -30,7 +32,7 @@ impl Healing {
         turn.effects.push(Effect::Repair { group, order: RepairOrder::Locate });
         // Those of reads count up from the same number.
         let ticket = turn.config.boot.0.wrapping_sub(turn.now.monotonic.0);
-        Self { range: None, ticket, asked: 0, due: None }
+        Self { range: None, ticket, asked: 0, has_majority: false, due: None }
     }
 
     /// Whether it is time for a rebuild.
@@ -54,7 +56,8 @@ impl Group {
         let Some(healing) = self.healing() else { return };
         match outcome {
             RepairOutcome::Lacks(range) if healing.range != Some(range) => {
-                *healing = Healing { range: Some(range), asked: 0, due: Some(now), ..*healing };
+                *healing =
+                    Healing { range: Some(range), asked: 0, has_majority: false, due: Some(now), ..*healing };
             }
             RepairOutcome::Lacks(_) => {
                 healing.due = Some(now + wait * healing.asked.saturating_sub(ASKED_MAX).min(WAITS_MAX))
@@ -85,8 +88,14 @@ impl Group {
 
     /// A leader has answered a ReadIndex. If this replica asked that while it was closed, the others are a majority.
     pub fn told_of_majority<P>(&mut self, ticket: u64, turn: &mut Turn<'_, P>) {
-        if self.id == GroupId::COORDINATOR && self.awaits(|healing| healing.ticket == ticket) {
-            turn.effects.push(Effect::Repair { group: self.id, order: RepairOrder::Discard });
+        let group = self.id;
+        let Some(healing) = self.healing().filter(|it| group == GroupId::COORDINATOR && it.ticket == ticket)
+        else {
+            return;
+        };
+        healing.has_majority = healing.due.take().is_none();
+        if !healing.has_majority {
+            turn.effects.push(Effect::Repair { group, order: RepairOrder::Discard });
         }
     }
 
@@ -110,6 +119,10 @@ impl Group {
         }
         let (group, others) = (self.id, self.others_up(turn));
         let Some(healing) = self.healing() else { return };
+        if healing.has_majority {
+            let ticket = healing.ticket;
+            return self.told_of_majority(ticket, turn);
+        }
         if group == GroupId::COORDINATOR && healing.is_in_vain() {
             send(group, &others, SideMessage::ReadIndex { ticket: healing.ticket }, turn);
         }
