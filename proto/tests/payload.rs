@@ -164,7 +164,7 @@ fn a_membership_whose_voters_change_names_both() {
 #[test]
 fn a_malformed_membership_is_refused() {
     let refused = |bytes: &[u8]| payload::decode_membership(bytes).unwrap_err();
-    assert_eq!(refused(&[3, 0, 1, 1, 0, 0, 0, 0]), PayloadError::Version { found: 3 });
+    assert_eq!(refused(&[4, 0, 1, 1, 0, 0, 0, 0]), PayloadError::Version { found: 4 });
     assert_eq!(
         refused(&[2, 0, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]),
         PayloadError::NoVoters,

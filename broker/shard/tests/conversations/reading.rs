@@ -1,7 +1,8 @@
 //! Linearizable reads at any replica.
 
 use crate::world::{N1, N2, N3, World};
-use raftline_proto::ids::{GroupId, NodeId};
+use core::time::Duration;
+use raftline_proto::ids::{GroupId, Incarnation, NodeId};
 use raftline_shard::types::{Assurance, Event, FetchError, Reply};
 
 fn barrier(world: &mut World, node: NodeId, group: GroupId) -> Result<Assurance, FetchError> {
@@ -31,4 +32,19 @@ fn a_replica_that_is_cut_off_refuses_the_read_and_does_not_hang() {
         world.isolate(node);
         assert!(matches!(barrier(&mut world, node, group), Err(FetchError::NotLeader { .. })));
     }
+}
+
+#[test]
+fn a_learner_reads_what_was_acknowledged_before() {
+    let (mut world, learner, group) = (World::registered(), NodeId(4), GroupId::COORDINATOR);
+    world.add(learner);
+    world.register(learner, Incarnation(4)).expect("registered");
+    world.run_for(Duration::from_secs(2));
+    world.add(NodeId(5));
+    world.register(NodeId(5), Incarnation(5)).expect("registered");
+    let leader = world.leader(group);
+    let written = world.describe(leader, group).expect("there");
+    assert!(written.membership.learners.contains(&learner));
+    assert_eq!(barrier(&mut world, learner, group), Ok(Assurance::ReadIndex));
+    assert!(world.describe(learner, group).expect("there").commit >= written.commit);
 }
