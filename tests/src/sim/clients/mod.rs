@@ -201,7 +201,7 @@ impl Client {
             Self::Eraser(eraser) => eraser.answered(reply),
             Self::Inquirer(inquirer) => inquirer.answered(reply),
             Self::Meddler(meddler) => meddler.answered(tag, reply, around, wishes),
-            Self::Mover(mover) => mover.answered(reply),
+            Self::Mover(mover) => mover.answered(reply, around, wishes),
             Self::Registrar(registrar) => registrar.answered(tag, reply, around, wishes),
             Self::Replacer(replacer) => replacer.answered(tag, reply, around, wishes),
         }

@@ -45,11 +45,12 @@ impl Mover {
         around.rng.shuffle(&mut replicas);
         // None: he has changed his mind.
         let count = around.rng.index_through(replicas.len().min(4));
-        replicas.truncate(if count == 0 { 0 } else { count.max(self.replicas_min) });
         // Of more nodes than a topic begins with, the last one is everybody's witness, if it can be.
         let spare = around.nodes.last().copied().filter(|_| self.wants_witnesses && around.nodes.len() > 3);
-        let witness = spare.filter(|_| replicas.len() >= 2 && around.rng.coin());
+        let witness = spare.filter(|_| count >= 2);
         replicas.retain(|node| Some(*node) != spare);
+        let with_records = if witness.is_some() { count.max(3) - 1 } else { count.max(self.replicas_min) };
+        replicas.truncate(if count == 0 { 0 } else { with_records });
         replicas.extend(witness);
         let command = CoordinatorCommand::PlacePartition {
             name: format!("topic-{}", topic + 1),
@@ -63,7 +64,11 @@ impl Mover {
         wishes.wake_at(around.now + around.rng.around(self.pause));
     }
 
-    pub(super) fn answered(&mut self, reply: Option<OutReply>) {
+    pub(super) fn answered(&mut self, reply: Option<OutReply>, around: &Around<'_>, wishes: &mut Wishes) {
+        // The pause is between wishes that are granted.
+        if !matches!(reply, Some(OutReply::Shard(Reply::Coordinated(Ok(_))))) {
+            wishes.wake_at(around.now + self.pause / 32);
+        }
         self.leader = match reply {
             Some(OutReply::Shard(Reply::Coordinated(Err(CoordinatorError::NotLeader { leader })))) => leader,
             Some(_) => self.leader,

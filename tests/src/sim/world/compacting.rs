@@ -54,6 +54,9 @@ impl World {
 
     /// Shows the checkers every record that a replica holds.
     pub(super) fn show_held(&mut self, life: Life, shard: usize, group: GroupId) {
+        if self.is_witness(life.node, group) {
+            return;
+        }
         let committed = self.views.get(&(life.node, group)).map_or(Index::ZERO, |view| view.commit);
         let Some(unit) = self.nodes.get_mut(&life.node).and_then(|node| node.unit(life, shard)) else {
             return;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::time::Monotonic;
+use raftline_raft::limits::TORN_WAIT;
 use raftline_raft::types::Role;
 use raftline_storage::Disk;
 
@@ -73,6 +74,9 @@ impl World {
         let begun = self.heap.now();
         // A hand-over that came to nothing among the faults is not tried again at once.
         let limit = limit + self.plan.timings.preferred_after.unwrap_or_default() * 12;
+        // A replica with a torn tail waits so long for a node whose disk is lost.
+        let limit =
+            if self.replacing.is_some() && self.power_lost.is_some() { limit + TORN_WAIT } else { limit };
         let end = begun + limit;
         let mut complaint = self.complaint();
         while let Some(what) = complaint.take() {
