@@ -49,6 +49,21 @@ fn nothing_is_committed_on_one_copy_before_the_other_is_a_learner() {
 }
 
 #[test]
+fn all_copies_are_waited_for_though_the_others_are_a_majority() {
+    let ((mut world, group), fourth) = (witnessed(), NodeId(5));
+    world.add(fourth);
+    world.register(fourth, Incarnation(5)).expect("registered");
+    world.command(place(&[N1, N2, N3, fourth, WITNESS], None)).expect("taken");
+    world.run_for(Duration::from_secs(5));
+    world.end(fourth, End::Killed);
+    let leader = world.leader(group);
+    world.send(leader, group, "b");
+    let committed = world
+        .until("a commit", |world| world.describe(leader, group).filter(|it| it.high_watermark.get() == 2));
+    assert_eq!(committed.membership.learners, [fourth]);
+}
+
+#[test]
 fn neither_a_witness_nor_a_copy_that_was_left_behind_is_elected() {
     let (mut world, group) = witnessed();
     world.end(N2, End::Killed);
