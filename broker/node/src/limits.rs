@@ -61,8 +61,8 @@ pub const FILE_LANES: usize = 1;
 /// Threads that sync files, unless configured.
 pub const SYNC_THREADS: usize = 4;
 
-/// Threads that open logs, which reads all of them: the more, the quicker a start, and the less is left for others.
-pub const OPEN_LANES: usize = 2;
+/// Threads that open logs, which mostly wait for small reads after a reboot: the more, the quicker a start.
+pub const OPEN_LANES: usize = 8;
 
 /// Compactions at once: each takes disk, memory and a core from the clients.
 pub const COMPACTION_LANES: usize = 1;
