@@ -20,6 +20,7 @@ mod dispatch;
 mod elections;
 mod errors;
 mod fetch;
+mod gaps;
 mod groups;
 mod listener;
 mod log_dirs;

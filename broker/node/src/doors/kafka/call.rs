@@ -1,8 +1,10 @@
 //! What a handler is given beside the body of a request, and what it gives back.
 
+use super::gaps::OwnGaps;
 use super::sessions::ConnectionId;
 use crate::services::gate::RequestContext;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use raftline_kafka::messages;
 use raftline_proto::time::Monotonic;
 use std::fmt;
@@ -21,6 +23,8 @@ pub(super) struct Call {
     pub(super) arrived: Monotonic,
     /// Which of this process's connections it came by.
     pub(super) connection: ConnectionId,
+    /// Of that connection.
+    pub(super) gaps: Arc<Mutex<OwnGaps>>,
 }
 
 impl Call {

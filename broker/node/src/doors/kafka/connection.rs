@@ -7,6 +7,7 @@
 
 use super::call::{Call, Close, Later, ResponseFrames};
 use super::dispatch::{Needs, Overlap};
+use super::gaps::OwnGaps;
 use super::listener::ListenerState;
 use super::sessions::ConnectionId;
 use super::{dispatch, metadata};
@@ -14,6 +15,7 @@ use crate::doors::wrong_door::{Caller, go_away};
 use crate::limits;
 use crate::services::gate::{ANONYMOUS, Denied, RequestContext};
 use bytes::{Bytes, BytesMut};
+use parking_lot::Mutex;
 use raftline_kafka::api_versions;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::frame::Splitter;
@@ -52,6 +54,7 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         answers,
         undecided: Arc::new(Semaphore::new(limits::KAFKA_PIPELINE_MAX)),
         muted: Duration::ZERO,
+        gaps: Arc::default(),
     };
     let written = tokio::spawn(write_answers(writer, queue));
     let ended = tokio::select! {
@@ -98,6 +101,7 @@ struct ConnectionReader {
     undecided: Arc<Semaphore>,
     /// For so long nothing is taken: the client is over a quota, and was told.
     muted: Duration,
+    gaps: Arc<Mutex<OwnGaps>>,
 }
 
 /// An answer that waits for its turn to be written.
@@ -263,7 +267,13 @@ impl ConnectionReader {
         };
         tracing::trace!(?context, correlation = header.correlation_id, "Kafka request");
         let correlation_id = header.correlation_id;
-        Call { context: Arc::new(context), correlation_id, arrived, connection: self.number }
+        Call {
+            context: Arc::new(context),
+            correlation_id,
+            arrived,
+            connection: self.number,
+            gaps: Arc::clone(&self.gaps),
+        }
     }
 
     /// Decides a request that has the connection for itself.

@@ -51,15 +51,19 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
         for partition in topic.partitions {
             waiting.push(begin(listener, &terms, image.as_deref(), partition).await);
         }
-        topics.push((topic.name, topic.id, waiting));
+        topics.push((topic.name, topic.id, image.map(|image| image.id), waiting));
     }
-    let listener = Arc::clone(listener);
+    let (listener, gaps) = (Arc::clone(listener), Arc::clone(&call.gaps));
     Written(Box::pin(async move {
         let mut answer = ProduceAnswer { throttle_ms, ..ProduceAnswer::default() };
-        for (name, id, waiting) in topics {
+        for (name, id, known, waiting) in topics {
             let mut partitions = Vec::with_capacity(waiting.len());
             for partition in waiting {
-                partitions.push(partition.finish(&listener).await);
+                let mut answer = partition.finish(&listener).await;
+                if let Some(topic) = known {
+                    answer.error = gaps.lock().told((topic, answer.index), answer.error);
+                }
+                partitions.push(answer);
             }
             answer.topics.push(ProduceTopicAnswer { name, id, partitions });
         }
