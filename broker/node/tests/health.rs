@@ -4,7 +4,7 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::http::Door;
+use common::http::{Door, Answer};
 use common::{ANY, PATIENCE, Running, configured, create, lone};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_broker::shutdown::Stop;
@@ -19,16 +19,16 @@ use tonic_health::pb::health_client::HealthClient;
 
 /// What is said at a path, once it has that status.
 async fn until(door: &Door, path: &str, status: u16) -> Value {
-    until_it_says(door, path, status, "").await
+    until_it_says(door, path, status, "").await.json()
 }
 
-async fn until_it_says(door: &Door, path: &str, status: u16, words: &str) -> Value {
+async fn until_it_says(door: &Door, path: &str, status: u16, words: &str) -> Answer {
     let mut last = None;
     let said = async {
         loop {
             let answer = door.get(path).await;
             if answer.status == status && answer.body.contains(words) {
-                return answer.json();
+                return answer;
             }
             last = Some(answer);
             tokio::task::yield_now().await;
@@ -54,7 +54,7 @@ async fn a_broker_may_be_stopped_while_the_others_serve_on() {
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
     // One leader may tell of the missing replica before this broker misses the node.
-    let told = until_it_says(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1").await;
+    let told = until_it_says(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1").await.json();
     assert_eq!(until(&door, "/health/ready", 200).await, well, "it serves all the same");
     // `raftline cluster health` is told the same.
     let status = client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
@@ -63,10 +63,9 @@ async fn a_broker_may_be_stopped_while_the_others_serve_on() {
     assert_eq!(json!(health.not_safe_to_stop), told["reasons"]);
     // Two of three are away: nothing can be decided.
     cluster.stop_node(2).await;
-    let told = until(&door, "/health/ready", 503).await;
-    assert!(told["reasons"][0].as_str().unwrap().contains("the coordinator has no leader"), "{told}");
-    let metrics = door.get("/metrics").await.body;
-    assert!(metrics.contains("\nraftline_partitions_leaderless 2\n"), "{metrics}");
+    until_it_says(&door, "/health/ready", 503, "the coordinator has no leader").await;
+    // Each group finds out by itself that it has no majority.
+    until_it_says(&door, "/metrics", 200, "\nraftline_partitions_leaderless 2\n").await;
     cluster.start_node(2).await;
     cluster.start_node(3).await;
     let back = cluster.nodes[2].as_ref().unwrap().http.clone().unwrap();
