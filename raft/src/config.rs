@@ -12,6 +12,9 @@ pub struct Config {
     pub bootstrap: Membership,
     /// Where the random election timeouts come from. Must differ between the replicas of a group.
     pub seed: u64,
+    /// Which voter is the first to stand when the leader's node is down: any number, the same on every replica. Groups with different ones
+    /// spread their leaders.
+    pub rotation: u64,
     /// The shortest wait for a leader; for this long after its last sign of life a leader is believed in.
     pub election_timeout_min: Duration,
     /// The longest wait for a leader.
@@ -58,6 +61,7 @@ impl Config {
             node,
             bootstrap,
             seed,
+            rotation: 0,
             election_timeout_min: limits::ELECTION_TIMEOUT_MIN,
             election_timeout_max: limits::ELECTION_TIMEOUT_MAX,
             resend: limits::RESEND,

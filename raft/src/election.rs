@@ -7,7 +7,7 @@
 
 use crate::config::{FirstCampaign, PreVote};
 use crate::follower::Following;
-use crate::raft::{Grant, Raft, RoleState};
+use crate::raft::{ElectionTimer, Grant, Raft, RoleState};
 use crate::types::{Alarm, Message, Output};
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, HardState, NodeId, Term};
@@ -382,6 +382,20 @@ impl Raft {
         if let Some(term) = led {
             self.tell_stepped_down(term, outputs);
         }
+    }
+
+    /// All followers hear at the same moment that the leader's node is down. Two that stand within one sync of each other split the vote
+    /// (section 9.2 of Ongaro's thesis), so each draws from a part of the timeout's range of its own, with as much between the parts.
+    pub(crate) fn await_turn(&mut self, now: Monotonic, down: NodeId) {
+        let heirs: Vec<NodeId> = self.membership().data_voters().filter(|voter| *voter != down).collect();
+        let place = heirs.iter().position(|voter| *voter == self.config.node);
+        let (Some(place), None) = (place, self.election) else { return };
+        let count = heirs.len() as u64;
+        let turn = (place as u64 + self.config.rotation % count) % count;
+        let [turn, count] = [turn, count].map(|few| u32::try_from(few).expect("voters are few"));
+        let part = (self.config.election_timeout_max - self.config.election_timeout_min) / (2 * count - 1);
+        let from = self.config.election_timeout_min + part * 2 * turn;
+        self.election = Some(ElectionTimer { since: now, deadline: now + self.rng.span(from, from + part) });
     }
 
     /// Believes in no leader any more and waits for one.

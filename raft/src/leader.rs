@@ -111,7 +111,7 @@ impl Raft {
         let mut leading = Leading::new(self.log.last().index.next(), self.commit);
         leading.adopt(self.log.membership(), own, &self.log, &self.up);
         leading.check_quorum(now, self.log.membership(), &self.config);
-        self.state = RoleState::Leader(leading);
+        self.state = RoleState::Leader(leading.into());
         self.waits_torn = None;
         self.leader = Some(own);
         self.term_leader = Some(own);

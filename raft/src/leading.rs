@@ -103,6 +103,7 @@ impl Leading {
         for node in membership.all().filter(|node| *node != own) {
             if self.progress(node).is_none() {
                 let alive = up.binary_search(&node).is_ok();
+                self.peers.reserve_exact(1);
                 self.peers.push(Progress::new(node, alive, log.last().index.next()));
             }
         }

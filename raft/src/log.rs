@@ -173,6 +173,7 @@ impl LogView {
         check_membership(&membership);
         let newest = self.memberships[self.memberships.len() - 1].0;
         assert!(index > newest, "membership entries at {newest} and then {index}");
+        self.memberships.reserve_exact(1);
         self.memberships.push((index, membership));
     }
 }

@@ -11,6 +11,7 @@ use crate::log::LogView;
 use crate::random::Random;
 use crate::torn::Torn;
 use crate::types::{AckWanted, Input, LogStart, Message, Output, Recovered, Role};
+use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -70,7 +71,7 @@ pub(crate) enum RoleState {
     /// Asks for votes in this term.
     Candidate(Ballot),
     /// Leads this term.
-    Leader(Leading),
+    Leader(Box<Leading>),
 }
 
 /// When to campaign.
@@ -437,7 +438,10 @@ impl Raft {
                     self.step_down(now, outputs);
                 }
             }
-            RoleState::Follower(_) if self.leader == Some(node) => self.forget_leader(now, outputs),
+            RoleState::Follower(_) if self.leader == Some(node) => {
+                self.await_turn(now, node);
+                self.forget_leader(now, outputs);
+            }
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {}
         }
     }

@@ -40,11 +40,17 @@ impl Raft {
         let suits = |node: NodeId, alive: bool| alive && membership.data_voters().any(|voter| voter == node);
         let target = match to {
             Some(node) => leading.progress(node).filter(|progress| suits(progress.node, progress.alive)),
-            None => leading
-                .peers()
-                .iter()
-                .filter(|progress| suits(progress.node, progress.alive))
-                .max_by_key(|progress| (progress.matched, progress.received)),
+            None => {
+                leading.peers().iter().filter(|progress| suits(progress.node, progress.alive)).max_by_key(
+                    |progress| {
+                        (
+                            progress.matched,
+                            progress.received,
+                            u64::from(progress.node.get()) ^ self.config.rotation,
+                        )
+                    },
+                )
+            }
         };
         if let Some(target) = target.map(|progress| progress.node) {
             let deadline = now + self.config.election_timeout_max;

@@ -22,6 +22,17 @@ pub fn is_shortage(error: &io::Error) -> bool {
     error.kind() == SHORTAGE
 }
 
+/// Whether the device could not read or write (`EIO`).
+#[must_use]
+pub fn is_bad_sector(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(libc::EIO) || error.get_ref().is_some_and(|inner| inner.is::<BadSector>())
+}
+
+/// The text of an `EIO`: an error that has a text has no code any more, and this one has no kind of its own.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct BadSector(pub(crate) String);
+
 /// A file system, or a part of one.
 pub trait Disk: Clone + Send + Sync + 'static {
     /// Its open files.

@@ -56,6 +56,12 @@ impl<D: Disk> Log<D> {
             durability.last = id;
             durability.marks.pop_front();
         }
+        if durability.marks.is_empty() {
+            // Most logs are idle from here on.
+            durability.marks.shrink_to_fit();
+            durability.files.shrink_to_fit();
+            durability.dirs.shrink_to_fit();
+        }
         // A dead segment that cannot be removed now is tried again at the next confirmation, or at the next start.
         let files = &self.files;
         durability.dead.retain(|(sequence, after)| *after > position || files.remove(*sequence).is_err());

@@ -127,7 +127,7 @@ impl<D: Disk> OpenFiles<D> {
 
     /// Whoever needs one of the files opens it again.
     pub(crate) fn close(&self) {
-        self.open.lock().clear();
+        *self.open.lock() = Vec::new();
     }
 
     fn push(open: &mut Vec<(u64, Arc<D::File>)>, sequence: u64, file: &Arc<D::File>) {

@@ -41,6 +41,8 @@ impl SparseIndex {
         }
         if self.points.last().is_none_or(|last| at - last.at >= POINT_EVERY_BYTES) {
             let offset = header.base_offset;
+            // The segment of an idle log has one.
+            self.points.reserve_exact(usize::from(self.points.is_empty()));
             self.points.push(Point { index: header.id.index, offset, at, time_max: running });
         }
         if let Some(last) = self.points.last_mut() {

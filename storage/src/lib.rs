@@ -45,7 +45,7 @@ mod write_buffer;
 pub use allocate::Allocation;
 pub use compact::{Compacted, Compaction, CompactionFacts, CompactionRule, Placement};
 pub use demand::{Demand, Room};
-pub use disk::{DirHold, Disk, DiskFile, is_shortage};
+pub use disk::{DirHold, Disk, DiskFile, is_bad_sector, is_shortage};
 pub use error::{AdoptError, AppendError, CompactionError, Damage, OpenError, PUT_IT_BACK, ReadError};
 pub use files::OPEN_FILES_MAX;
 pub use footer::FooterJob;

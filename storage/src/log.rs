@@ -252,6 +252,11 @@ impl<D: Disk> Log<D> {
         &self.recovery
     }
 
+    /// What opening found, for who keeps the log open for long: [`Log::recovery`] tells nothing of the segments from here on.
+    pub fn take_recovery(&mut self) -> Recovery {
+        Recovery { segments: std::mem::take(&mut self.recovery.segments), ..self.recovery }
+    }
+
     /// Whose log this is.
     #[must_use]
     pub fn group(&self) -> GroupId {
@@ -431,6 +436,7 @@ impl<D: Disk> Log<D> {
                 return Err(AppendError { last: self.last(), source });
             }
         }
+        self.write_buffer.clear();
         Ok(())
     }
 

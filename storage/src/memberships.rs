@@ -37,6 +37,7 @@ impl Memberships {
     /// segments of groups whose voters never change are as they always were.
     pub(crate) fn push(&mut self, index: Index, payload: Bytes) {
         if index > Index(1) {
+            self.entries.reserve_exact(1);
             self.entries.push((index, payload));
         }
     }

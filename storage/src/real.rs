@@ -1,7 +1,7 @@
 //! The disk of the operating system.
 
 use crate::bytes_in_memory::BytesInMemory;
-use crate::disk::{DirHold, Disk, DiskFile, SHORTAGE};
+use crate::disk::{BadSector, DirHold, Disk, DiskFile, SHORTAGE, is_bad_sector};
 use crate::map::Map;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -370,12 +370,22 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
     let none_left = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
     let is_short = error.raw_os_error().is_some_and(|code| none_left.contains(&code));
     let kind = if is_short { SHORTAGE } else { error.kind() };
-    io::Error::new(kind, format!("{}: {error}", path.display()))
+    let text = format!("{}: {error}", path.display());
+    if is_bad_sector(error) { io::Error::new(kind, BadSector(text)) } else { io::Error::new(kind, text) }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_bad_sector_is_known_with_its_files_name() {
+        for (errno, is_bad) in [(rustix::io::Errno::IO, true), (rustix::io::Errno::ACCESS, false)] {
+            let error = named(Path::new("1.segment"), &errno.into());
+            assert_eq!(is_bad_sector(&error), is_bad);
+            assert!(error.to_string().starts_with("1.segment: "), "{error}");
+        }
+    }
 
     #[test]
     fn syncfs_is_believed_since_linux_5_8() {

@@ -109,6 +109,8 @@ impl<D: Disk> Log<D> {
                 self.durability.marks.push_back((position, previous));
             }
         }
+        // Most logs have one.
+        self.segments.reserve_exact(usize::from(first_ever));
         self.segments.push(Segment {
             header,
             up_to: header.base_index(),
@@ -212,6 +214,8 @@ impl<D: Disk> Log<D> {
             Made::Filled => SEGMENT_HEADER_BYTES,
             Made::Reserved => STEP_BYTES_MAX.min(self.options.segment_bytes),
         };
+        // A start looks whether the file is blank, and reads nothing from the disk for room that was only taken.
+        let made = if is_first && active.end < busy_from { Made::Reserved } else { made };
         Some(Allocation::new(self.begin_blank(needed, made)))
     }
 

@@ -170,7 +170,8 @@ impl WriteBuffer {
         }
     }
 
+    /// Gives its memory back, too: most logs are idle.
     pub(crate) fn clear(&mut self) {
-        self.entries.clear();
+        self.entries = VecDeque::new();
     }
 }

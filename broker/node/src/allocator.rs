@@ -5,11 +5,20 @@
 /// by one. An answer to a consumer takes buffers of one to three MiB, and the GNU library would give them back after each
 /// answer, to have every page of them mapped and cleared again for the next. Other C libraries have no such options. Call it
 /// before there is a second thread.
-pub(crate) fn keep_large_buffers() {
+pub fn keep_large_buffers() {
     #[cfg(target_env = "gnu")]
     for (option, bytes) in [(libc::M_MMAP_THRESHOLD, 4 << 20), (libc::M_TRIM_THRESHOLD, 8 << 20)] {
         // SAFETY: `mallopt` stores a number in the allocator's state, which no other thread uses yet: `main` calls this first.
         let stored = unsafe { libc::mallopt(option, bytes) };
         debug_assert_eq!(stored, 1, "the allocator refuses {bytes} bytes for its option {option}");
+    }
+}
+
+/// Gives the free pages of all arenas back to the system. Holds each arena's lock in turn, for some milliseconds after a large burst.
+pub(crate) fn trim() {
+    #[cfg(target_env = "gnu")]
+    // SAFETY: `malloc_trim` may be called by any thread at any time, and touches free memory alone.
+    unsafe {
+        libc::malloc_trim(0);
     }
 }

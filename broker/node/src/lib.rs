@@ -10,9 +10,10 @@
 //!   between brokers.
 //!
 //! Around them: [`server`] puts them together, starts and stops them ([`config`], [`identity`], [`logging`], [`shutdown`] and
-//! `greeting` serve it). Beneath them, for all: [`clock`], [`limits`], `log_limit`, `ballast`, `capacity`.
+//! `greeting` serve it). Beneath them, for all: [`allocator`], [`clock`], [`limits`], `log_limit`, `ballast`, `capacity`.
 //! [`free_addresses`] is for clusters on one machine.
 
+pub mod allocator;
 mod ballast;
 mod capacity;
 pub mod clock;

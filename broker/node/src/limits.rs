@@ -38,7 +38,10 @@ pub const ROOM_WAIT_MAX: Duration = Duration::from_secs(1);
 pub const ROOM_WAIT_BYTES_MAX: u64 = 64 << 20;
 
 /// A group that nothing was read from or written to for between one and two of these closes its files.
-pub const REST_INTERVAL: Duration = Duration::from_secs(60);
+pub const REST_INTERVAL: Duration = Duration::from_secs(30);
+
+/// After so many groups have gone to rest, a shard gives the memory back that it needed for them.
+pub const RESTED_BEFORE_TRIM: usize = 256;
 
 /// How often a broker whose copy of the metadata is closed asks another one for the topics.
 pub const SECOND_HAND_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,7 +4,7 @@
 mod common;
 
 use common::cluster::Cluster;
-use common::http::{Door, Answer};
+use common::http::{Answer, Door};
 use common::{ANY, PATIENCE, Running, configured, create, lone};
 use raftline_broker::gate::{Denied, Gate, RequestContext};
 use raftline_broker::shutdown::Stop;
@@ -54,7 +54,8 @@ async fn a_broker_may_be_stopped_while_the_others_serve_on() {
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
     // One leader may tell of the missing replica before this broker misses the node.
-    let told = until_it_says(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1").await.json();
+    let told =
+        until_it_says(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1").await.json();
     assert_eq!(until(&door, "/health/ready", 200).await, well, "it serves all the same");
     // `raftline cluster health` is told the same.
     let status = client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();

@@ -64,7 +64,7 @@ pub struct Executor<D: Disk> {
     disk: D,
     groups_dir: PathBuf,
     state: StateFile<D>,
-    groups: BTreeMap<GroupId, Group<D>>,
+    groups: BTreeMap<GroupId, Box<Group<D>>>,
     damaged: BTreeMap<GroupId, DamagedLog<D>>,
     /// Groups whose logs are being opened elsewhere, with their latest settings.
     being_opened: BTreeMap<GroupId, LogConfig>,
@@ -475,6 +475,7 @@ impl<D: Disk> Executor<D> {
                 outside.leader_changed(group, term, leader, role);
             }
             Effect::FirstCommit { group, term } => outside.first_commit(group, term),
+            Effect::HandingOver { group } => outside.handing_over(group),
             Effect::Closed { group, reason } => outside.replica_closed(group, &reason),
             Effect::InSync { group, term, nodes } => outside.in_sync(group, term, nodes),
             Effect::Behind { group, nodes } => outside.behind(group, nodes),

@@ -137,6 +137,12 @@ impl<S: PeerSender> ShardThread<S> {
             if self.stopping && !self.executor.is_syncing() {
                 break;
             }
+            if self.executor.take_calm() {
+                self.effects.shrink_to_fit();
+                self.answers.shrink_to_fit();
+                self.completions.shrink_to_fit();
+                crate::allocator::trim();
+            }
             if self.answers.is_empty() {
                 self.park();
             }
@@ -378,6 +384,10 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
             Role::Follower | Role::PreCandidate => {}
         }
         self.links.view.set_leader(group, GroupLeader { term, leader, role });
+    }
+
+    fn handing_over(&mut self, group: GroupId) {
+        tracing::debug!(partition = self.links.view.place_of(group), "handing over");
     }
 
     fn first_commit(&mut self, group: GroupId, term: Term) {

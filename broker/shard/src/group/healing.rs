@@ -5,7 +5,7 @@
 //!
 //! The coordinator's replica discards its log instead, which is small, once a leader has shown that the group has a majority without it.
 
-use super::{Closed, Group, Stage, Turn};
+use super::{Group, Stage, Turn};
 use crate::limits::RECOVERY_LEVEL;
 use crate::types::{Effect, RepairOrder, RepairOutcome, SideMessage};
 use alloc::vec::Vec;
@@ -43,11 +43,7 @@ impl Healing {
 
 impl Group {
     fn healing(&mut self) -> Option<&mut Healing> {
-        if let Stage::Closed(Closed { healing, .. }) = &mut self.stage {
-            healing.as_deref_mut()
-        } else {
-            None
-        }
+        self.stage.closed_mut()?.healing.as_deref_mut()
     }
 
     /// The executor has gone a step, and the log is not whole yet.

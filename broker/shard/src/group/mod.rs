@@ -81,7 +81,13 @@ pub(crate) enum Stage {
     /// It takes part.
     Open(Box<Raft>),
     /// It is quarantined.
-    Closed(Closed),
+    Closed(Box<Closed>),
+}
+
+impl Stage {
+    fn closed_mut(&mut self) -> Option<&mut Closed> {
+        if let Self::Closed(closed) = self { Some(closed) } else { None }
+    }
 }
 
 /// What a replay has shown so far.
@@ -287,6 +293,8 @@ impl Group {
             resend: timings.resend,
             in_flight_bytes_max: config.in_flight_bytes_max,
             first_campaign,
+            // Not the number itself: the groups of a leader, or of a shard, follow a pattern.
+            rotation: self.id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32,
             ..Config::new(config.node, self.bootstrap(), seed)
         }
     }
@@ -362,7 +370,7 @@ impl Group {
         };
         self.refuse_reads(turn);
         let again = (turn.now.monotonic, turn.config.timings.election_min);
-        self.stage = Stage::Closed(Closed {
+        self.stage = Stage::Closed(Box::new(Closed {
             healing: (cause == FailureCause::Damage).then(|| Box::new(Healing::begin(self.id, turn))),
             reported: None,
             reason: reason.to_owned(),
@@ -370,7 +378,7 @@ impl Group {
             membership,
             led,
             again,
-        });
+        }));
         self.say_stepped_down(turn);
         let (group, role) = (self.id, Role::Follower);
         turn.effects.push(Effect::LeaderChanged { group, term, leader: None, role });
@@ -379,7 +387,7 @@ impl Group {
 
     /// The wish under which this replica is to be reported as damaged: once for each wish that wants it.
     pub fn take_damage(&mut self) -> Option<u64> {
-        let Stage::Closed(Closed { healing: Some(healing), reported, .. }) = &mut self.stage else {
+        let Some(Closed { healing: Some(healing), reported, .. }) = self.stage.closed_mut() else {
             return None;
         };
         let wish = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
@@ -390,7 +398,7 @@ impl Group {
     /// A quarantined leader tells its followers, who hear its node and so would wait for it for ever. Said again because
     /// it may be lost: soon, as nobody serves the group meanwhile, then less and less often.
     pub fn say_stepped_down<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let Stage::Closed(Closed { led: Some(term), membership, again, .. }) = &mut self.stage else {
+        let Some(Closed { led: Some(term), membership, again, .. }) = self.stage.closed_mut() else {
             return;
         };
         let (at, wait) = *again;

@@ -79,6 +79,10 @@ impl<T> Parking<T> {
     fn take(&mut self, key: (Index, RequestId)) -> Option<Parked<T>> {
         let parked = self.waiting.remove(&key)?;
         self.deadlines.remove(&(parked.deadline, key.0, key.1));
+        if self.is_empty() {
+            // An empty tree keeps its root, and most groups are idle.
+            *self = Self::default();
+        }
         Some(parked)
     }
 }

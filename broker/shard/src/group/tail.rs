@@ -129,7 +129,11 @@ impl Tail {
 
     /// Takes the first entry away if it is committed `through` here.
     pub fn pop_committed(&mut self, through: Index) -> Option<TailEntry> {
-        let front = self.pending.front()?;
+        let Some(front) = self.pending.front() else {
+            // Most groups are idle from here on.
+            self.pending.shrink_to_fit();
+            return None;
+        };
         if front.id.index > through {
             return None;
         }

@@ -59,6 +59,10 @@ impl ParkedFetches {
         let (want, wake_at) = self.waiting.remove(&request)?;
         self.by_bytes.remove(&(wake_at, request));
         self.by_deadline.remove(&(want.deadline, request));
+        if self.waiting.is_empty() {
+            // An empty tree keeps its root, and most groups are idle.
+            *self = Self::default();
+        }
         Some(want)
     }
 

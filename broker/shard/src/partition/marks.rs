@@ -34,6 +34,7 @@ impl Marks {
         if close || count == MARKS_MAX {
             self.marks.pop_back();
         }
+        self.marks.reserve_exact(1);
         self.marks.push_back(mark);
     }
 

@@ -48,9 +48,8 @@ pub(crate) struct Producers {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Folded {
     /// Invariant: at most [`PRODUCERS_MAX`]; each has 1 to [`BATCHES_REMEMBERED`] batches, all of the same, latest epoch.
-    producers: BTreeMap<ProducerId, VecDeque<Batch>>,
-    /// The producers by the index of their last batch. Invariant: one item for each of `producers`.
-    by_age: BTreeMap<Index, ProducerId>,
+    /// Sorted by id. Most partitions have one producer, for which a tree takes ten times the memory.
+    producers: Vec<(ProducerId, VecDeque<Batch>)>,
 }
 
 /// One batch of an idempotent producer, where it is in the log.
@@ -155,6 +154,10 @@ impl Producers {
                 self.pending.remove(&stamp.id);
             }
         }
+        if self.pending.is_empty() {
+            // An empty tree keeps its root, and most groups are idle.
+            self.pending.clear();
+        }
         self.committed.fold(stamp.id, Batch::new(entry, base_offset, &stamp, info));
     }
 
@@ -222,7 +225,7 @@ impl Producers {
     pub fn next_stamps(&self) -> Vec<ProducerBatch> {
         let of_snapshots = self.pending_snapshots.iter().flat_map(|snapshot| snapshot.producers.iter());
         let mut ids: BTreeSet<ProducerId> = of_snapshots.map(|producer| producer.id).collect();
-        ids.extend(self.committed.producers.keys().chain(self.pending.keys()));
+        ids.extend(self.committed.producers.iter().map(|(id, _)| id).chain(self.pending.keys()));
         let next = |id| {
             let Batch { epoch, last_sequence, .. } = self.latest(id)?;
             Some(ProducerBatch { id, epoch, base_sequence: sequence_after(last_sequence, 1) })
@@ -243,7 +246,7 @@ impl Producers {
         let snapshot = self.pending_snapshots.back();
         let committed = match snapshot {
             Some(_) => None,
-            None => self.committed.producers.get(&id),
+            None => self.committed.get(id),
         };
         let of_snapshot = snapshot.into_iter().flat_map(move |snapshot| snapshot.batches_of(id));
         of_snapshot.chain(committed.into_iter().flatten().copied())
@@ -266,29 +269,39 @@ impl Folded {
         folded
     }
 
+    fn get(&self, id: ProducerId) -> Option<&VecDeque<Batch>> {
+        self.find(id).ok().map(|nth| &self.producers[nth].1)
+    }
+
+    fn find(&self, id: ProducerId) -> Result<usize, usize> {
+        self.producers.binary_search_by_key(&id, |(id, _)| *id)
+    }
+
     fn fold(&mut self, id: ProducerId, batch: Batch) {
-        if !self.producers.contains_key(&id) {
-            self.make_room();
-        }
-        let batches = self.producers.entry(id).or_default();
-        if let Some(latest) = batches.back() {
-            self.by_age.remove(&latest.entry.index);
-        }
+        let nth = self.find(id).unwrap_or_else(|_| self.add(id));
+        let (_, batches) = &mut self.producers[nth];
         if batches.back().is_some_and(|latest| latest.epoch != batch.epoch) {
             batches.clear();
         }
         if batches.len() == BATCHES_REMEMBERED {
             batches.pop_front();
         }
+        batches.reserve_exact(1);
         batches.push_back(batch);
-        self.by_age.insert(batch.entry.index, id);
     }
 
-    fn make_room(&mut self) {
-        while self.producers.len() >= PRODUCERS_MAX {
-            let Some((_, oldest)) = self.by_age.pop_first() else { return };
-            self.producers.remove(&oldest);
+    /// Gives a new producer its place. If there are too many, the one that has not written for longest is forgotten.
+    fn add(&mut self, id: ProducerId) -> usize {
+        let last_written = |nth: &usize| self.producers[*nth].1.back().map(|batch| batch.entry.index);
+        if self.producers.len() >= PRODUCERS_MAX
+            && let Some(oldest) = (0..self.producers.len()).min_by_key(last_written)
+        {
+            self.producers.remove(oldest);
         }
+        let nth = self.producers.partition_point(|(known, _)| *known < id);
+        self.producers.reserve_exact(usize::from(self.producers.is_empty()));
+        self.producers.insert(nth, (id, VecDeque::new()));
+        nth
     }
 }
 
@@ -462,9 +475,8 @@ mod tests {
         commit(&mut producers, count + 2, &batch_of(ProducerId(count), 0, 0, 1));
         let folded = &producers.committed;
         assert_eq!(folded.producers.len(), PRODUCERS_MAX);
-        assert_eq!(folded.by_age.len(), PRODUCERS_MAX);
-        assert!(!folded.producers.contains_key(&ProducerId(1)));
-        assert!(folded.producers.contains_key(&ProducerId(0)));
+        assert!(folded.get(ProducerId(1)).is_none());
+        assert!(folded.get(ProducerId(0)).is_some());
         assert_eq!(
             producers.judge(&batch_of(ProducerId(1), 0, 44, 1)),
             Verdict::Append,
@@ -515,7 +527,6 @@ mod tests {
             taken.producer_snapshot_committed(place(through as u64), &producers);
             fold_on(&mut taken, &log, through);
             assert_eq!(taken.committed, all.committed, "through {through}");
-            assert_eq!(taken.committed.by_age.len(), taken.committed.producers.len());
         }
     }
 

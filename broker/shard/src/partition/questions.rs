@@ -69,6 +69,10 @@ impl Questions {
         let (question, deadline) = self.waiting.remove(&key)?;
         self.by_request.remove(&key.1);
         self.by_deadline.remove(&(deadline, key.0, key.1));
+        if self.waiting.is_empty() {
+            // An empty tree keeps its root, and most groups are idle.
+            *self = Self { confirmed: self.confirmed, ..Self::default() };
+        }
         Some(question)
     }
 

@@ -1,6 +1,11 @@
 //! Draining: before the process stops, leaderships are handed over, so that nobody has to notice its absence first.
+//!
+//! A hand-over takes four syncs in a row, and a sync takes as long as it has files. So many groups go in waves: each waits for its own wave
+//! alone, and takes records until that begins.
 
+use crate::group::WriteAdmission;
 use crate::kind::Kind;
+use crate::limits::{DRAIN_WAVE_MIN, DRAIN_WAVES_MAX};
 use crate::replica::Replica;
 use crate::shard::Shard;
 use crate::types::Effect;
@@ -12,16 +17,21 @@ use raftline_proto::time::{Monotonic, Now};
 /// A drain under way, or done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Drain {
-    /// Waits until nothing is led here, or until `limit`; asks again at `next`.
-    Waiting { limit: Monotonic, next: Monotonic },
+    /// Waits until nothing is led here, or until `limit`; goes on at `next`. The groups from `untouched` on are served as ever.
+    Waiting { limit: Monotonic, next: Monotonic, untouched: Option<GroupId> },
     /// Said to be done.
     Done,
 }
 
 impl Drain {
+    /// Whether the group's wave has begun.
+    pub fn covers(self, group: GroupId) -> bool {
+        !matches!(self, Self::Waiting { untouched: Some(first), .. } if first <= group)
+    }
+
     pub fn deadline(&self) -> Option<Monotonic> {
         match self {
-            Self::Waiting { limit, next } => Some(*limit.min(next)),
+            Self::Waiting { limit, next, .. } => Some(*limit.min(next)),
             Self::Done => None,
         }
     }
@@ -34,24 +44,37 @@ impl Shard {
             return;
         }
         let limit = now.monotonic + self.config.timings.drain_limit;
-        self.drain = Some(Drain::Waiting { limit, next: now.monotonic });
+        self.drain =
+            Some(Drain::Waiting { limit, next: now.monotonic, untouched: Some(GroupId::COORDINATOR) });
         self.tick_drain(now, effects);
     }
 
     /// Hands over what is (still, or again) led here.
     pub(crate) fn tick_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let Some(Drain::Waiting { limit, next }) = self.drain else { return };
-        if next > now.monotonic {
+        let Some(Drain::Waiting { limit, next, untouched }) = self.drain else { return };
+        if next.min(limit) > now.monotonic {
             return;
         }
+        let timings = &self.config.timings;
+        let rest = self.groups.range(untouched.unwrap_or(GroupId::COORDINATOR)..);
+        let wave = DRAIN_WAVE_MIN.max(self.groups.len() / DRAIN_WAVES_MAX as usize);
+        let mut led = rest.clone().filter(|(_, replica)| replica.group.leading.is_some());
+        let untouched = untouched.and_then(|_| led.nth(wave)).map(|(id, _)| *id);
         // A hand-over that came to nothing is given up by the engine after an election timeout: then ask again.
-        let next = now.monotonic + self.config.timings.election_max;
-        self.drain = Some(Drain::Waiting { limit, next });
-        let ids: Vec<GroupId> = self.groups.keys().copied().collect();
+        let wait = if untouched.is_some() {
+            timings.drain_limit / 2 / DRAIN_WAVES_MAX
+        } else {
+            timings.election_max
+        };
+        let drain = Drain::Waiting { limit, next: now.monotonic + wait, untouched };
+        let ids: Vec<GroupId> = rest.map(|(id, _)| *id).take_while(|id| drain.covers(*id)).collect();
+        self.drain = Some(drain);
         for id in ids {
             self.touch(now, id, effects, |replica, turn| {
                 replica.tell(turn, Kind::answer_readers);
-                replica.hand_over(None, turn);
+                if replica.hand_over(None, turn) {
+                    turn.effects.push(Effect::HandingOver { group: id });
+                }
             });
         }
         if limit <= now.monotonic {
@@ -59,14 +82,22 @@ impl Shard {
         }
     }
 
-    /// Says so once nothing is left to wait for.
-    pub(crate) fn end_drain<P>(&mut self, effects: &mut Vec<Effect<P>>) {
-        if let Some(Drain::Waiting { .. }) = self.drain {
-            let alive = self.peers.alive();
-            if !self.groups.values().any(|replica| holds_up_drain(replica, alive)) {
-                self.drained(effects);
-            }
+    /// Once nothing is left to wait for, has the next wave begin, or says that all is done.
+    pub(crate) fn end_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
+        let Some(drain @ Drain::Waiting { limit, untouched, .. }) = self.drain else { return };
+        let mut begun = self.groups.iter().take_while(|(id, _)| drain.covers(**id));
+        if begun.any(|(_, replica)| holds_up_drain(replica, self.peers.alive())) {
+            return;
         }
+        match untouched {
+            Some(_) => self.drain = Some(Drain::Waiting { limit, next: now.monotonic, untouched }),
+            None => self.drained(effects),
+        }
+    }
+
+    /// Whether the group takes writes, as far as this node goes.
+    pub(crate) fn admission(&self, group: GroupId) -> WriteAdmission {
+        WriteAdmission { disk: self.disk, draining: self.drain.is_some_and(|drain| drain.covers(group)) }
     }
 
     fn drained<P>(&mut self, effects: &mut Vec<Effect<P>>) {

@@ -14,7 +14,7 @@ use crate::config::ShardConfig;
 use crate::coordinator::Coordinator;
 use crate::coordinator::configs::Settings;
 use crate::group::context::Context;
-use crate::group::{Group, Turn, WriteAdmission};
+use crate::group::{Group, Turn};
 use crate::image::MetadataImage;
 use crate::kind::Kind;
 use crate::limits::{IN_SYNC_LOOK_INTERVAL, RETAINED_AT_ONCE, RETENTION_PACE};
@@ -176,7 +176,7 @@ impl Shard {
                 self.publish_image(now, effects);
             }
         }
-        self.end_drain(effects);
+        self.end_drain(now, effects);
     }
 
     /// When the next [`Shard::turn`] is due, at the latest, whether anything happens or not.
@@ -356,11 +356,12 @@ impl Shard {
         effects: &mut Vec<Effect<P>>,
         act: impl FnOnce(&mut Replica, &mut Turn<'_, P>),
     ) -> bool {
+        let admission = self.admission(id);
         let Some(replica) = self.groups.get_mut(&id) else { return false };
         let mut turn = Turn {
             now,
             config: &self.config,
-            admission: WriteAdmission { disk: self.disk, draining: self.drain.is_some() },
+            admission,
             peers: &self.peers,
             pacer: &mut self.pacer,
             outputs: &mut self.outputs,

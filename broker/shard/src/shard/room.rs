@@ -4,7 +4,7 @@
 //! the reason lasts: a hand-over may come to nothing, a node may get room, and this one may be elected once more.
 
 use crate::coordinator::broker_configs::leader_priority;
-use crate::group::{Turn, WriteAdmission};
+use crate::group::Turn;
 use crate::image::MetadataImage;
 use crate::peers::Peers;
 use crate::replica::Replica;
@@ -20,7 +20,7 @@ impl Shard {
     /// to it beforehand that there is room.
     #[must_use]
     pub fn may_append(&self, request: &ProduceRequest) -> bool {
-        let admission = WriteAdmission { disk: self.disk, draining: self.drain.is_some() };
+        let admission = self.admission(request.group);
         self.groups.get(&request.group).is_some_and(|replica| {
             replica.group.leading.is_some() && !replica.kind.would_refuse(request, admission)
         })

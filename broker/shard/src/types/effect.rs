@@ -172,6 +172,8 @@ pub enum Effect<P> {
     },
     /// This replica has committed its first entry as the leader of a term. For people.
     FirstCommit { group: GroupId, term: Term },
+    /// This node is stopping, and takes no more records for a group that it leads. For people.
+    HandingOver { group: GroupId },
     /// The replica was closed: its log failed, or something impossible happened.
     Closed { group: GroupId, reason: String },
     /// This replica leads the group, and these replicas are in sync now, itself among them (`partition/in_sync.rs`).

@@ -71,6 +71,45 @@ fn ten_thousand_groups_outlive_what_happens_to_whole_nodes() {
     drain_kill_and_isolate(10);
 }
 
+/// A topic of 600 partitions, and those of them that node 1 leads.
+fn led_by_the_first() -> (World, Vec<GroupId>) {
+    let mut world = World::registered();
+    world.create_topic("wide", 600);
+    let mut groups: Vec<GroupId> = (0..600).map(|partition| world.group("wide", partition)).collect();
+    world.run_for(Duration::from_secs(1));
+    groups.retain(|group| world.leader(*group) == N1);
+    assert_eq!(groups.len(), 200);
+    (world, groups)
+}
+
+fn assert_spread(world: &mut World, groups: &[GroupId]) {
+    let led = groups.iter().filter(|group| world.leader(**group) == N2).count();
+    assert!((70..130).contains(&led), "one of two heirs leads {led} of 200");
+}
+
+#[test]
+fn a_node_that_stops_takes_records_until_their_groups_wave() {
+    let (mut world, groups) = led_by_the_first();
+    world.node(N1).submit(Event::Drain);
+    let sent = [groups[0], groups[199]].map(|group| world.send(N1, group, "x"));
+    assert_eq!(sent.map(|request| world.produced(request).is_ok()), [false, true]);
+    world.run_for(Duration::from_millis(100));
+    assert_eq!(world.drained, 2, "a wave waits for the one before, and not for a timer");
+    assert_spread(&mut world, &groups);
+}
+
+#[test]
+fn slow_syncs_split_no_votes_when_a_leaders_node_dies() {
+    let (mut world, groups) = led_by_the_first();
+    for node in [N2, N3] {
+        world.node(node).sync_us = 80_000;
+    }
+    let began = world.now;
+    world.end(N1, End::Killed);
+    assert_spread(&mut world, &groups);
+    assert!(world.now.since(began) < Duration::from_millis(900), "{:?}", world.now.since(began));
+}
+
 /// Every group takes a record after each event, and has all of them in the end.
 fn drain_kill_and_isolate(thousands: u32) {
     let mut world = World::registered();

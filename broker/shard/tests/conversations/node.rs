@@ -462,6 +462,7 @@ impl Node {
             Effect::Closed { .. }
             | Effect::InSync { .. }
             | Effect::FirstCommit { .. }
+            | Effect::HandingOver { .. }
             | Effect::Behind { .. } => {}
             Effect::Report(report) => out.reports.push(*report),
             Effect::Alarm { group, alarm } => out.alarms.push((group, alarm)),

@@ -9,7 +9,7 @@ use raftline_proto::payload::decode_membership;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup};
-use raftline_storage::{Disk, Log, LogOptions, OpenError, ReadError, is_shortage, mend};
+use raftline_storage::{Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector, is_shortage, mend};
 
 use super::{Executor, Group, Outside, log_options};
 use crate::engine::payload::Payload;
@@ -62,7 +62,7 @@ impl<D: Disk> Executor<D> {
             Ok(mut log) => {
                 log.configure(log_options(config));
                 log.remove_later();
-                let recovery = log.recovery();
+                let recovery = log.take_recovery();
                 let (partition, last) = ((self.names)(group), log.last());
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
@@ -91,7 +91,7 @@ impl<D: Disk> Executor<D> {
                     allocations: 0,
                     awake: false,
                 };
-                self.groups.insert(group, open);
+                self.groups.insert(group, Box::new(open));
                 self.opening.push_back((group, first));
                 self.footers.look_at(group);
                 self.touch(group);
@@ -272,9 +272,7 @@ fn cause_of(error: &OpenError, floor: Position) -> FailureCause {
     match error {
         OpenError::Corrupt { .. } => FailureCause::Damage,
         // A bad sector. A disk that fails even an empty log would have it rebuilt for ever.
-        OpenError::Io { source, .. }
-            if source.raw_os_error() == Some(libc::EIO) && floor > Position::ZERO =>
-        {
+        OpenError::Io { source, .. } if is_bad_sector(source) && floor > Position::ZERO => {
             FailureCause::Damage
         }
         OpenError::Io { .. } | OpenError::NewerVersion { .. } | OpenError::WrongGroup { .. } => {

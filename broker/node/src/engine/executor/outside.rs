@@ -63,6 +63,9 @@ pub trait Outside<D: Disk> {
     /// This node has committed its first entry as the leader of a term. For people.
     fn first_commit(&mut self, _group: GroupId, _term: Term) {}
 
+    /// This node is stopping, and has begun to hand the group over. For people.
+    fn handing_over(&mut self, _group: GroupId) {}
+
     /// Something that cannot happen did: for the operator.
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm);
 

@@ -28,6 +28,9 @@ pub(super) struct Resting {
     is_crowded: bool,
     /// When files were counted last because those that are awake may open more.
     counted: Option<Monotonic>,
+    /// How many were put to rest since the shard was last said to have calmed down.
+    rested: usize,
+    has_calmed: bool,
 }
 
 impl Resting {
@@ -43,6 +46,8 @@ impl Resting {
             looked: None,
             is_crowded: false,
             counted: None,
+            rested: 0,
+            has_calmed: false,
         }
     }
 
@@ -97,6 +102,14 @@ impl<D: Disk> Executor<D> {
         }
     }
 
+    /// Whether many groups have gone to rest since this was true last, and fewer are awake: the time to give memory back.
+    pub fn take_calm(&mut self) -> bool {
+        if self.resting.has_calmed {
+            self.resting.rested = 0;
+        }
+        std::mem::take(&mut self.resting.has_calmed)
+    }
+
     /// Puts those to rest that nothing touched for an interval.
     pub(super) fn rest_some(&mut self, now: Monotonic) {
         if self.resting.is_crowded {
@@ -120,6 +133,8 @@ impl<D: Disk> Executor<D> {
         }
         self.rest_cooling();
         self.resting.is_crowded = false;
+        self.resting.has_calmed =
+            self.resting.rested >= limits::RESTED_BEFORE_TRIM.max(self.resting.cooling.len());
         self.resting.looked = (!self.resting.cooling.is_empty()).then_some(now);
     }
 
@@ -130,7 +145,10 @@ impl<D: Disk> Executor<D> {
             match self.groups.get_mut(&group).filter(|open| !open.awake) {
                 // What was written is synced through the file that it was written to.
                 Some(open) if open.unwritten || self.dirty.contains(&group) => busy.push(group),
-                Some(open) => open.log.rest(),
+                Some(open) => {
+                    open.log.rest();
+                    self.resting.rested += 1;
+                }
                 None => {}
             }
         }
