@@ -1215,7 +1215,7 @@ pub struct Side {
     /// Whole entries, back to back.
     #[prost(bytes = "bytes", tag = "15")]
     pub entries: ::prost::bytes::Bytes,
-    #[prost(oneof = "side::Message", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "side::Message", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub message: ::core::option::Option<side::Message>,
 }
 /// Nested message and enum types in `Side`.
@@ -1236,6 +1236,14 @@ pub mod side {
         /// The sender's replica is open again after a repair.
         #[prost(message, tag = "5")]
         Reopened(super::Done),
+        /// Its bytes are in `entries`.
+        #[prost(message, tag = "6")]
+        Chunk(super::SegmentChunk),
+        #[prost(message, tag = "7")]
+        Stored(super::ChunkStored),
+        /// `entries` names the segments: first, bytes and tag of each, as little-endian numbers of 64 bits.
+        #[prost(message, tag = "8")]
+        Install(super::InstallSegments),
     }
 }
 /// A majority has confirmed the sender as their leader since it was asked.
@@ -1245,6 +1253,38 @@ pub struct ReadIndexReply {
     pub ticket: u64,
     #[prost(uint64, tag = "2")]
     pub commit: u64,
+}
+/// A part of a sealed segment's file, for a follower that has nothing after the entry `previous`.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SegmentChunk {
+    #[prost(uint64, tag = "1")]
+    pub previous: u64,
+    /// The segment's first entry, its size, and a hash of its header.
+    #[prost(uint64, tag = "2")]
+    pub first: u64,
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    #[prost(fixed64, tag = "4")]
+    pub tag: u64,
+    /// Where the part begins.
+    #[prost(uint64, tag = "5")]
+    pub at: u64,
+}
+/// The sender has so many bytes of that chunk's segment.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ChunkStored {
+    #[prost(message, optional, tag = "1")]
+    pub chunk: ::core::option::Option<SegmentChunk>,
+    #[prost(uint64, tag = "2")]
+    pub bytes: u64,
+}
+/// From the leader of the term: shipped segments with these entries are to replace the log.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InstallSegments {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    #[prost(message, optional, tag = "2")]
+    pub range: ::core::option::Option<EntryRange>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EntryRange {

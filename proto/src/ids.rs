@@ -212,6 +212,17 @@ pub struct EntryRange {
     pub last: EntryId,
 }
 
+/// A sealed segment whose entries are all committed, as replicas name it to each other.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SealedSegment {
+    /// Its first entry.
+    pub first: Index,
+    /// The size of its header and entries.
+    pub bytes: u64,
+    /// A hash of its header and size: a compacted version of it has another.
+    pub tag: u64,
+}
+
 /// Which replicas hold a copy, and which of them vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {

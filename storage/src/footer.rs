@@ -69,21 +69,26 @@ impl<D: Disk> FooterJob<D> {
         }
         let mut outliner = Outliner::default();
         let scanned = scan_entries(&mut reader, self.header, None, |frame| outliner.note(frame))?;
-        let body = encode(&scanned, &outliner.finish());
-        if scanned.end != self.end || body.len() as u64 > BODY_BYTES_MAX {
+        if scanned.end != self.end {
             return Ok(());
         }
-        let mut trailer = Writer::new();
-        trailer.u64(body.len() as u64);
-        trailer.u32(crc32(&body));
-        trailer.u32(MAGIC);
-        // In pages of its own: a torn write touches no entry.
-        let mut at = whole_pages(file.len()?);
-        // The file's length tells that there is a footer: see `may_have_one`.
-        at += u64::from(!may_have_one(at + body.len() as u64 + TRAILER_BYTES, self.header));
-        file.reserve(at, at + body.len() as u64 + TRAILER_BYTES)?;
-        file.write_at(&[IoSlice::new(&body), IoSlice::new(&trailer.into_bytes())], at)
+        append(&*file, &Scanned { outline: outliner.finish(), ..scanned })
     }
+}
+
+/// Appends the footer of what was scanned and outlined, unless it would be too large.
+pub(crate) fn append<F: DiskFile>(file: &F, scanned: &Scanned) -> io::Result<()> {
+    let footer = encode(scanned);
+    let bytes = footer.len() as u64;
+    if bytes > BODY_BYTES_MAX {
+        return Ok(());
+    }
+    // In pages of its own: a torn write touches no entry.
+    let mut at = whole_pages(file.len()?);
+    // The file's length tells that there is a footer: see `may_have_one`.
+    at += u64::from(!may_have_one(at + bytes, scanned.header));
+    file.reserve(at, at + bytes)?;
+    file.write_at(&[IoSlice::new(&footer)], at)
 }
 
 /// The footer of a file of `len` bytes: where it begins, and what it says. `None` if there is no valid one.
@@ -116,11 +121,12 @@ fn may_have_one(len: u64, header: SegmentHeader) -> bool {
 }
 
 /// A header without the one byte of it that changes.
-fn identity(header: SegmentHeader) -> Vec<u8> {
+pub(crate) fn identity(header: SegmentHeader) -> Vec<u8> {
     SegmentHeader { start: SegmentStart::Continues, ..header }.encode()
 }
 
-fn encode(scanned: &Scanned, outline: &Outline) -> Vec<u8> {
+/// Body and trailer.
+pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
     let mut writer = Writer::after(identity(scanned.header));
     for field in [scanned.up_to.0, scanned.end, scanned.next_offset.0, scanned.dirty.at] {
         writer.u64(field);
@@ -132,13 +138,19 @@ fn encode(scanned: &Scanned, outline: &Outline) -> Vec<u8> {
         writer.u64(start.term.0);
         writer.u64(start.index.0);
     }
-    for (header, payload) in outline {
+    for (header, payload) in &scanned.outline {
         // As an entry of its own, with as much payload as is kept, and then how much it really has.
         let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         writer.bytes(&EntryHeader { payload_bytes, ..*header }.encode(&[payload]));
         writer.bytes(payload);
         writer.u32(header.payload_bytes);
     }
+    let body = writer.into_bytes();
+    let (body_bytes, crc) = (body.len() as u64, crc32(&body));
+    let mut writer = Writer::after(body);
+    writer.u64(body_bytes);
+    writer.u32(crc);
+    writer.u32(MAGIC);
     writer.into_bytes()
 }
 

@@ -10,7 +10,7 @@
 //! [`compact`] makes a log smaller the same way: a job to run, and its result to adopt.
 //!
 //! In reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`, `recover`, [`log`],
-//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, [`repair`], `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`state`], [`error`]. The
+//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, [`repair`], [`ship`], `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`state`], [`error`]. The
 //! byte layouts are in `FORMAT.md`.
 mod allocate;
 mod bytes_in_memory;
@@ -35,6 +35,7 @@ pub mod repair;
 mod roll;
 pub mod scrub;
 pub mod segment;
+pub mod ship;
 pub mod sim;
 pub mod state;
 pub mod sync;

@@ -112,7 +112,12 @@ impl<D: Disk> Log<D> {
         let footers = Footers { below: floor, except: None };
         let (mut log, dead) = Self::scan(disk, dir, group, options, floor, footers)?;
         log.settle(floor).map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
-        compact::remove_leftovers(&log.files)
+        let names = match log.files.disk.list(dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            names => names.map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?,
+        };
+        log.recovery.has_staged = names.iter().any(|name| crate::ship::first_of(name).is_some());
+        compact::remove_leftovers(&log.files, &names)
             .map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
         if !dead.is_empty() {
             log.settle_start().map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;

@@ -39,6 +39,8 @@ pub struct Recovery {
     pub torn: bool,
     /// Bytes written again and synced, because it was not known whether they were durable.
     pub bytes_settled: u64,
+    /// Whether shipped segments lie beside the log ([`crate::ship::Staging`]).
+    pub has_staged: bool,
 }
 
 /// What was found in one segment file.

@@ -65,6 +65,7 @@ class Cluster:
             **flags,
         }
         self.processes = {}
+        self.is_kept = False
         self.deaths = []
         self.twins = []
         kinds = 3 if http else 2
@@ -182,7 +183,12 @@ class Cluster:
         for process in self.processes.values():
             process.wait()
         self.processes = {}
-        if not os.environ.get("KEEP"):
+        if self.is_kept:
+            return
+        if os.environ.get("KEEP") or isinstance(sys.exc_info()[1], Exception):
+            self.is_kept = True
+            print(f"        logs and data are kept in {self.directory}")
+        else:
             shutil.rmtree(self.directory, ignore_errors=True)
 
     def cli(self, line):

@@ -28,6 +28,8 @@ def parse_options(description, **options):
 @contextlib.contextmanager
 def own_cluster(kind=Cluster, **flags):
     """A cluster for one case, which fails if a broker complains."""
+    # What a build or the last case has written is not to be measured.
+    os.sync()
     with contextlib.closing(kind(**flags)) as cluster:
         yield cluster
         complaints = cluster.complaints()

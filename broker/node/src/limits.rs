@@ -178,6 +178,15 @@ pub const REPAIR_BYTES_MAX: u64 = 4 << 20;
 /// Sealed segments get a footer from this size on. A smaller one takes a start one read, too.
 pub const FOOTER_FROM_BYTES: u64 = 256 << 10;
 
+/// Sealed segments are shipped as files if they have so much together. Less travels sooner as entries.
+pub const SHIPPED_BYTES_MIN: u64 = 256 << 10;
+
+/// The names of so many segments fit into one message.
+pub const SHIPPED_SEGMENTS_MAX: usize = 100_000;
+
+/// Chunks of shipped segments, of 256 KiB at most, that wait for a shard's disk.
+pub const CHUNKS_WAITING_MAX: usize = 256;
+
 /// How many files it opens in each interval at most.
 pub const SCRUB_STEP_FILES: usize = 16;
 

@@ -100,3 +100,9 @@ pub const DRAIN_WAVE_MIN: usize = 32;
 
 /// It does so in about so many waves at most, which have all begun after half of the drain's time.
 pub const DRAIN_WAVES_MAX: u32 = 32;
+
+/// Segments on their way to one follower, each with one chunk in flight.
+pub const SHIPPED_AT_ONCE: usize = 8;
+
+/// After more failures than this, or as many timeouts in a row, a follower gets entries in place of segments.
+pub const SHIPPING_FAILURES_MAX: u32 = 3;

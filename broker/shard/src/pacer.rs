@@ -124,7 +124,7 @@ const SLACK: Duration = Duration::from_millis(1);
 /// Tokens are saved for so long: a leader that was refused asks again within it.
 const BURST: Duration = Duration::from_millis(50);
 /// Live appends wait behind one such message at most.
-const MESSAGE_BYTES_MAX: u64 = 256 << 10;
+pub(crate) const MESSAGE_BYTES_MAX: u64 = 256 << 10;
 const CREDIT_MAX: i64 = 8 << 20;
 const RATE_MIN: u64 = 4 << 20;
 const RATE_FIRST: u64 = 16 << 20;

@@ -13,6 +13,7 @@ use crate::types::{
     ReplicaFate, ShardAlarm, SideMessage,
 };
 use alloc::boxed::Box;
+use alloc::vec::Vec;
 use raftline_proto::entry::EntryInfo;
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Offset};
 use raftline_proto::time::Monotonic;
@@ -76,7 +77,7 @@ impl Replica {
         &mut self,
         from: NodeId,
         message: Message,
-        entries: alloc::vec::Vec<EntryInfo>,
+        entries: Vec<EntryInfo>,
         payload: Option<P>,
         turn: &mut Turn<'_, P>,
     ) {
@@ -122,6 +123,15 @@ impl Replica {
                 self.step(Input::PeerReset { node: from }, turn)
             }
             SideMessage::Reopened => {}
+            SideMessage::Chunk(chunk) => self.group.told_chunk(from, chunk, payload, turn),
+            SideMessage::Stored { chunk, bytes } => self.group.told_stored(from, chunk, bytes),
+            SideMessage::Install { term, range } => {
+                if let Some(manifest) = payload.filter(|_| self.group.may_install(from, term, range)) {
+                    self.tell(turn, Kind::answer_readers);
+                    self.tell(turn, Kind::refuse_all);
+                    self.group.install(range, manifest, turn);
+                }
+            }
         }
     }
 
@@ -160,6 +170,7 @@ impl Replica {
         self.group.ask_for_reads(turn);
         self.group.flush(turn);
         self.pace(turn);
+        self.ship(turn);
         self.settle(None, turn);
         self.group.answer_reads(turn);
         self.tell(turn, Kind::end_turn);
@@ -172,23 +183,18 @@ impl Replica {
         }
     }
 
-    /// Holds back what the engine has ordered for followers that catch up, where the pacer says so.
+    /// Holds back what the engine has ordered for followers that catch up, where they get segments or the pacer says so.
     fn pace<P>(&mut self, turn: &mut Turn<'_, P>) {
-        let status = self.group.status().filter(|status| status.leads());
-        let (Some(partition), Some(status), now) = (self.kind.partition_mut(), status, turn.now.monotonic)
-        else {
-            return;
-        };
-        partition.inform(turn.pacer, &status, now);
-        let mut held = alloc::vec::Vec::new();
-        turn.outputs.retain_mut(|output| {
+        let Some(status) = self.group.status().filter(|status| status.leads()) else { return };
+        if let Some(partition) = self.kind.partition_mut() {
+            partition.inform(turn.pacer, &status, turn.now.monotonic);
+        }
+        let (mut outputs, mut held) = (core::mem::take(turn.outputs), Vec::new());
+        outputs.retain_mut(|output| {
             let Output::Replicate { to, term, from, up_to, ref mut bytes_max, .. } = *output else {
                 return true;
             };
-            if from == up_to || !partition.is_paced(to, &status) {
-                return true;
-            }
-            let granted = turn.pacer.grant(now);
+            let granted = if from == up_to { Some(0) } else { self.grant(to, from, turn) };
             match granted {
                 Some(granted) => *bytes_max = granted.min(*bytes_max),
                 None => held.push(Replicated {
@@ -202,8 +208,33 @@ impl Replica {
             }
             granted.is_some()
         });
+        *turn.outputs = outputs;
         for replicated in held {
             self.group.step(Input::Replicated(replicated), turn);
+        }
+    }
+
+    /// How many bytes of entries may leave for a follower now.
+    fn grant<P>(&mut self, to: NodeId, from: Index, turn: &mut Turn<'_, P>) -> Option<u64> {
+        if self.group.ships(to, from, turn) {
+            None
+        } else if self.is_paced(to) {
+            turn.pacer.grant(turn.now.monotonic)
+        } else {
+            Some(u64::MAX)
+        }
+    }
+
+    fn is_paced(&self, node: NodeId) -> bool {
+        matches!((&self.kind, self.group.status()), (Kind::Partition(partition), Some(status)) if partition.is_paced(node, &status))
+    }
+
+    fn ship<P>(&mut self, turn: &mut Turn<'_, P>) {
+        let paced: Vec<NodeId> = self.group.consignees().filter(|node| self.is_paced(*node)).collect();
+        for (to, bytes) in self.group.ship(&paced, turn) {
+            if let Some(partition) = self.kind.partition_mut() {
+                partition.catch_up.sent(to, bytes, turn.now.monotonic);
+            }
         }
     }
 

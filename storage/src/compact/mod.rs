@@ -314,11 +314,7 @@ pub(crate) fn create_anew<D: Disk>(disk: &D, path: &Path) -> io::Result<Arc<D::F
 }
 
 /// Removes the files of jobs that a crash cut short.
-pub(crate) fn remove_leftovers<D: Disk>(files: &OpenFiles<D>) -> io::Result<()> {
-    let names = match files.disk.list(&files.dir) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-        names => names?,
-    };
+pub(crate) fn remove_leftovers<D: Disk>(files: &OpenFiles<D>, names: &[String]) -> io::Result<()> {
     for name in names.iter().filter(|name| name.ends_with(SUFFIX)) {
         files.disk.remove(&files.dir.join(name))?;
     }

@@ -19,5 +19,6 @@ mod real;
 mod recovery;
 mod repairing;
 mod scrubbing;
+mod shipping;
 mod smoke;
 mod syncing;

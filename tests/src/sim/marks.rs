@@ -115,6 +115,14 @@ pub enum Mark {
     DiskReplaced,
     /// A rotten replica made way for a new one.
     RotReplaced,
+    /// A partition went on without its majority, and an old replica made way for a new one.
+    Recovered,
+    /// A node came back without the votes of a shard.
+    Readmitted,
+    /// The coordinator's was.
+    MetadataShipped,
+    /// A partition's log was replaced by the leader's sealed segments.
+    SegmentsShipped,
     /// An entry was committed in a group in which a witness votes.
     Witnessed,
     /// A damaged log of the coordinator group was repaired, or began anew.
@@ -130,7 +138,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 61] = [
+pub const ALL: [Mark; 65] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -186,6 +194,10 @@ pub const ALL: [Mark; 61] = [
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::RotReplaced,
+    Mark::Recovered,
+    Mark::Readmitted,
+    Mark::MetadataShipped,
+    Mark::SegmentsShipped,
     Mark::Witnessed,
     Mark::MetadataHealed,
     Mark::RangeRepaired,

@@ -250,7 +250,8 @@ impl Node {
             let executor = executor
                 .holding(plan.files_open_max)
                 .rewriting_state_from(STATE_RECORDS)
-                .with_footers_from(0);
+                .with_footers_from(0)
+                .shipping_from(if plan.seed.is_multiple_of(3) { u64::MAX } else { 1 });
             promised.push(executor.state_generation());
             let config = ShardConfig {
                 shard: number,

@@ -118,6 +118,10 @@ pub enum Fault {
     WrongDisk,
     /// A node's disk is lost, and it comes back with an empty one.
     LostDisk,
+    /// A node's state file is damaged, and it readmits itself.
+    LostVotes,
+    /// Most replicas of a partition go away, and an operator recovers it.
+    LostMajority,
     /// A process can open few files more for a while, or none.
     FewDescriptors,
 }
@@ -252,6 +256,7 @@ impl Plan {
         plan.draw_joining(&mut Random::from_seed(seed ^ 0x7014));
         plan.draw_lost_disks(&mut Random::from_seed(seed ^ 0x1057));
         plan.draw_leases(&mut Random::from_seed(seed ^ 0x1ea5));
+        plan.draw_lost_votes(&mut Random::from_seed(seed ^ 0x107e));
         plan
     }
 

@@ -2,7 +2,7 @@
 //!
 //! In reading order: this file (what there is, what can happen), `turn` (a shard's turn and what comes out of it),
 //! `watch` and `report` (what the checkers are shown), `compacting`, `retaining`, `disks`, `rotting`, `swapping`,
-//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `replacing`, `users`, `requests`, `growing`, `ending`.
+//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `replacing`, `readmitting`, `recovering`, `users`, `requests`, `growing`, `ending`.
 
 mod compacting;
 mod coordinating;
@@ -14,6 +14,8 @@ mod inquiries;
 mod links;
 mod port;
 mod pulse;
+mod readmitting;
+mod recovering;
 mod replacing;
 mod report;
 mod requests;
@@ -69,6 +71,9 @@ pub struct World {
     power_lost: Option<Monotonic>,
     /// The node whose disk is lost, until it is back with another.
     replacing: Option<NodeId>,
+    /// The node whose state file is damaged, until it is readmitted.
+    voteless: Option<NodeId>,
+    recovering: Option<recovering::Recovering>,
     /// Pairs that are trying to connect.
     dialling: BTreeSet<(NodeId, NodeId)>,
     /// When the faults ended; `None` before.
@@ -168,6 +173,8 @@ pub(super) enum Step {
     RightDisk(NodeId),
     /// An operator looks how far the replacement of a lost disk is.
     Replace,
+    /// An operator looks how far an unsafe recovery is.
+    Recover,
     /// A process starts.
     Start(NodeId),
 }
@@ -205,6 +212,8 @@ impl World {
             calm_since: None,
             rng,
             plan,
+            recovering: None,
+            voteless: None,
         };
         for id in ids {
             let at = Monotonic::ZERO + world.rng.span(Duration::ZERO, Duration::from_millis(50));
@@ -278,6 +287,7 @@ impl World {
             Step::Growth => self.look_at_growth(),
             Step::RightDisk(node) => self.right_disk(node),
             Step::Replace => self.replace(),
+            Step::Recover => self.recover(),
             Step::Start(node) => self.start(node),
         }
     }
@@ -297,6 +307,9 @@ impl World {
 
     /// Starts a process where none runs.
     fn start(&mut self, id: NodeId) {
+        if !self.readmit(id) {
+            return;
+        }
         self.swap_disk(id);
         let now = self.heap.now();
         let (boot, seed) = (BootId(self.rng.any()), self.rng.any());

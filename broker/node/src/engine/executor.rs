@@ -40,6 +40,7 @@ mod repairing;
 mod resting;
 mod round;
 mod serving;
+mod shipping;
 mod spare;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -57,6 +58,7 @@ use repairing::DamagedLog;
 use resting::Resting;
 pub use round::SyncRound;
 use serving::Replicate;
+use shipping::Arrivals;
 use spare::Spare;
 
 /// Performs one shard's effects. See the module's description.
@@ -100,6 +102,7 @@ pub struct Executor<D: Disk> {
     /// Whether a [`FileWork`] is under way.
     filing: bool,
     footers: FootersDue,
+    arrivals: Arrivals<D>,
     resting: Resting,
     spare: Spare<D>,
     /// Lines about what all groups may lack at once.
@@ -192,6 +195,7 @@ impl<D: Disk> Executor<D> {
             bytes_appended: 0,
             lacks: Lacks::default(),
             names: Arc::new(|group| format!("group {group}")),
+            arrivals: Arrivals::new(),
         };
         if shard == 0 {
             let file = executor.groups_dir.clone();
@@ -453,6 +457,7 @@ impl<D: Disk> Executor<D> {
                 serving::send_side(group, to, message, Vec::new(), outside)
             }
             Effect::Repair { group, order } => self.repair(group, order, outside, answers),
+            Effect::Ship { group, peer, order } => self.ship((group, peer), order, outside, answers),
             Effect::Reply { request, reply } => {
                 let reply: OutReply = self.completed(reply);
                 outside.reply(request, reply);

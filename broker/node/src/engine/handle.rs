@@ -290,6 +290,7 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::DeleteRecords { group, .. }
         | Event::Surveyed { group, .. }
         | Event::Repaired { group, .. }
+        | Event::Sealed { group, .. }
         | Event::Compacted { group, .. }
         | Event::CompactionFailed { group }
         | Event::Trimmed { group, .. }

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use std::thread::{Builder, JoinHandle};
 
 use raftline_proto::command::TrimReason;
-use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
+use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::metadata::UnsafeRecovery;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Role;
@@ -408,6 +408,10 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
 
     fn group_damaged(&mut self, group: GroupId) {
         self.links.view.were_metadata_damaged.fetch_or(group == GroupId::COORDINATOR, Ordering::Relaxed);
+    }
+
+    fn segments_installed(&mut self, group: GroupId, through: Index) {
+        tracing::info!(partition = self.links.view.place_of(group), %through, "shipped segments installed");
     }
 
     fn group_repaired(&mut self, group: GroupId) {

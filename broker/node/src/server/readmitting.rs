@@ -6,17 +6,17 @@
 use super::ServeError;
 use crate::config::Config;
 use crate::engine::EngineError;
+use crate::engine::readmission::Readmission;
 use crate::identity::Identity;
 use crate::peer::Peers;
 use crate::peer::forwarding::OtherBroker;
-use raftline_proto::ids::{GroupId, HardState, NodeId, Position, Term};
+use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::RECOVERY_LEVEL;
 use raftline_shard::types::CoordinatorCommand;
-use raftline_storage::{GroupState, Log, RealDisk, Replacement, SegmentFacts, StateError, StateFile};
+use raftline_storage::{RealDisk, StateError, StateFile};
 use std::collections::BTreeMap;
-use std::path::Path;
 use std::time::Duration;
 
 /// Replaces the state files that are damaged. If the others do not help in time, all stays as it is, and the engine refuses to start.
@@ -30,7 +30,7 @@ pub(super) async fn readmit(
     if peers.states().is_empty() || identity.feature_level() < RECOVERY_LEVEL {
         return Ok(());
     }
-    for (shard, generation) in (0..).zip(generations.iter().copied()) {
+    for shard in (0..).take(generations.len()) {
         let dir = config.data_dir.join(format!("shard-{shard}"));
         let Err(StateError::Damaged { file, .. } | StateError::Shortened { file, .. }) =
             StateFile::inspect(disk, &dir, shard)
@@ -52,51 +52,17 @@ pub(super) async fn readmit(
             }
             return Ok(());
         };
-        let mut groups = states_after(&image, &terms, config.node);
-        groups.retain(|group, _| group.0 % generations.len() as u64 == u64::from(shard));
-        for (group, state) in groups.iter_mut().filter(|(_, state)| !state.hard_state.joining) {
-            state.floor = cautious_floor(disk, &config.data_dir, *group);
-        }
-        // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
-        let recorded = identity.starts().saturating_mul(1 << 40).min(u64::MAX >> 8);
-        let replacement = Replacement { groups, followed: image.applied, generation, recorded };
-        StateFile::replace(disk.clone(), &dir, shard, replacement).map_err(EngineError::from)?;
+        let readmission = Readmission {
+            node: config.node,
+            image: &image,
+            terms: &terms,
+            generations: &generations,
+            starts: identity.starts(),
+        };
+        readmission.replace_state(disk, &config.data_dir, shard).map_err(EngineError::from)?;
         tracing::info!(shard, "readmitted: each replica votes again when it has caught up");
     }
     Ok(())
-}
-
-/// What the node's replicas begin with, where the others are in these terms.
-fn states_after(
-    image: &MetadataImage,
-    terms: &BTreeMap<GroupId, Term>,
-    own: NodeId,
-) -> BTreeMap<GroupId, GroupState> {
-    let here = image
-        .topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .filter(|partition| partition.replicas.contains(&own));
-    // Nobody is elected without one of two. But the other one holds all that is committed, and votes for no shorter log.
-    let partitions =
-        here.map(|it| (it.group, it.quorums().all(|voters| voters.len() > 2 || !voters.contains(&own))));
-    let state = |(group, joining)| {
-        let term = terms.get(&group).copied().unwrap_or_default().next();
-        (
-            group,
-            GroupState { hard_state: HardState { term, voted_for: None, joining }, ..GroupState::default() },
-        )
-    };
-    partitions.chain([(GroupId::COORDINATOR, true)]).map(state).collect()
-}
-
-/// The floor of a log that counts at once, should its own be lost too. Damage cannot be told from a torn tail then, so nothing is cut.
-fn cautious_floor(disk: &RealDisk, data_dir: &Path, group: GroupId) -> Position {
-    let dir = data_dir.join("groups").join(group.to_string());
-    let Ok(log) = Log::inspect(disk.clone(), &dir, group, Position::ZERO) else { return Position::ZERO };
-    let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
-    let goes_on = log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }));
-    log.durable_position() + u64::from(goes_on)
 }
 
 async fn ask_all(

@@ -11,6 +11,7 @@ mod healing;
 pub(crate) mod outputs;
 pub(crate) mod parking;
 mod reads;
+mod shipping;
 pub(crate) mod status;
 pub(crate) mod tail;
 
@@ -18,7 +19,10 @@ use crate::config::ShardConfig;
 use crate::limits::RECOVERY_TERMS;
 use crate::pacer::Pacer;
 use crate::peers::Peers;
-use crate::types::{DiskSpace, Effect, FailureCause, LogConfig, OpenedGroup, ReplicaDescription, ShardAlarm};
+use crate::types::{
+    DiskSpace, Effect, FailureCause, FollowerDescription, LogConfig, OpenedGroup, ReplicaDescription,
+    ShardAlarm,
+};
 use alloc::borrow::ToOwned;
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -33,6 +37,7 @@ use raftline_raft::Raft;
 use raftline_raft::config::{Config, FirstCampaign};
 use raftline_raft::types::{LogStart, Message, Output, Recovered, Role};
 use reads::Barrier;
+use shipping::Shipment;
 use status::RaftStatus;
 use tail::Tail;
 
@@ -71,6 +76,7 @@ pub(crate) struct Group {
     reported: Option<Term>,
     /// Reads that wait, the oldest first. Invariant: none unless the group is open.
     barriers: Vec<Barrier>,
+    shipments: Vec<Shipment>,
 }
 
 /// How far the group is.
@@ -166,6 +172,7 @@ impl Group {
             armed: None,
             noted: Index::ZERO,
             failure: None,
+            shipments: Vec::new(),
         }
     }
 
@@ -419,6 +426,7 @@ impl Group {
                 .deadline()
                 .into_iter()
                 .chain(self.reopened)
+                .chain(self.shipments.iter().filter_map(Shipment::deadline))
                 .chain(self.barriers.first().map(|first| first.deadline))
                 .min(),
             Stage::Closed(closed) => {
@@ -480,7 +488,11 @@ impl Group {
                 start_offset,
                 high_watermark,
                 end_offset,
-                followers: RaftStatus::of(raft, self.leading, self.node).followers(),
+                followers: RaftStatus::of(raft, self.leading, self.node)
+                    .followers()
+                    .into_iter()
+                    .map(|seen| FollowerDescription { bytes_shipped: self.bytes_shipped(seen.node), ..seen })
+                    .collect(),
                 failure: None,
             },
         }

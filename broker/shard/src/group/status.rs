@@ -81,6 +81,7 @@ impl<'a> RaftStatus<'a> {
                 alive: peer.alive,
                 bytes_behind: 0,
                 bytes_per_second: 0,
+                bytes_shipped: 0,
             })
             .collect()
     }

@@ -166,6 +166,7 @@ mod tests {
             alive,
             bytes_behind: 0,
             bytes_per_second: 0,
+            bytes_shipped: 0,
         };
         let followers: Vec<FollowerDescription> = (2..).zip(followers).map(seen).collect();
         let found = state.look(at(ms), (NodeId(1), Term(term), Index(last)), &followers);

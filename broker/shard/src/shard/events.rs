@@ -132,6 +132,9 @@ impl Shard {
                     replica.group.repair_went(outcome, now.monotonic, wait)
                 });
             }
+            Event::Sealed { group, peer, found } => {
+                self.touch(now, group, effects, |replica, _| replica.group.told_sealed(peer, found));
+            }
             Event::LogDurable { group, last } => {
                 let input = Input::LogDurable { last };
                 self.touch(now, group, effects, |replica, turn| replica.step(input, turn));

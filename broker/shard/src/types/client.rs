@@ -343,6 +343,8 @@ pub struct FollowerDescription {
     pub matched: Index,
     /// How much of the leader's log it lacks, about. Only the executor knows, and fills it in.
     pub bytes_behind: u64,
+    /// How much it has of segments that are being shipped to it. That is not among what it lacks.
+    pub bytes_shipped: u64,
     /// How fast it caught up lately; zero if it does not.
     pub bytes_per_second: u64,
     /// Whether its node answers.

@@ -4,7 +4,7 @@
 use super::Event;
 use super::{
     CompactionRule, CoordinatorCommand, FindBy, LogConfig, LogRead, RepairOrder, Reply, RequestId,
-    ShardAlarm, SideMessage, Trim,
+    ShardAlarm, ShipOrder, SideMessage, Trim,
 };
 use crate::image::MetadataImage;
 use alloc::boxed::Box;
@@ -109,6 +109,8 @@ pub enum Effect<P> {
     SendSide { group: GroupId, to: NodeId, message: SideMessage },
     /// Go a step in the repair of a damaged log.
     Repair { group: GroupId, order: RepairOrder<P> },
+    /// Go a step in shipping segments to or from a peer.
+    Ship { group: GroupId, peer: NodeId, order: ShipOrder<P> },
     /// Answer a client.
     Reply { request: RequestId, reply: Reply },
     /// Answer a fetch with the bytes of whole entries from the one that holds `from` up to the last entry that ends

@@ -12,7 +12,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::entry::EntryInfo;
-use raftline_proto::ids::{EntryId, GroupId, HardState, Index, NodeId, Offset};
+use raftline_proto::ids::{EntryId, EntryRange, GroupId, HardState, Index, NodeId, Offset, SealedSegment};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{LogStart, Message, Replicated};
 
@@ -167,6 +167,8 @@ pub enum Event<P> {
     },
     /// Answer to [`Effect::Repair`].
     Repaired { group: GroupId, outcome: RepairOutcome },
+    /// Answer to [`Effect::Ship`]: the segments for that peer and their entries, if they are worth shipping.
+    Sealed { group: GroupId, peer: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)> },
     /// Answer to [`Effect::Survey`].
     Surveyed {
         group: GroupId,

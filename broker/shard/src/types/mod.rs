@@ -23,7 +23,7 @@ pub use coordinator::{
 };
 pub use effect::Effect;
 pub use event::{Event, FailureCause};
-pub use side::{Assurance, RepairOrder, RepairOutcome, SideMessage};
+pub use side::{Assurance, RepairOrder, RepairOutcome, SegmentChunk, ShipOrder, SideMessage};
 pub use storage::{
     CompactionFacts, CompactionRule, DiskSpace, LivenessChange, LogConfig, OpenedGroup, Outlived, ShardAlarm,
     Trim,

@@ -1,8 +1,9 @@
 //! What replicas of a group ask each other beside Raft, and the reads and repairs that wait for it.
 
-use raftline_proto::ids::{EntryRange, Index, NodeId};
+use alloc::vec::Vec;
+use raftline_proto::ids::{EntryRange, Index, NodeId, SealedSegment, Term};
 
-/// A message between replicas that changes no log, term or vote. Any may be lost, late or doubled.
+/// A message between replicas that changes no term, no vote and no entry. Any may be lost, late or doubled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SideMessage {
     /// To the leader: how much is committed by now?
@@ -18,6 +19,35 @@ pub enum SideMessage {
     Range(EntryRange),
     /// The sender's replica was closed, and is open again: a leader at rest would not notice.
     Reopened,
+    /// Bytes of one of the leader's segments travel beside it.
+    Chunk(SegmentChunk),
+    /// The answer: so many bytes of that segment are here. None, if the sender takes none.
+    Stored { chunk: SegmentChunk, bytes: u64 },
+    /// From the leader of `term`: the segments that are named beside it hold these committed entries, and are to replace the log.
+    Install { term: Term, range: EntryRange },
+}
+
+/// A part of a segment that is shipped.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SegmentChunk {
+    /// The entry before the shipment's first.
+    pub previous: Index,
+    pub segment: SealedSegment,
+    /// Where it begins in the file.
+    pub at: u64,
+}
+
+/// A step of shipping segments to a peer, or from it (docs/decisions/0028).
+#[derive(Clone, Debug)]
+pub enum ShipOrder<P> {
+    /// Say which segments there are through this committed entry: `Event::Sealed`.
+    List { committed: Index },
+    /// Send a [`SideMessage::Chunk`]. If the segment cannot be read any more: `Event::Sealed` without any.
+    Send { chunk: SegmentChunk, bytes_max: u64 },
+    /// Send a [`SideMessage::Install`].
+    Conclude { term: Term, range: EntryRange, segments: Vec<SealedSegment> },
+    /// Store a chunk, and answer it.
+    Store { chunk: SegmentChunk, bytes: P },
 }
 
 /// How it is known that a replica has all that was committed when a read came.
@@ -38,6 +68,8 @@ pub enum RepairOrder<P> {
     Patch(P),
     /// Raise the term, give up voting ([`raftline_proto::ids::HardState::joining`]), and once that is durable empty the log.
     Discard,
+    /// Close a sound log, and put shipped segments in its place. Answered with `Done` whether that succeeds or not.
+    Install { range: EntryRange, manifest: P },
     /// Answer another replica's [`SideMessage::FetchRange`].
     Serve { to: NodeId, range: EntryRange },
 }

@@ -156,6 +156,7 @@ impl Node {
             | Event::DeleteRecords { group, .. }
             | Event::Surveyed { group, .. }
             | Event::Repaired { group, .. }
+            | Event::Sealed { group, .. }
             | Event::Compacted { group, .. }
             | Event::CompactionFailed { group, .. }
             | Event::Transfer { group: Some(group), .. } => shard_of(*group),
@@ -382,6 +383,7 @@ impl Node {
             Effect::Repair { group, .. } => {
                 self.submit(Event::Repaired { group, outcome: RepairOutcome::Failed })
             }
+            Effect::Ship { group, peer, .. } => self.submit(Event::Sealed { group, peer, found: None }),
             Effect::PublishImage(image) => {
                 process.pulse.learn(image.brokers.keys().copied());
                 for inbox in process.inboxes.iter_mut().skip(1) {

@@ -29,8 +29,10 @@ impl Mover {
     pub fn new(plan: &Plan, pause: Duration) -> Self {
         // With fewer than three copies, a damaged or lost one may be the only one that has a record.
         let replicas_min = if plan.has(Fault::Rot) { 3 } else { 1 };
-        let (topics, wants_witnesses) =
-            (plan.topics.clone(), !plan.has(Fault::Rot) && !plan.has(Fault::LostDisk));
+        let (topics, wants_witnesses) = (
+            plan.topics.clone(),
+            ![Fault::Rot, Fault::LostDisk, Fault::LostVotes].into_iter().any(|fault| plan.has(fault)),
+        );
         Self { topics, pause, replicas_min, wants_witnesses, leader: None, next_tag: 0 }
     }
 

@@ -46,6 +46,18 @@ impl Plan {
         self.faults.push((Fault::LostDisk, rng.span(self.safety / 15, self.safety / 4)));
     }
 
+    /// In some runs without other damage, state files are damaged or partitions are recovered.
+    pub(super) fn draw_lost_votes(&mut self, rng: &mut Random) {
+        let has_damage =
+            [Fault::Rot, Fault::WrongDisk, Fault::LostDisk].into_iter().any(|fault| self.has(fault));
+        if self.founders < 3 || self.is_watched || has_damage || rng.coin() {
+            return;
+        }
+        let fault =
+            if self.upkeep.moving.is_none() && rng.coin() { Fault::LostMajority } else { Fault::LostVotes };
+        self.faults.push((fault, rng.span(self.safety / 15, self.safety / 4)));
+    }
+
     /// In some runs partitions move between the nodes.
     pub(super) fn draw_moving(&mut self, rng: &mut Random) {
         if self.nodes == 1 || self.is_watched || !rng.hit(Odds::percent(20)) {

@@ -75,6 +75,8 @@ impl World {
             Fault::FewDescriptors => self.bound_descriptors(victim),
             Fault::WrongDisk => self.swap_disk_soon(victim),
             Fault::LostDisk => self.lose_disk(victim),
+            Fault::LostVotes => self.lose_votes(victim),
+            Fault::LostMajority => self.lose_majority(victim),
         }
     }
 

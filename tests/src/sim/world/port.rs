@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftline_broker::engine::executor::{CompactionJob, FileWork, Outside, SyncRound};
 use raftline_broker::engine::payload::{OutReply, PeerBody, PeerMessage, SendOutcome};
-use raftline_proto::ids::{GroupId, NodeId, Term};
+use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{Message, Role};
 use raftline_shard::image::MetadataImage;
@@ -59,6 +59,8 @@ pub enum Out {
     SyncFailed(String),
     /// A damaged log is repaired, or discarded.
     Repaired(GroupId),
+    /// Shipped segments have replaced a log.
+    Installed(GroupId),
     /// A group is gone.
     Deleted(GroupId),
     /// The shard is drained.
@@ -117,6 +119,10 @@ impl Outside<SimDisk> for Port<'_> {
 
     fn group_failed(&mut self, group: GroupId, reason: &str) {
         self.out.push(Out::Failed(group, reason.to_owned()));
+    }
+
+    fn segments_installed(&mut self, group: GroupId, _: Index) {
+        self.out.push(Out::Installed(group));
     }
 
     fn group_repaired(&mut self, group: GroupId) {

@@ -21,7 +21,7 @@ use crate::sim::node::Death;
 use crate::sim::trace::Place;
 
 /// Between two looks at what the operator was told.
-const LOOK: Duration = Duration::from_millis(10);
+pub(super) const LOOK: Duration = Duration::from_millis(10);
 
 impl World {
     /// A node's disk is lost, unless that would be too much.
@@ -44,7 +44,7 @@ impl World {
         self.with_node(victim, |node| node.is_barred = true);
         self.trace(Place::on(victim), "disk lost", 0, String::new);
         self.replacing = Some(victim);
-        self.have_decided(command);
+        self.have_decided(command, Step::Replace);
     }
 
     fn removal(&self, node: NodeId) -> CoordinatorCommand {
@@ -53,7 +53,7 @@ impl World {
     }
 
     /// Whether no group needs the node's vote, whatever it is on the way to.
-    fn has_majorities_without(&self, victim: NodeId) -> bool {
+    pub(super) fn has_majorities_without(&self, victim: NodeId) -> bool {
         let decides = |membership: &Membership| {
             membership.voters.is_empty() || membership.is_majority(|node| node != victim)
         };
@@ -73,11 +73,12 @@ impl World {
         image.brokers.len() == self.nodes.len() && plan(situation, command).is_ok()
     }
 
-    fn have_decided(&mut self, command: CoordinatorCommand) {
+    /// Gives the operator a command, and plans the first look at what he is told.
+    pub(super) fn have_decided(&mut self, command: CoordinatorCommand, look: Step) {
         let Some(number) = self.users.ask_replacer(command) else { return };
         let at = self.heap.now() + self.users.delay();
         self.plan_wake(number, at);
-        self.heap.push(at + LOOK, Step::Replace);
+        self.heap.push(at + LOOK, look);
     }
 
     /// Looks what the operator was told, and takes the next step.
@@ -89,17 +90,20 @@ impl World {
                 self.with_node(node, |node| (node.joined, node.is_barred) = (joined, false));
                 self.heap.push(self.heap.now(), Step::Start(node));
                 let incarnation = self.nodes[&node].incarnation;
-                self.have_decided(CoordinatorCommand::RegisterBroker(BrokerRecord {
-                    node,
-                    incarnation,
-                    grpc_address: format!("10.0.1.{node}:9192"),
-                    rack: None,
-                    kafka: [].into(),
-                }));
+                self.have_decided(
+                    CoordinatorCommand::RegisterBroker(BrokerRecord {
+                        node,
+                        incarnation,
+                        grpc_address: format!("10.0.1.{node}:9192"),
+                        rack: None,
+                        kafka: [].into(),
+                    }),
+                    Step::Replace,
+                );
             }
             Some(Ok(_)) if self.nodes[&node].is_barred => {
                 self.wipe(node);
-                self.have_decided(CoordinatorCommand::AdmitBroker { node });
+                self.have_decided(CoordinatorCommand::AdmitBroker { node }, Step::Replace);
             }
             Some(Ok(_)) => {
                 self.mark(Mark::DiskReplaced);
@@ -109,7 +113,7 @@ impl World {
             Some(Err(CoordinatorError::InvalidRemoval { .. })) if self.nodes[&node].is_barred => {
                 let command = self.removal(node);
                 if self.can_do_without(node, &command) {
-                    self.have_decided(command);
+                    self.have_decided(command, Step::Replace);
                     return;
                 }
                 self.replacing = None;
@@ -151,7 +155,7 @@ impl World {
 }
 
 impl super::users::Users {
-    fn replacer(&mut self) -> Option<&mut crate::sim::clients::replacer::Replacer> {
+    pub(super) fn replacer(&mut self) -> Option<&mut crate::sim::clients::replacer::Replacer> {
         self.clients_mut().iter_mut().find_map(|client| match client {
             Client::Replacer(replacer) => Some(replacer),
             _ => None,

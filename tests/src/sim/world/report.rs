@@ -106,6 +106,9 @@ impl World {
                     self.judge.fact(&Fact::Left { node: life.node, group: *group });
                     self.mark(Mark::ReplicaLeft);
                 }
+                Effect::Repair { group, order: RepairOrder::Install { .. } } => {
+                    self.views.remove(&(life.node, *group));
+                }
                 Effect::Repair { group, order: RepairOrder::Discard } => {
                     self.judge.fact(&Fact::Left { node: life.node, group: *group })
                 }

@@ -206,6 +206,15 @@ impl World {
             }
             Out::Deleted(group) => self.replica_deleted(id, group),
             Out::Repaired(group) => self.replica_repaired(id, group),
+            Out::Installed(group) => {
+                self.trace(Place::at(id, group), "installed", 0, String::new);
+                self.replica_deleted(id, group);
+                self.mark(if group == GroupId::COORDINATOR {
+                    Mark::MetadataShipped
+                } else {
+                    Mark::SegmentsShipped
+                });
+            }
             Out::Drained => {}
         }
     }

@@ -228,7 +228,7 @@ impl World {
             }
         }
         self.add_members();
-        if self.plan.has(Fault::LostDisk) {
+        if self.plan.has(Fault::LostDisk) || self.plan.has(Fault::LostMajority) {
             self.add_client(Client::Replacer(Replacer::default()));
         }
         if let Some(pause) = self.plan.upkeep.moving {

@@ -63,6 +63,7 @@ impl<D: Disk> Executor<D> {
         let up_to = skip + usize::try_from(entry_bytes).expect("within a message");
         open.log.append_encoded(entries, payload.bytes().slice(skip..up_to));
         self.bytes_appended += entry_bytes;
+        self.discard_staged(group);
         self.stage(group);
     }
 

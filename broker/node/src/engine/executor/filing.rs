@@ -12,6 +12,7 @@ use raftline_shard::types::{Event, FailureCause, LogConfig};
 use raftline_storage::{AdoptError, Disk, FooterJob, Placement, is_shortage};
 
 use super::repairing::{RepairJob, RepairJobDone};
+use super::shipping::{StagingJob, StagingJobDone};
 use super::{Executor, Outside, SyncState};
 use crate::engine::payload::Payload;
 use crate::limits;
@@ -21,6 +22,7 @@ pub struct FileWork<D: Disk> {
     disk: D,
     footer: Option<FooterJob<D>>,
     repair: Option<RepairJob<D>>,
+    staging: Vec<StagingJob<D>>,
     /// A compacted segment that is to take its place.
     placement: Option<(GroupId, Placement<D>)>,
     groups_dir: PathBuf,
@@ -37,6 +39,7 @@ pub struct FileWork<D: Disk> {
 pub struct FileWorkDone<D: Disk> {
     placed: Option<Placed<D>>,
     repaired: Option<RepairJobDone<D>>,
+    stored: Vec<StagingJobDone>,
     groups: Vec<(GroupId, io::Result<()>)>,
     synced: io::Result<()>,
 }
@@ -62,11 +65,22 @@ impl<D: Disk> FileWork<D> {
     /// Does it. The groups' new names are durable before anything of them goes: no crash brings them back half empty.
     #[must_use]
     pub fn run(self) -> FileWorkDone<D> {
-        let Self { disk, footer, repair, placement, groups_dir, mut groups, mut trash, files, nameless } =
-            self;
+        let Self {
+            disk,
+            footer,
+            repair,
+            staging,
+            placement,
+            groups_dir,
+            mut groups,
+            mut trash,
+            files,
+            nameless,
+        } = self;
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
             tracing::debug!(%error, "a segment got no footer: the next start reads it");
         }
+        let stored = staging.into_iter().filter_map(StagingJob::run).collect();
         let placed = placement.map(|(group, placement)| {
             let result = placement.run();
             Placed { group, placement, result }
@@ -114,7 +128,7 @@ impl<D: Disk> FileWork<D> {
                 }
             }
         }
-        FileWorkDone { placed, repaired: repair.map(RepairJob::run), groups: outcomes, synced }
+        FileWorkDone { stored, placed, repaired: repair.map(RepairJob::run), groups: outcomes, synced }
     }
 }
 
@@ -186,6 +200,7 @@ impl<D: Disk> Executor<D> {
         self.short.retain(|short| *short != group);
         self.opening.retain(|(opening, _)| *opening != group);
         self.owing.remove(&group);
+        self.arrivals.forget(group);
         self.dirty.remove(&group);
         let of_damaged = self.damaged.remove(&group).map_or(0, |damaged| damaged.allocations);
         let jobs = allocations + of_damaged + usize::from(is_being_opened);
@@ -245,8 +260,9 @@ impl<D: Disk> Executor<D> {
             return None;
         }
         let (footer, repair) = (self.next_footer(), self.next_repair());
-        let has_files =
-            footer.is_some() || repair.is_some() || !(self.old_files.is_empty() && self.nameless.is_empty());
+        let has_files = footer.is_some()
+            || repair.is_some()
+            || !(self.old_files.is_empty() && self.nameless.is_empty() && self.arrivals.jobs.is_empty());
         let is_idle = self.forgotten.is_empty() && self.trash.is_empty() && !has_files;
         if is_idle && !self.compactions.places() {
             return None;
@@ -267,6 +283,7 @@ impl<D: Disk> Executor<D> {
             trash: std::mem::take(&mut self.trash),
             files: std::mem::take(&mut self.old_files),
             nameless: std::mem::take(&mut self.nameless),
+            staging: std::mem::take(&mut self.arrivals.jobs),
         };
         let has_dirs = !(work.groups.is_empty() && work.trash.is_empty());
         (has_dirs || has_files || work.placement.is_some()).then_some(work)
@@ -280,6 +297,9 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         self.filing = false;
+        for stored in done.stored {
+            self.chunk_stored(stored, outside);
+        }
         if self.sync == SyncState::Failed {
             return;
         }

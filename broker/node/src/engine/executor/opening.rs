@@ -63,6 +63,7 @@ impl<D: Disk> Executor<D> {
                 log.configure(log_options(config));
                 log.remove_later();
                 let recovery = log.take_recovery();
+                self.arrivals.staged.extend(recovery.has_staged.then_some(group));
                 let (partition, last) = ((self.names)(group), log.last());
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(

@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 
 use raftline_proto::command::TrimReason;
-use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
+use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{CoordinatorCommand, RequestId, ShardAlarm};
@@ -77,6 +77,9 @@ pub trait Outside<D: Disk> {
 
     /// A damaged log is about to be opened again.
     fn group_repaired(&mut self, _group: GroupId) {}
+
+    /// Shipped segments with the entries through this one have replaced a log.
+    fn segments_installed(&mut self, _group: GroupId, _through: Index) {}
 
     /// The shard has closed its replica of the group: after [`Outside::group_failed`], or for what it found itself. For
     /// those who tell clients and peers about the group.

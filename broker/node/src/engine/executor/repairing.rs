@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use raftline_proto::ids::{EntryRange, GroupId, HardState, NodeId, Position};
+use raftline_proto::ids::{EntryRange, GroupId, HardState, Index, NodeId, Position};
 use raftline_shard::types::{Event, RepairOrder, RepairOutcome, SideMessage};
 use raftline_storage::repair::{Patched, Repair, discard, salvage};
+use raftline_storage::ship::Staging;
 use raftline_storage::{AdoptError, Disk};
 
 use super::serving::send_side;
@@ -14,7 +15,7 @@ use super::{Executor, Outside, SyncState};
 use crate::engine::payload::Payload;
 use crate::limits;
 
-/// A log that was closed since bytes of it are lost.
+/// A log that was closed since bytes of it are lost, or since shipped segments replace it.
 pub(super) struct DamagedLog<D: Disk> {
     /// So many allocations for it have not come back.
     pub(super) allocations: usize,
@@ -45,7 +46,13 @@ pub(super) struct RepairJobDone<D: Disk> {
 
 enum RepairResult {
     Own(RepairOutcome),
-    Salvaged { to: NodeId, range: EntryRange, entries: Option<Bytes> },
+    /// The log is durable up to there and committed through that entry, unless it is as it was.
+    Installed(Result<(Position, Index), AdoptError>),
+    Salvaged {
+        to: NodeId,
+        range: EntryRange,
+        entries: Option<Bytes>,
+    },
 }
 
 impl<D: Disk> RepairJob<D> {
@@ -67,6 +74,15 @@ impl<D: Disk> RepairJob<D> {
             }
             (RepairOrder::Patch(_), None) => Ok(RepairOutcome::Failed),
             (RepairOrder::Discard, _) => discard(&disk, &dir, group, floor).map(|()| RepairOutcome::Done),
+            (RepairOrder::Install { range, manifest }, _) => {
+                let result = match Staging::new(disk, dir, group).install(range, manifest.bytes(), floor) {
+                    Err(error @ AdoptError::SyncFailed { .. }) => Err(error),
+                    installed => {
+                        Ok(RepairResult::Installed(installed.map(|floor| (floor, range.last.index))))
+                    }
+                };
+                return RepairJobDone { group, repair, result };
+            }
             (RepairOrder::Serve { to, range }, _) => {
                 let entries = salvage(&disk, &dir, range, limits::REPAIR_BYTES_MAX).ok().flatten();
                 return RepairJobDone {
@@ -104,6 +120,13 @@ impl<D: Disk> Executor<D> {
             // Whatever this replica has acknowledged was in an earlier term, and it has no part in electing a leader of a later one.
             let term = self.state.get(group).hard_state.term.next();
             self.state.set_hard_state(group, HardState { term, voted_for: None, joining: true });
+            self.set_damaged(group);
+        }
+        if matches!(order, RepairOrder::Install { .. }) {
+            if !self.groups.contains_key(&group) {
+                // It has just failed, and the shard is about to hear so.
+                return;
+            }
             self.set_damaged(group);
         }
         match (self.damaged.get_mut(&group), order) {
@@ -160,6 +183,27 @@ impl<D: Disk> Executor<D> {
         })
     }
 
+    fn note_installed(
+        &mut self,
+        group: GroupId,
+        installed: Result<(Position, Index), AdoptError>,
+        outside: &mut impl Outside<D>,
+    ) {
+        match installed {
+            Ok((floor, through)) => {
+                // Else opening would write it all again.
+                self.state.note_floor(group, floor);
+                self.state.note_commit(group, through);
+                self.note_lazy();
+                self.write_floors();
+                outside.segments_installed(group, through);
+            }
+            Err(error) => {
+                tracing::warn!(partition = (self.names)(group), %error, "shipped segments cannot be installed now")
+            }
+        }
+    }
+
     pub(super) fn repair_done(
         &mut self,
         done: RepairJobDone<D>,
@@ -176,6 +220,11 @@ impl<D: Disk> Executor<D> {
         damaged.repair = repair;
         let outcome = match result {
             Ok(RepairResult::Own(outcome)) => outcome,
+            Ok(RepairResult::Installed(installed)) => {
+                self.damaged.remove(&group);
+                self.note_installed(group, installed, outside);
+                return answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
+            }
             Ok(RepairResult::Salvaged { to, range, entries }) => {
                 return send_side(
                     group,

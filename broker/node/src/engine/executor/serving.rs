@@ -238,8 +238,9 @@ impl<D: Disk> Executor<D> {
                 // The shard knows none of a log that is not open.
                 description.term = description.term.max(self.state.get(description.group).hard_state.term);
                 for follower in &mut description.followers {
-                    follower.bytes_behind =
-                        self.log(description.group).map_or(0, |log| log.bytes_after(follower.matched));
+                    follower.bytes_behind = self.log(description.group).map_or(0, |log| {
+                        log.bytes_after(follower.matched).saturating_sub(follower.bytes_shipped)
+                    });
                 }
 
                 let log_bytes = self.log(description.group).map_or(0, Log::bytes);

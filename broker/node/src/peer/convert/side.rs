@@ -2,10 +2,10 @@
 
 use super::{Fields, Inbound, Malformed, entry_id, joined};
 use bytes::Bytes;
-use raftline_proto::ids::EntryRange;
+use raftline_proto::ids::{EntryRange, Index, SealedSegment, Term};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::side::Message as Body;
-use raftline_shard::types::SideMessage;
+use raftline_shard::types::{SegmentChunk, SideMessage};
 
 pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
     let put = |range: EntryRange| pb::EntryRange {
@@ -16,6 +16,13 @@ pub(super) fn encode(message: SideMessage, entries: Vec<Bytes>) -> pb::Side {
         SideMessage::FetchRange(range) => Body::FetchRange(put(range)),
         SideMessage::Range(range) => Body::Range(put(range)),
         SideMessage::Reopened => Body::Reopened(pb::Done {}),
+        SideMessage::Chunk(chunk) => Body::Chunk(put_chunk(chunk)),
+        SideMessage::Stored { chunk, bytes } => {
+            Body::Stored(pb::ChunkStored { chunk: Some(put_chunk(chunk)), bytes })
+        }
+        SideMessage::Install { term, range } => {
+            Body::Install(pb::InstallSegments { term: term.0, range: Some(put(range)) })
+        }
         SideMessage::ReadIndex { ticket } => Body::ReadIndex(ticket),
         SideMessage::ReadIndexReply { ticket, commit } => {
             Body::ReadIndexReply(pb::ReadIndexReply { ticket, commit: commit.0 })
@@ -37,6 +44,14 @@ pub(super) fn decode(fields: &Fields, side: pb::Side) -> Result<Inbound, Malform
         Body::FetchRange(range) => SideMessage::FetchRange(get(range)?),
         Body::Range(range) => SideMessage::Range(get(range)?),
         Body::Reopened(_) => SideMessage::Reopened,
+        Body::Chunk(chunk) => SideMessage::Chunk(get_chunk(chunk)),
+        Body::Stored(stored) => SideMessage::Stored {
+            chunk: get_chunk(stored.chunk.ok_or(Malformed::Missing { group, field: "chunk" })?),
+            bytes: stored.bytes,
+        },
+        Body::Install(install) => {
+            SideMessage::Install { term: Term(install.term), range: get(install.range.unwrap_or_default())? }
+        }
         Body::ReadIndex(ticket) => SideMessage::ReadIndex { ticket },
         Body::ReadIndexReply(reply) => SideMessage::ReadIndexReply {
             ticket: reply.ticket,
@@ -44,4 +59,19 @@ pub(super) fn decode(fields: &Fields, side: pb::Side) -> Result<Inbound, Malform
         },
     };
     Ok(Inbound::Side { group, message, payload: Some(side.entries).filter(|entries| !entries.is_empty()) })
+}
+
+const fn put_chunk(SegmentChunk { previous, segment, at }: SegmentChunk) -> pb::SegmentChunk {
+    pb::SegmentChunk {
+        previous: previous.0,
+        first: segment.first.0,
+        bytes: segment.bytes,
+        tag: segment.tag,
+        at,
+    }
+}
+
+/// Its numbers are only ever compared with what is known.
+const fn get_chunk(pb::SegmentChunk { previous, first, bytes, tag, at }: pb::SegmentChunk) -> SegmentChunk {
+    SegmentChunk { previous: Index(previous), segment: SealedSegment { first: Index(first), bytes, tag }, at }
 }

@@ -1,0 +1,242 @@
+//! A follower that holds nothing of the leader's log gets its sealed segments as files (Raft §7; docs/decisions/0028).
+//!
+//! 1. The leader holds entries for it back, and sends chunks of several segments at once. Each answer says where to go on.
+//! 2. When all are stored, the follower closes its log, puts them in its place, and opens as after a restart.
+//! 3. Entries bring the rest. They bring everything if a shipment fails.
+//!
+//! Raft knows nothing of it: committed entries replace a log that ends before them, and count once the follower has acknowledged them.
+
+use super::{Group, Replayed, Stage, Turn};
+use crate::limits::{RECOVERY_LEVEL, SHIPPED_AT_ONCE, SHIPPING_FAILURES_MAX};
+use crate::pacer::MESSAGE_BYTES_MAX;
+use crate::types::{DiskSpace, Effect, RepairOrder, SegmentChunk, ShipOrder, SideMessage};
+use alloc::vec::Vec;
+use core::time::Duration;
+use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId, SealedSegment, Term};
+use raftline_proto::time::Monotonic;
+
+/// What a leader ships to one follower. Forgotten when the follower holds an entry or is down, and when the term or the log's start changes.
+#[derive(Debug)]
+pub(super) struct Shipment {
+    to: NodeId,
+    term: Term,
+    previous: Index,
+    phase: ShipmentPhase,
+    /// Chunks that were refused, and segments that have changed.
+    failures: u32,
+    /// Waits in a row that brought no answer.
+    timeouts: u32,
+    /// When what is unanswered is sent again.
+    resend_at: Option<Monotonic>,
+    /// When the pacer is asked again.
+    paced_until: Option<Monotonic>,
+}
+
+#[derive(Debug)]
+enum ShipmentPhase {
+    Unlisted,
+    Listing,
+    Sending(EntryRange, Vec<SegmentProgress>),
+    /// Entries travel instead.
+    GivenUp,
+}
+
+#[derive(Debug)]
+struct SegmentProgress {
+    segment: SealedSegment,
+    stored: u64,
+    is_in_flight: bool,
+}
+
+impl Shipment {
+    pub(super) fn deadline(&self) -> Option<Monotonic> {
+        self.resend_at.into_iter().chain(self.paced_until).min()
+    }
+
+    /// Sends what is due; says how many bytes.
+    fn advance<P>(
+        &mut self,
+        (group, committed): (GroupId, Index),
+        paced: &[NodeId],
+        turn: &mut Turn<'_, P>,
+    ) -> u64 {
+        let (now, peer) = (turn.now.monotonic, self.to);
+        let is_overdue = self.resend_at.take_if(|at| *at <= now).is_some();
+        self.timeouts += u32::from(is_overdue);
+        self.paced_until = None;
+        if self.failures.max(self.timeouts) > SHIPPING_FAILURES_MAX {
+            (self.phase, self.resend_at) = (ShipmentPhase::GivenUp, None);
+        }
+        let mut give = |order| turn.effects.push(Effect::Ship { group, peer, order });
+        if matches!(self.phase, ShipmentPhase::Unlisted) {
+            self.phase = ShipmentPhase::Listing;
+            give(ShipOrder::List { committed });
+        }
+        let ShipmentPhase::Sending(range, all) = &mut self.phase else { return 0 };
+        let resend_at = now + turn.config.timings.election_max * (self.timeouts + 1);
+        if self.resend_at.is_none() && all.iter().all(|it| it.stored == it.segment.bytes) {
+            give(ShipOrder::Conclude {
+                term: self.term,
+                range: *range,
+                segments: all.iter().map(|it| it.segment).collect(),
+            });
+            self.resend_at = Some(resend_at);
+        }
+        let mut sent = 0;
+        for progress in all.iter_mut().filter(|it| it.stored < it.segment.bytes).take(SHIPPED_AT_ONCE) {
+            progress.is_in_flight &= !is_overdue;
+            if !progress.is_in_flight {
+                let bytes_max = turn
+                    .config
+                    .in_flight_bytes_max
+                    .clamp(CHUNK_BYTES_MIN, MESSAGE_BYTES_MAX)
+                    .min(progress.segment.bytes - progress.stored);
+                if paced.contains(&peer) {
+                    if turn.pacer.grant(now).is_none() {
+                        self.paced_until = Some(now + PACED_WAIT);
+                        continue;
+                    }
+                    turn.pacer.spend(bytes_max);
+                }
+                give(ShipOrder::Send {
+                    chunk: SegmentChunk {
+                        previous: self.previous,
+                        segment: progress.segment,
+                        at: progress.stored,
+                    },
+                    bytes_max,
+                });
+                progress.is_in_flight = true;
+                sent += bytes_max;
+            }
+            self.resend_at.get_or_insert(resend_at);
+        }
+        sent
+    }
+}
+
+/// The leader's side.
+impl Group {
+    /// Whether a follower gets segments in place of the entries from `from` on.
+    pub fn ships<P>(&mut self, to: NodeId, from: Index, turn: &Turn<'_, P>) -> bool {
+        let Stage::Open(raft) = &self.stage else { return false };
+        let (term, previous) = (raft.term(), raft.start().previous.index);
+        if from != previous.next()
+            || raft.commit() <= from
+            || self.is_witness(to)
+            || !turn.peers.knows(to, RECOVERY_LEVEL)
+        {
+            return false;
+        }
+        if let Some(shipment) = self.shipment(to) {
+            return !matches!(shipment.phase, ShipmentPhase::GivenUp);
+        }
+        self.shipments.push(Shipment {
+            to,
+            term,
+            previous,
+            phase: ShipmentPhase::Unlisted,
+            failures: 0,
+            timeouts: 0,
+            resend_at: None,
+            paced_until: None,
+        });
+        true
+    }
+
+    /// The followers that there are shipments for.
+    pub fn consignees(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.shipments.iter().map(|shipment| shipment.to)
+    }
+
+    /// Goes on with all shipments, for the `paced` followers as far as the pacer allows. Says how many bytes leave for whom.
+    pub fn ship<P>(&mut self, paced: &[NodeId], turn: &mut Turn<'_, P>) -> Vec<(NodeId, u64)> {
+        let Stage::Open(raft) = &self.stage else { return Vec::new() };
+        self.shipments.retain(|shipment| {
+            let lacks_all = raft
+                .peers()
+                .any(|peer| peer.node == shipment.to && peer.alive && peer.received <= shipment.previous);
+            lacks_all && (shipment.term, shipment.previous) == (raft.term(), raft.start().previous.index)
+        });
+        self.shipments.shrink_to_fit();
+        let sent = self
+            .shipments
+            .iter_mut()
+            .map(|shipment| (shipment.to, shipment.advance((self.id, raft.commit()), paced, turn)));
+        sent.filter(|(_, bytes)| *bytes > 0).collect()
+    }
+
+    /// The executor has listed the segments, or has found that they are others by now.
+    pub fn told_sealed(&mut self, to: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)>) {
+        let Some(shipment) = self.shipment(to) else { return };
+        shipment.resend_at = None;
+        shipment.phase = match (&shipment.phase, found) {
+            (ShipmentPhase::Listing, Some((range, segments))) => {
+                let unsent = |segment| SegmentProgress { segment, stored: 0, is_in_flight: false };
+                ShipmentPhase::Sending(range, segments.into_iter().map(unsent).collect())
+            }
+            (ShipmentPhase::Listing | ShipmentPhase::GivenUp, _) => ShipmentPhase::GivenUp,
+            (ShipmentPhase::Unlisted, _) => ShipmentPhase::Unlisted,
+            (ShipmentPhase::Sending(..), _) => {
+                shipment.failures += 1;
+                ShipmentPhase::Unlisted
+            }
+        };
+    }
+
+    /// A follower has answered a chunk.
+    pub fn told_stored(&mut self, from: NodeId, chunk: SegmentChunk, bytes: u64) {
+        let Some(shipment) = self.shipment(from).filter(|shipment| shipment.previous == chunk.previous)
+        else {
+            return;
+        };
+        let ShipmentPhase::Sending(_, all) = &mut shipment.phase else { return };
+        let Some(progress) = all.iter_mut().find(|it| (it.segment, it.stored) == (chunk.segment, chunk.at))
+        else {
+            return;
+        };
+        (progress.stored, progress.is_in_flight) = (bytes.min(chunk.segment.bytes), false);
+        shipment.failures += u32::from(bytes <= chunk.at);
+        (shipment.timeouts, shipment.resend_at) = (0, None);
+    }
+
+    /// How much a follower has of what is being shipped to it.
+    pub(super) fn bytes_shipped(&self, to: NodeId) -> u64 {
+        let phase = self.shipments.iter().find(|shipment| shipment.to == to).map(|shipment| &shipment.phase);
+        let Some(ShipmentPhase::Sending(_, all)) = phase else { return 0 };
+        all.iter().map(|progress| progress.stored).sum()
+    }
+
+    fn shipment(&mut self, to: NodeId) -> Option<&mut Shipment> {
+        self.shipments.iter_mut().find(|shipment| shipment.to == to)
+    }
+}
+
+/// The follower's side.
+impl Group {
+    /// A chunk has come.
+    pub fn told_chunk<P>(&self, from: NodeId, chunk: SegmentChunk, bytes: Option<P>, turn: &mut Turn<'_, P>) {
+        let (group, Stage::Open(raft)) = (self.id, &self.stage) else { return };
+        let is_wanted = raft.last().index <= chunk.previous && turn.admission.disk == DiskSpace::Enough;
+        turn.effects.push(match bytes.filter(|_| is_wanted) {
+            Some(bytes) => Effect::Ship { group, peer: from, order: ShipOrder::Store { chunk, bytes } },
+            None => Effect::SendSide { group, to: from, message: SideMessage::Stored { chunk, bytes: 0 } },
+        });
+    }
+
+    /// Whether these entries may replace the log. An order that comes late or twice must not take away what has been acknowledged since.
+    pub fn may_install(&self, from: NodeId, term: Term, range: EntryRange) -> bool {
+        let Stage::Open(raft) = &self.stage else { return false };
+        (raft.leader(), raft.term()) == (Some(from), term) && raft.last().index <= range.previous.index
+    }
+
+    /// The replica takes no part until it is opened again.
+    pub fn install<P>(&mut self, range: EntryRange, manifest: P, turn: &mut Turn<'_, P>) {
+        self.refuse_reads(turn);
+        self.stage = Stage::Opening(Replayed::default());
+        turn.effects.push(Effect::Repair { group: self.id, order: RepairOrder::Install { range, manifest } });
+    }
+}
+
+const CHUNK_BYTES_MIN: u64 = 1 << 10;
+const PACED_WAIT: Duration = Duration::from_millis(10);

@@ -1,0 +1,255 @@
+//! Sealed segments that travel to another replica as files (docs/decisions/0028).
+//!
+//! A segment arrives chunk by chunk in a file beside the log. Once it is whole it is verified, synced, and named so. All segments of a shipment
+//! then take the log's place in one step: the rename of the first, before which the others follow nothing.
+
+use crate::allocate::whole_pages;
+use crate::disk::{Disk, DiskFile};
+use crate::error::AdoptError;
+use crate::footer;
+use crate::log::Log;
+use crate::outline::Outliner;
+use crate::recover::{Footers, Reader, Scanned, recover, scan_entries};
+use crate::segment::{CompactedRange, HEAD_BYTES_MAX, Segment, SegmentHeader, SegmentStart, u64_at};
+use bytes::Bytes;
+use raftline_proto::ids::{EntryId, EntryRange, GroupId, Index, Position, SealedSegment};
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+
+impl<D: Disk> Log<D> {
+    /// The sealed segments at the log's start that are `committed`, and their entries; `None` if there are none.
+    #[must_use]
+    pub fn sealed_segments(&self, committed: Index) -> Option<(EntryRange, Vec<SealedSegment>)> {
+        let (_, sealed) = self.segments.split_last()?;
+        let sealed = &sealed[..sealed.partition_point(|segment| segment.up_to <= committed.next())];
+        let index = sealed.last()?.up_to.previous()?;
+        // A compacted segment that was cut since is not what its header says.
+        let is_whole =
+            |segment: &Segment| segment.header.compacted.is_none_or(|range| range.end == segment.end);
+        let range = EntryRange { previous: self.start.0, last: EntryId::new(self.term_at(index)?, index) };
+        let named = sealed
+            .iter()
+            .filter(|segment| !segment.is_empty())
+            .map(|segment| name(segment.header, segment.end));
+        sealed.iter().all(is_whole).then(|| (range, named.collect()))
+    }
+
+    /// Up to `bytes_max` of a segment's file from `at` on, for who verifies it.
+    ///
+    /// # Errors
+    /// `NotFound` if the segment has been trimmed or compacted since, or what the disk says.
+    pub fn read_chunk(&self, segment: SealedSegment, at: u64, bytes_max: u64) -> io::Result<Bytes> {
+        let found = self.segment_of(segment.first).map(|nth| &self.segments[nth]);
+        let found =
+            found.filter(|found| name(found.header, found.end) == segment).ok_or(io::ErrorKind::NotFound)?;
+        let mut chunk = vec![
+            0;
+            usize::try_from(segment.bytes.saturating_sub(at).min(bytes_max))
+                .map_err(io::Error::other)?
+        ];
+        // Not by the map, whose bytes must never change: retention writes into headers.
+        self.files.get(found.header.sequence)?.read_at(&mut chunk, at)?;
+        Ok(chunk.into())
+    }
+}
+
+/// The segments that have been shipped into a log's directory, and are no part of the log yet. All its work waits for the disk.
+pub struct Staging<D: Disk> {
+    disk: D,
+    dir: PathBuf,
+    group: GroupId,
+}
+
+impl<D: Disk> Staging<D> {
+    /// That of the log of `group` in `dir`.
+    pub const fn new(disk: D, dir: PathBuf, group: GroupId) -> Self {
+        Self { disk, dir, group }
+    }
+
+    /// Takes the bytes from `at` on, if they are the next. Says how many of the segment are here: all, once they are verified and durable;
+    /// none, if they were not sound.
+    ///
+    /// # Errors
+    /// After [`AdoptError::SyncFailed`], stop the process. Anything else may be tried again.
+    pub fn store(&self, segment: SealedSegment, at: u64, chunk: &[u8]) -> Result<u64, AdoptError> {
+        let (partial, whole) = (self.path(segment, PARTIAL), self.path(segment, WHOLE));
+        let failed = |source| AdoptError::Io { file: partial.clone(), source };
+        if self.disk.open(&whole).is_ok() {
+            return Ok(segment.bytes);
+        }
+        let file = self.disk.open(&partial).or_else(|_| self.disk.create(&partial)).map_err(failed)?;
+        let mut stored = file.len().map_err(failed)?;
+        if at == stored && at + chunk.len() as u64 <= segment.bytes {
+            stored += chunk.len() as u64;
+            file.reserve(at, stored)
+                .and_then(|()| file.write_at(&[IoSlice::new(chunk)], at))
+                .map_err(failed)?;
+            if at / SYNC_EVERY_BYTES < stored / SYNC_EVERY_BYTES {
+                self.sync(&file, &partial)?;
+            }
+        }
+        if stored < segment.bytes {
+            return Ok(stored);
+        }
+        let Some(scanned) = self.verify(&file, segment).map_err(failed)? else {
+            return self.disk.remove(&partial).map(|()| 0).map_err(failed);
+        };
+        // As room for entries is: the length of a file tells whether it has a footer.
+        if scanned.header.compacted.is_none() {
+            file.reserve(stored, whole_pages(stored)).map_err(failed)?;
+        }
+        self.sync(&file, &partial)?;
+        self.disk.rename(&partial, &whole).map_err(failed)?;
+        if self.group != GroupId::COORDINATOR {
+            // Without one, the segment is read once more.
+            drop(footer::append(&*file, &scanned));
+        }
+        Ok(segment.bytes)
+    }
+
+    /// Puts the segments of a [`manifest`] in the place of a closed log that is durable up to `floor`. Gives the new floor.
+    ///
+    /// # Errors
+    /// [`AdoptError::Io`] if they are not all here, or are not the entries of `range`: the log is as it was. After [`AdoptError::SyncFailed`], stop the process.
+    pub fn install(
+        &self,
+        range: EntryRange,
+        manifest: &[u8],
+        floor: Position,
+    ) -> Result<Position, AdoptError> {
+        let failed = |source| AdoptError::Io { file: self.dir.clone(), source };
+        // The directory itself may be a new name.
+        let dirs = || self.dir.ancestors().take(crate::roll::NEW_LOG_DIRS);
+        let _held =
+            dirs().map(|dir| self.disk.hold_dir(dir)).collect::<io::Result<Vec<_>>>().map_err(failed)?;
+        let old = recover(&self.disk, &self.dir, self.group, floor, Footers { below: floor, except: None });
+        let old = old.map_err(|error| failed(io::Error::other(error)))?;
+        let mut position = old.segments.last().map_or(floor, Segment::written_position);
+        let (mut last, mut renames) = (range.previous, Vec::new());
+        for (sequence, listed) in (old.next_sequence..).zip(manifest.chunks_exact(24)) {
+            let segment = SealedSegment {
+                first: Index(u64_at(listed, 0)),
+                bytes: u64_at(listed, 8),
+                tag: u64_at(listed, 16),
+            };
+            let path = self.path(segment, WHOLE);
+            let file = self.disk.open(&path).map_err(failed)?;
+            let start = if renames.is_empty() { SegmentStart::Begins } else { SegmentStart::Continues };
+            let scanned = rebase(&*file, segment.bytes, (sequence, position, start)).map_err(failed)?;
+            self.sync(&file, &path)?;
+            let term = scanned
+                .terms
+                .last()
+                .filter(|_| scanned.header.previous == last)
+                .ok_or_else(|| failed(misfit()))?
+                .term;
+            last = EntryId::new(term, scanned.up_to.previous().unwrap_or_default());
+            position = scanned.header.position(scanned.end);
+            renames.push((path, self.dir.join(scanned.header.file_name())));
+        }
+        let (first, later) =
+            renames.split_first().filter(|_| last == range.last).ok_or_else(|| failed(misfit()))?;
+        for step in [later, std::slice::from_ref(first)] {
+            step.iter().try_for_each(|(from, to)| self.disk.rename(from, to)).map_err(failed)?;
+            dirs()
+                .try_for_each(|dir| self.disk.sync_dir(dir))
+                .map_err(|source| AdoptError::SyncFailed { file: self.dir.clone(), source })?;
+        }
+        Ok(position)
+    }
+
+    /// Removes the segments that begin at or before an entry. What cannot be removed is found again when the log is opened.
+    pub fn discard(&self, through: Index) {
+        for name in self.disk.list(&self.dir).unwrap_or_default() {
+            if first_of(&name).is_some_and(|first| first <= through) {
+                drop(self.disk.remove(&self.dir.join(name)));
+            }
+        }
+    }
+
+    /// What the file holds, if that is the segment, and every checksum is right.
+    fn verify(&self, file: &D::File, segment: SealedSegment) -> io::Result<Option<Scanned>> {
+        let is_it =
+            |header: &SegmentHeader| header.group == self.group && name(*header, segment.bytes) == segment;
+        let Some(header) = read_header(file, segment.bytes)?.filter(is_it) else { return Ok(None) };
+        let mut outliner = Outliner::default();
+        let scanned =
+            scan_entries(&mut Reader::new(file, segment.bytes), header, None, |frame| outliner.note(frame))?;
+        Ok((scanned.end == segment.bytes).then(|| Scanned { outline: outliner.finish(), ..scanned }))
+    }
+
+    /// After a failure the file goes: the next process would read from the page cache what is not on the disk.
+    fn sync(&self, file: &D::File, path: &Path) -> Result<(), AdoptError> {
+        file.sync_data().map_err(|source| {
+            drop(self.disk.remove(path));
+            AdoptError::SyncFailed { file: path.to_path_buf(), source }
+        })
+    }
+
+    fn path(&self, segment: SealedSegment, suffix: &str) -> PathBuf {
+        self.dir.join(format!("{:016x}-{:016x}{suffix}", segment.first.0, segment.tag))
+    }
+}
+
+/// Names segments for [`Staging::install`].
+#[must_use]
+pub fn manifest(segments: &[SealedSegment]) -> Bytes {
+    segments
+        .iter()
+        .flat_map(|segment| [segment.first.0, segment.bytes, segment.tag])
+        .flat_map(u64::to_le_bytes)
+        .collect()
+}
+
+/// The first entry in a staged file, by its name; `None` for other files.
+pub(crate) fn first_of(name: &str) -> Option<Index> {
+    let (first, _) = name.strip_suffix(PARTIAL).or_else(|| name.strip_suffix(WHOLE))?.split_once('-')?;
+    u64::from_str_radix(first, 16).ok().map(Index)
+}
+
+/// Gives a segment its place in this replica's log: each replica counts files and positions by itself. May be done again after a crash.
+fn rebase<F: DiskFile>(
+    file: &F,
+    bytes: u64,
+    (sequence, base_position, start): (u64, Position, SegmentStart),
+) -> io::Result<Scanned> {
+    let old = read_header(file, bytes)?.ok_or_else(misfit)?;
+    let moved = |range: CompactedRange| CompactedRange {
+        last_sequence: sequence,
+        end_position: base_position + range.end_position.since(old.base_position),
+        ..range
+    };
+    let header = SegmentHeader { sequence, base_position, start, compacted: old.compacted.map(moved), ..old };
+    let scanned = match footer::read(file, file.len()?, old)? {
+        Some((at, told)) => {
+            let scanned = Scanned { header, ..told };
+            file.write_at(&[IoSlice::new(&footer::encode(&scanned))], at)?;
+            scanned
+        }
+        None => scan_entries(&mut Reader::new(file, bytes), header, None, |_| {})?,
+    };
+    file.write_at(&[IoSlice::new(&header.encode())], 0)?;
+    Ok(scanned)
+}
+
+fn read_header<F: DiskFile>(file: &F, bytes: u64) -> io::Result<Option<SegmentHeader>> {
+    let head_bytes = bytes.min(HEAD_BYTES_MAX);
+    Ok(Reader::new(file, head_bytes).bytes(0, head_bytes)?.and_then(|head| SegmentHeader::decode(head).ok()))
+}
+
+fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
+    // FNV-1a.
+    let hashed = footer::identity(header).into_iter().chain(bytes.to_le_bytes());
+    let tag = hashed
+        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
+    SealedSegment { first: header.base_index(), bytes, tag }
+}
+
+fn misfit() -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, "the shipped segments are not those that were announced")
+}
+
+const PARTIAL: &str = ".shipping";
+const WHOLE: &str = ".shipped";
+/// The syncs of other logs wait behind so much at most.
+const SYNC_EVERY_BYTES: u64 = 2 << 20;

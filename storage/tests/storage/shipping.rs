@@ -1,0 +1,84 @@
+//! Segments that are shipped become the log that they came from, or none.
+
+use crate::common::{GROUP, contents, dir, fill, fresh, open, sync};
+use raftline_proto::ids::{EntryRange, Index, Position, SealedSegment};
+use raftline_storage::ship::{Staging, manifest};
+use raftline_storage::{Log, SimDisk};
+
+const SEGMENT_BYTES: u64 = 10_000;
+
+/// With entries that were cut off.
+fn source() -> (Log<SimDisk>, EntryRange, Vec<SealedSegment>) {
+    let (_, mut log) = fresh(SEGMENT_BYTES);
+    fill(&mut log, 1, 30, 900);
+    log.truncate(Index(16)).unwrap();
+    fill(&mut log, 2, 40, 900);
+    sync(&mut log);
+    assert_eq!(log.sealed_segments(Index(3)), None, "no segment is committed");
+    let (range, segments) = log.sealed_segments(Index(40)).unwrap();
+    assert_eq!((range.last.index, segments.len()), (Index(35), 4));
+    (log, range, segments)
+}
+
+fn empty() -> SimDisk {
+    let (disk, mut log) = fresh(SEGMENT_BYTES);
+    log.prepare();
+    disk
+}
+
+fn staging(disk: &SimDisk) -> Staging<SimDisk> {
+    Staging::new(disk.clone(), dir(), GROUP)
+}
+
+/// Says how many chunks it took.
+fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
+    let (mut at, mut chunks) = (0, 0);
+    while at < segment.bytes {
+        at = staging(disk).store(segment, at, &log.read_chunk(segment, at, 1000).unwrap()).unwrap();
+        chunks += 1;
+    }
+    chunks
+}
+
+#[test]
+fn shipped_segments_are_the_log_after_a_power_cut() {
+    let ((log, range, segments), disk) = (source(), empty());
+    for segment in segments.iter().rev() {
+        assert!(staging(&disk).install(range, &manifest(&segments), Position::ZERO).is_err());
+        ship(&log, *segment, &disk);
+    }
+    for wrong in [&segments[1..], &segments[..3], &[segments[0], segments[3]]] {
+        assert!(staging(&disk).install(range, &manifest(wrong), Position::ZERO).is_err());
+    }
+    let before = open(&disk, SEGMENT_BYTES, Position::ZERO).unwrap();
+    assert!(before.recovery().has_staged && contents(&before).is_empty());
+    let floor = staging(&disk).install(range, &manifest(&segments), Position::ZERO).unwrap();
+    let mut copy = open(&disk.durable(), SEGMENT_BYTES, floor).unwrap();
+    assert_eq!(contents(&copy), contents(&log)[..35]);
+    assert_eq!(copy.next_outline(), Some(Index(1)), "it is opened by its footers");
+    assert!(!copy.recovery().torn && !copy.recovery().has_staged);
+    fill(&mut copy, 3, 1, 900);
+    assert_eq!(sync(&mut copy).index, Index(36));
+}
+
+#[test]
+fn a_shipment_goes_on_where_a_killed_process_left_it() {
+    let ((log, _, segments), disk) = (source(), empty());
+    assert_eq!(ship(&log, segments[0], &disk), 10);
+    staging(&disk).store(segments[2], 0, &log.read_chunk(segments[2], 0, 8000).unwrap()).unwrap();
+    let disk = disk.kill();
+    assert_eq!([segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)), [1, 3]);
+    staging(&disk).discard(Index(1));
+    assert_eq!([segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)), [10, 1]);
+}
+
+#[test]
+fn a_segment_with_any_byte_changed_is_not_kept() {
+    let ((log, _, segments), disk) = (source(), empty());
+    let sound = log.read_chunk(segments[1], 0, u64::MAX).unwrap();
+    for at in 0..sound.len() {
+        let mut bytes = sound.to_vec();
+        bytes[at] ^= 4;
+        assert_eq!(staging(&disk).store(segments[1], 0, &bytes).unwrap(), 0, "byte {at}");
+    }
+}

@@ -1,0 +1,85 @@
+//! Two of a partition's three replicas go away, and an operator has the third go on alone. Then they come back with their old logs.
+//!
+//! The checkers allow no loss. So the survivor holds all that is committed, and the old replicas never meet each other.
+
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::types::CoordinatorCommand;
+
+use super::replacing::LOOK;
+use super::{Step, World};
+use crate::sim::marks::Mark;
+use crate::sim::node::Death;
+use crate::sim::trace::Place;
+
+/// A recovery under way.
+#[derive(Clone)]
+pub(super) struct Recovering {
+    group: GroupId,
+    command: CoordinatorCommand,
+    /// The partition's recoveries before this one.
+    epoch: u64,
+    /// The first comes back at any time, the second once the first has a new replica.
+    away: [NodeId; 2],
+}
+
+impl World {
+    /// The others of one of the survivor's partitions go away.
+    pub(super) fn lose_majority(&mut self, survivor: NodeId) {
+        let Some(recovering) = self.recovery_by(survivor).filter(|_| self.recovering.is_none()) else {
+            return;
+        };
+        self.trace(Place::at(survivor, recovering.group), "survives", 0, || {
+            format!("{:?}", recovering.command)
+        });
+        for node in recovering.away {
+            self.die(node, Death::Kill);
+        }
+        self.with_node(recovering.away[1], |node| node.is_barred = true);
+        self.have_decided(recovering.command.clone(), Step::Recover);
+        self.recovering = Some(recovering);
+    }
+
+    fn recovery_by(&mut self, survivor: NodeId) -> Option<Recovering> {
+        let topic = self.users.image().topics.named("topic-1")?.clone();
+        let partition = topic.partitions.first().filter(|it| !it.is_moving() && it.replicas.len() == 3)?;
+        let (group, life) = (partition.group, self.views.get(&(survivor, partition.group))?.life);
+        let others: Vec<NodeId> =
+            partition.replicas.iter().copied().filter(|node| *node != survivor).collect();
+        let committed = self.judge.checks.ledger().entries(group).last()?.digest.id();
+        let command = CoordinatorCommand::RecoverPartition {
+            name: topic.name.clone(),
+            index: PartitionIndex(0),
+            survivor,
+            term: self.describe(life, self.shard_of(group), group)?.term,
+            wish: partition.changes.as_ref().map_or(0, |changes| changes.wish),
+        };
+        let recovering =
+            Recovering { group, command, epoch: epoch_of(partition), away: others.try_into().ok()? };
+        self.durable.log(&self.nodes[&survivor], group).has(committed).then_some(recovering)
+    }
+
+    /// The operator looks how far it is.
+    pub(super) fn recover(&mut self) {
+        let Some(Recovering { group, command, epoch, away }) = self.recovering.clone() else { return };
+        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let decided = partitions.into_iter().find(|it| it.group == group && epoch_of(it) > epoch);
+        match decided.map(|it| !it.is_moving() && it.replicas.contains(&away[0])) {
+            Some(true) => {
+                self.recovering = None;
+                self.with_node(away[1], |node| node.is_barred = false);
+                self.heap.push(self.heap.now(), Step::Start(away[1]));
+                self.mark(Mark::Recovered);
+            }
+            // The survivor may be down for a moment.
+            None if self.users.replacer().is_some_and(|it| it.take_answer().is_some()) => {
+                self.have_decided(command, Step::Recover)
+            }
+            Some(false) | None => self.heap.push(self.heap.now() + LOOK, Step::Recover),
+        }
+    }
+}
+
+fn epoch_of(partition: &PartitionRecord) -> u64 {
+    partition.recovery().map_or(0, |recovery| recovery.epoch.into())
+}
