@@ -33,6 +33,8 @@ enum Fit {
 pub struct Placement<D: Disk> {
     files: Arc<TempFiles<D>>,
     made: MadeSegment,
+    /// Open beforehand: once it has its name, a shortage of descriptors cannot undo that.
+    file: Arc<D::File>,
     path: PathBuf,
     name: PathBuf,
     /// To be written first: the log was trimmed up to here since the job began.
@@ -52,9 +54,8 @@ impl<D: Disk> Placement<D> {
             move |source| AdoptError::SyncFailed { file, source }
         };
         if let Some(header) = &self.header {
-            let file = disk.open(&self.path).map_err(failed)?;
-            file.write_at(&[IoSlice::new(&header.encode())], 0).map_err(failed)?;
-            file.sync_data().map_err(not_synced(&self.path))?;
+            self.file.write_at(&[IoSlice::new(&header.encode())], 0).map_err(failed)?;
+            self.file.sync_data().map_err(not_synced(&self.path))?;
         }
         let _held = disk.hold_dir(dir).map_err(failed)?;
         disk.rename(&self.path, &self.name).map_err(failed)?;
@@ -83,10 +84,22 @@ impl<D: Disk> Log<D> {
                     let restart = header.start != start;
                     header.start = start;
                     let header = restart.then_some(*header);
+                    let file = self
+                        .files
+                        .disk
+                        .open(&path)
+                        .map_err(|source| AdoptError::Io { file: path.clone(), source })?;
                     self.files
                         .pin(made.segment.header.sequence)
                         .map_err(|source| AdoptError::Io { file: name.clone(), source })?;
-                    return Ok(Some(Placement { files: Arc::clone(&done.files), made, path, name, header }));
+                    return Ok(Some(Placement {
+                        files: Arc::clone(&done.files),
+                        made,
+                        file,
+                        path,
+                        name,
+                        header,
+                    }));
                 }
             }
         }
@@ -96,7 +109,7 @@ impl<D: Disk> Log<D> {
     /// A segment has got its name: it stands in the log in place of those that it replaces.
     ///
     /// # Errors
-    /// `result`, if that is one: then it does not.
+    /// `result`, if that is one: then it does not. Nor if the file has to be cut and cannot be read: the next read finds damage then.
     pub fn placed(
         &mut self,
         placement: Placement<D>,
@@ -104,9 +117,9 @@ impl<D: Disk> Log<D> {
     ) -> Result<(), AdoptError> {
         self.files.unpin();
         result?;
-        let made = placement.made;
+        let Placement { mut made, file, name, .. } = placement;
         let kept = made.segment.header.sequence;
-        let Fit::Here { nth } = self.fit(&made) else {
+        let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == kept) else {
             // The log began anew, or later, meanwhile. What had the name was removed then, perhaps: it is there again. It goes
             // as the others went, once what took their place is durable.
             let after = self.written_position();
@@ -116,6 +129,10 @@ impl<D: Disk> Log<D> {
             }
             return Ok(());
         };
+        // The last of them may have been cut meanwhile, behind the compaction point.
+        let up_to = self.segments[nth + made.replaced.len() - 1].up_to;
+        crate::recover::truncate(&mut made.segment, &*file, up_to)
+            .map_err(|source| AdoptError::Io { file: name, source })?;
         let others = made.replaced.iter().map(|replaced| replaced.sequence);
         let gone: Vec<u64> = others.filter(|sequence| *sequence != kept).collect();
         self.segments.splice(nth..nth + made.replaced.len(), [made.segment]);

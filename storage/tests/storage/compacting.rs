@@ -505,6 +505,30 @@ fn a_log_goes_on_while_a_compacted_segment_gets_its_name() {
     }
 }
 
+/// Simulator seed 337: the file was removed as one of a log that had begun anew, and committed entries with it.
+#[test]
+fn a_segment_that_is_cut_while_it_gets_its_name_stays() {
+    for from in 101..=120 {
+        let (mut rng, mut raw) = (random(from), Raw::new());
+        raw.grow(&mut rng, 120);
+        let [(disk, mut log), (_, mut twin)] = [fresh(1 << 20), fresh(1 << 20)];
+        let [mut done, of_twin] = [&mut log, &mut twin].map(|log| {
+            raw.append_to(log, &mut rng);
+            sync(log);
+            log.compaction(CompactionRule { through: Index(100), ..NONE }).unwrap().unwrap().run().unwrap()
+        });
+        twin.adopt(of_twin).unwrap();
+        twin.truncate(Index(from)).unwrap();
+        let placement = log.place_next(&mut done).unwrap().unwrap();
+        log.truncate(Index(from)).unwrap();
+        let result = placement.run();
+        log.placed(placement, result).unwrap();
+        sync(&mut log);
+        let again = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
+        assert!(seen(&log) == seen(&twin) && seen(&again) == seen(&twin), "cut from {from}");
+    }
+}
+
 fn records_of(log: &raftline_storage::Log<SimDisk>) -> Vec<(EntryHeader, Bytes)> {
     log.replay(Index::ZERO).map(Result::unwrap).collect()
 }
