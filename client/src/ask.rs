@@ -45,11 +45,21 @@ impl Cluster {
         request: &api::MetadataRequest,
         preferred: Option<&str>,
     ) -> Result<(api::MetadataReply, String), Attempts> {
-        first_answer(self.candidates(preferred), |address| {
+        let ask = |address: String| {
             let (cluster, request) = (self.clone(), request.clone());
             async move { cluster.ask(&address, request).await }
-        })
-        .await
+        };
+        let first = first_answer(self.candidates(preferred), ask).await?;
+        if !first.0.cluster_id.is_empty() {
+            return Ok(first);
+        }
+        // Its copy of the metadata may be damaged, or still on its way.
+        let others = self.candidates(None).into_iter().filter(|address| *address != first.1).collect();
+        let knowing = first_answer(others, |address| {
+            let reply = ask(address);
+            async { Some(reply.await?).filter(|reply| !reply.cluster_id.is_empty()).ok_or_else(String::new) }
+        });
+        Ok(tokio::time::timeout(METADATA_PATIENCE, knowing).await.ok().and_then(Result::ok).unwrap_or(first))
     }
 
     pub(crate) async fn ask(

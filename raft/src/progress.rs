@@ -58,7 +58,7 @@ pub(crate) struct Progress {
     /// cannot reach (a link broken in one direction) would otherwise be tried at the full rate, for each group.
     busy_wait: Option<Duration>,
     /// Since when it has been asked without any answer.
-    asked_since: Option<Monotonic>,
+    pub(crate) asked_since: Option<Monotonic>,
 }
 
 /// How a peer is sent to.

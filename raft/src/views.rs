@@ -4,6 +4,7 @@ use crate::progress::Phase;
 use crate::raft::{Raft, RoleState};
 use crate::types::{LogStart, Role};
 use raftline_proto::ids::{EntryId, HardState, Index, Membership, NodeId, Term};
+use raftline_proto::time::Monotonic;
 
 /// What a leader knows of one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,6 +24,8 @@ pub struct PeerView {
     pub in_flight_bytes: u64,
     /// Whether entries are sent ahead of acknowledgements; if not, where its log agrees is being found out.
     pub streaming: bool,
+    /// Since when it has been asked without any answer.
+    pub asked_since: Option<Monotonic>,
 }
 
 impl Raft {
@@ -135,6 +138,7 @@ impl Raft {
             commit: progress.commit,
             in_flight_bytes: progress.in_flight_bytes(),
             streaming: progress.phase == Phase::Stream,
+            asked_since: progress.asked_since,
         })
     }
 }

@@ -156,6 +156,11 @@ impl Cluster {
         process.wait().expect("a process of ours can be waited for")
     }
 
+    /// Asks a broker to stop, and does not wait.
+    pub fn ask_to_stop(&self, node: NodeId) {
+        self.signal(node, Signal::TERM);
+    }
+
     /// Halts a broker (SIGSTOP) as if its machine hung.
     pub fn pause(&self, node: NodeId) {
         self.signal(node, Signal::STOP);

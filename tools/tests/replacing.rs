@@ -11,6 +11,8 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     let mut three = Three::start(4);
     let lines: String = (0..500).map(|number| format!("{number}\n")).collect();
     three.write("t", &lines);
+    three.run(&["topic", "create", "large", "--partitions", "1", "--config", "segment.bytes=1048576"]);
+    three.write("large", &format!("{}\n", "x".repeat(1000)).repeat(4000));
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
     // Until the others know that it is down.
@@ -32,6 +34,7 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
     let back = String::from_utf8(waiting.wait_with_output().expect("ours").stdout).expect("text");
     assert!(back.contains("node 3 has all its replicas again"), "{back}");
     three.until_healthy();
+    assert!(three.log(3).contains("shipped segments installed"), "{}", three.log(3));
     three.kill(1);
     assert!(three.numbers().into_iter().eq(0..500), "all is there, once");
 }

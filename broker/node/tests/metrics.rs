@@ -172,6 +172,11 @@ async fn who_is_behind_is_told_wherever_the_partitions_are() {
     let lacks =
         |told: &[BTreeMap<&str, f64>]| told.iter().filter_map(|of_one| of_one.get(&*lacks)).sum::<f64>();
     until(&cluster, &still_up, "who is away lacks records", |told| lacks(told) >= 3.0).await;
+    let in_r = format!(r#"raftline_follower_lag_entries{{partition="r/0",peer="{away}"}}"#);
+    until(&cluster, &still_up, "the partition is named", |told| {
+        told.iter().any(|of_one| of_one.get(&*in_r) >= Some(&3.0))
+    })
+    .await;
     cluster.start_node(away).await;
     until(&cluster, &still_up, "it has caught up", |told| lacks(told) == 0.0).await;
     cluster.stop().await;

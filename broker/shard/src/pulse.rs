@@ -163,6 +163,12 @@ impl Pulse {
         pulse
     }
 
+    /// What this node said of itself last.
+    #[must_use]
+    pub const fn condition(&self) -> &Condition {
+        &self.condition
+    }
+
     /// Says how many replicas this node can hold.
     #[must_use]
     pub fn holding(self, replicas_max: u32) -> Self {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use raftline_client::{Client, NewTopic, ProducerConfig, Record};
-use raftline_tests::cluster::{Cluster, PATIENCE};
+use raftline_tests::cluster::{Cluster, PATIENCE, wait_for};
 use raftline_tests::skipped;
 use tempfile::TempDir;
 
@@ -45,6 +45,17 @@ async fn a_hung_disk_takes_no_partition_with_it() {
     drop(frozen);
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     write_everywhere(&client).await;
+
+    // A stop waits for the disk, and ends well.
+    let frozen = disk.freeze();
+    write_everywhere(&client).await;
+    cluster.ask_to_stop(VICTIM);
+    write_everywhere(&client).await;
+    assert_eq!(cluster.exit_status(VICTIM), None);
+    drop(frozen);
+    assert!(wait_for("its end", async || cluster.exit_status(VICTIM)).await.success());
+    cluster.start_broker(VICTIM);
+    cluster.wait_until_ready(&client, &[TOPIC]).await;
     // Ends before its disk is unmounted.
     drop(cluster);
 }

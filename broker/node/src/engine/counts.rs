@@ -52,6 +52,18 @@ impl EngineCounts {
         }
     }
 
+    /// The groups, so many at most, in which a follower lacks most entries.
+    pub(crate) fn most_behind(&self, count: usize) -> Vec<GroupId> {
+        let mut groups: Vec<_> = self
+            .behind
+            .read()
+            .iter()
+            .map(|(group, nodes)| (nodes.iter().map(|(_, entries)| *entries).max(), *group))
+            .collect();
+        groups.sort_unstable();
+        groups.into_iter().rev().take(count).map(|(_, group)| group).collect()
+    }
+
     /// How many entries each peer lacks of the groups that are `led` here.
     pub(crate) fn lacking(&self, led: impl Fn(GroupId) -> bool) -> BTreeMap<NodeId, u64> {
         let mut lacking = BTreeMap::new();

@@ -142,6 +142,8 @@ impl<J: Send + 'static> SharedJobs<J> {
             if state.stopping {
                 return None;
             }
+            // A start queues a job for every log.
+            state.jobs.shrink_to(self.threads_max * 8);
             self.more.wait(&mut state);
         }
     }

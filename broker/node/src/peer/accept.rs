@@ -106,7 +106,12 @@ impl PeerService {
             return;
         }
         let address = address.map(|address| address.to_string()).unwrap_or_default();
-        tracing::error!(%address, reason = %refusal.message, "peer's connection refused");
+        if refusal.reason() == RefusalReason::UnknownNode {
+            // As each broker that joins is, for a moment.
+            tracing::warn!(%address, reason = %refusal.message, "peer's connection refused");
+        } else {
+            tracing::error!(%address, reason = %refusal.message, "peer's connection refused");
+        }
     }
 
     async fn judge(&self, hello: Hello) -> Result<Result<Remote, Refusal>, Status> {

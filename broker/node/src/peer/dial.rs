@@ -291,6 +291,10 @@ impl Dialler {
             Ended::NotReached { .. } => {
                 tracing::debug!(%peer, %address, error = %text, "peer cannot be reached");
             }
+            // If that lasts, this broker ends and says why.
+            Ended::Refused(refusal) if refusal.reason() == RefusalReason::UnknownNode => {
+                tracing::warn!(%peer, %address, reason = %text, "refused by peer")
+            }
             Ended::Refused(_) => tracing::error!(%peer, %address, reason = %text, "refused by peer"),
             Ended::Unfit(_) => tracing::error!(%peer, %address, reason = %text, "peer refused"),
             Ended::Broke(_) => tracing::info!(%peer, %address, error = %text, "connection to peer lost"),

@@ -10,7 +10,7 @@ impl Group {
     /// The survivor begins the new epoch. Nobody else leads meanwhile.
     pub fn follow_recovery<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(UnsafeRecovery { term, survivor: Some(survivor), .. }) = self.recovery else { return };
-        let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, &self.wanted) else { return };
+        let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, self.wanted.as_deref()) else { return };
         if survivor != self.node {
             raft.resign(turn.now.monotonic, turn.outputs);
         } else if raft.last().term < term {

@@ -68,7 +68,7 @@ pub(crate) struct Group {
     /// If this node had a replica before and let it go: the term in which the group was settled last.
     pub left: Option<Term>,
     /// Who alone is to vote or to have a copy, if that was ever said. A leader that knows of the last wish but one may have begun to go elsewhere.
-    wanted: Option<Membership>,
+    wanted: Option<Box<Membership>>,
     /// The wish that the coordinator waits to hear of: see [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
     wish: Option<u64>,
     recovery: Option<UnsafeRecovery>,
@@ -199,11 +199,13 @@ impl Group {
         self.recovery = partition.recovery();
         let is_another = core::mem::replace(&mut self.preferred, preferred) != preferred;
         let changes = partition.changes.as_deref();
-        let wanted = changes.map(|changes| Membership {
-            wish: changes.wish,
-            witnesses: changes.witnesses.clone(),
-            ..Membership::of_voters(partition.wanted().collect())
-        });
+        let wanted = changes
+            .map(|changes| Membership {
+                wish: changes.wish,
+                witnesses: changes.witnesses.clone(),
+                ..Membership::of_voters(partition.wanted().collect())
+            })
+            .map(Box::new);
         let wish = changes.filter(|_| partition.is_moving()).map(|changes| changes.wish);
         let is_news = (&self.wanted, self.wish) != (&wanted, wish);
         if is_news {
@@ -310,7 +312,7 @@ impl Group {
     pub fn copy_to(&mut self, brokers: impl Iterator<Item = NodeId>, voters: Option<&[NodeId]>) -> bool {
         let voters = voters.map_or_else(|| self.bootstrap().voters, <[NodeId]>::to_vec);
         let learners = brokers.filter(|node| !voters.contains(node)).collect();
-        let wanted = Some(Membership { voters, learners, ..Membership::default() });
+        let wanted = Some(Box::new(Membership { voters, learners, ..Membership::default() }));
         let is_news = self.wanted != wanted;
         self.wanted = wanted;
         is_news

@@ -1,6 +1,7 @@
 //! Requests that wait for an entry: by entry, and by deadline.
 
 use crate::types::RequestId;
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index};
@@ -8,9 +9,13 @@ use raftline_proto::time::Monotonic;
 
 /// Requests of one kind that wait for entries of one group.
 ///
-/// Invariant: `deadlines` holds exactly one item for each of `waiting`.
+/// Most groups are idle, and have none: that takes one word.
 #[derive(Debug)]
-pub(crate) struct Parking<T> {
+pub(crate) struct Parking<T>(Option<Box<ParkedRequests<T>>>);
+
+/// Invariant: `deadlines` holds exactly one item for each of `waiting`, and there is one at least.
+#[derive(Debug)]
+struct ParkedRequests<T> {
     waiting: BTreeMap<(Index, RequestId), Parked<T>>,
     deadlines: BTreeSet<(Monotonic, Index, RequestId)>,
 }
@@ -26,50 +31,59 @@ pub(crate) struct Parked<T> {
 
 impl<T> Default for Parking<T> {
     fn default() -> Self {
-        Self { waiting: BTreeMap::new(), deadlines: BTreeSet::new() }
+        Self(None)
     }
 }
 
 impl<T> Parking<T> {
     /// Lets `request` wait for `entry`.
     pub fn park(&mut self, request: RequestId, entry: EntryId, deadline: Monotonic, what: T) {
-        self.deadlines.insert((deadline, entry.index, request));
-        self.waiting.insert((entry.index, request), Parked { request, entry, deadline, what });
+        let all = self.0.get_or_insert_with(|| {
+            Box::new(ParkedRequests { waiting: BTreeMap::new(), deadlines: BTreeSet::new() })
+        });
+        all.deadlines.insert((deadline, entry.index, request));
+        all.waiting.insert((entry.index, request), Parked { request, entry, deadline, what });
     }
 
     pub fn len(&self) -> usize {
-        self.waiting.len()
+        self.0.as_ref().map_or(0, |all| all.waiting.len())
     }
 
     /// What it takes in all its collections: what would grow if something were forgotten.
     pub fn places(&self) -> usize {
-        self.waiting.len() + self.deadlines.len()
+        self.0.as_ref().map_or(0, |all| all.waiting.len() + all.deadlines.len())
     }
 
     pub fn is_empty(&self) -> bool {
-        self.waiting.is_empty()
+        self.0.is_none()
     }
 
     pub fn first_deadline(&self) -> Option<Monotonic> {
-        self.deadlines.first().map(|(deadline, _, _)| *deadline)
+        self.0.as_ref()?.deadlines.first().map(|(deadline, _, _)| *deadline)
     }
 
     /// Takes one that waits for an entry at or below `through`, the lowest first.
     pub fn take_through(&mut self, through: Index) -> Option<Parked<T>> {
-        let (key, _) = self.waiting.first_key_value().filter(|((index, _), _)| *index <= through)?;
+        let (key, _) =
+            self.0.as_ref()?.waiting.first_key_value().filter(|((index, _), _)| *index <= through)?;
         let key = *key;
         self.take(key)
     }
 
     /// Takes all that wait for an entry at `from` or later.
     pub fn take_from(&mut self, from: Index) -> Vec<Parked<T>> {
-        let keys: Vec<_> = self.waiting.range((from, RequestId(0))..).map(|(key, _)| *key).collect();
+        let keys: Vec<_> = self
+            .0
+            .iter()
+            .flat_map(|all| all.waiting.range((from, RequestId(0))..))
+            .map(|(key, _)| *key)
+            .collect();
         keys.into_iter().filter_map(|key| self.take(key)).collect()
     }
 
     /// Takes one whose deadline has passed.
     pub fn take_overdue(&mut self, now: Monotonic) -> Option<Parked<T>> {
-        let (deadline, index, request) = *self.deadlines.first()?;
+        let (deadline, index, request) = *self.0.as_ref()?.deadlines.first()?;
         if deadline > now {
             return None;
         }
@@ -77,12 +91,10 @@ impl<T> Parking<T> {
     }
 
     fn take(&mut self, key: (Index, RequestId)) -> Option<Parked<T>> {
-        let parked = self.waiting.remove(&key)?;
-        self.deadlines.remove(&(parked.deadline, key.0, key.1));
-        if self.is_empty() {
-            // An empty tree keeps its root, and most groups are idle.
-            *self = Self::default();
-        }
+        let all = self.0.as_mut()?;
+        let parked = all.waiting.remove(&key)?;
+        all.deadlines.remove(&(parked.deadline, key.0, key.1));
+        self.0.take_if(|all| all.waiting.is_empty());
         Some(parked)
     }
 }

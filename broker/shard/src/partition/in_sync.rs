@@ -10,7 +10,7 @@ use crate::group::Group;
 use crate::group::context::Context;
 use crate::limits::{IN_SYNC_LAG_MAX, IN_SYNC_LOOK_INTERVAL};
 use crate::types::{Effect, FollowerDescription};
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use raftline_proto::ids::{Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
@@ -20,7 +20,7 @@ use raftline_proto::time::Monotonic;
 pub(crate) struct InSync {
     /// The term that all of this is about, and when it was first looked at.
     since: Option<(Term, Monotonic)>,
-    followers: BTreeMap<NodeId, Follower>,
+    followers: Vec<(NodeId, Follower)>,
     /// What was told last in this term.
     told: Option<Vec<NodeId>>,
     /// How much each follower lacks that lacks anything, as was told last.
@@ -61,14 +61,17 @@ impl InSync {
                 now
             }
         };
-        self.followers.retain(|node, _| followers.iter().any(|seen| seen.node == *node));
+        let known = |node| self.followers.iter().find(|(known, _)| *known == node).copied();
+        self.followers = followers
+            .iter()
+            .map(|seen| known(seen.node).unwrap_or((seen.node, Follower::default())))
+            .collect();
         let lacks = |seen: &FollowerDescription| last.0.saturating_sub(seen.matched.0);
         let behind = followers.iter().map(|seen| (seen.node, lacks(seen))).filter(|(_, lacks)| *lacks > 0);
         let behind: Vec<(NodeId, u64)> = behind.collect();
         let behind = (self.behind.as_ref() != Some(&behind)).then(|| self.behind.insert(behind).clone());
         let (mut in_sync, mut settled) = (BTreeSet::from([own]), true);
-        for seen in followers {
-            let follower = self.followers.entry(seen.node).or_default();
+        for (seen, (_, follower)) in followers.iter().zip(&mut self.followers) {
             settled &= seen.matched >= last;
             if !seen.alive {
                 // What it held before counts no more: records may come while it is away.
@@ -167,6 +170,9 @@ mod tests {
             bytes_behind: 0,
             bytes_per_second: 0,
             bytes_shipped: 0,
+            asked_since: None,
+            in_flight_bytes: 0,
+            is_probed: false,
         };
         let followers: Vec<FollowerDescription> = (2..).zip(followers).map(seen).collect();
         let found = state.look(at(ms), (NodeId(1), Term(term), Index(last)), &followers);

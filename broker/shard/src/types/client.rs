@@ -347,6 +347,12 @@ pub struct FollowerDescription {
     pub bytes_shipped: u64,
     /// How fast it caught up lately; zero if it does not.
     pub bytes_per_second: u64,
+    /// Entries sent to it and not acknowledged.
+    pub in_flight_bytes: u64,
+    /// Whether the leader is finding out where their logs agree.
+    pub is_probed: bool,
+    /// Since when it has been asked without any answer.
+    pub asked_since: Option<Monotonic>,
     /// Whether its node answers.
     pub alive: bool,
 }

@@ -1,8 +1,8 @@
 //! Replicas that are damaged, and rebuilt from the others.
 
 use crate::world::{End, N1, N2, N3, World};
-use raftline_proto::ids::{GroupId, NodeId};
-use raftline_shard::types::{CoordinatorCommand, Event, FailureCause, RebuildStep, ReplicaFate};
+use raftline_proto::ids::{EntryId, EntryRange, GroupId, NodeId};
+use raftline_shard::types::{CoordinatorCommand, Event, FailureCause, RebuildStep, ReplicaFate, SideMessage};
 use std::time::Duration;
 
 impl World {
@@ -101,4 +101,26 @@ fn a_rebuild_is_not_called_off_as_a_move_is() {
     assert!(refused.to_string().contains("being rebuilt"), "{refused}");
     world.start(N2);
     world.rebuilt(N2, group, &replicas);
+}
+
+/// The order comes late, or twice.
+#[test]
+fn shipped_segments_replace_no_entries() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "a").expect("taken");
+    world.converged(group);
+    let from = world.leader(group);
+    let follower = world.running().into_iter().find(|node| *node != from).expect("one of two");
+    let before = world.describe(follower, group).expect("there");
+    let message = SideMessage::Install {
+        term: before.term,
+        range: EntryRange { previous: EntryId::ZERO, last: before.last },
+    };
+    world.node(follower).submit(Event::Side {
+        from,
+        group,
+        message,
+        payload: Some(crate::log::Payload::Entries(Vec::new())),
+    });
+    assert_eq!(world.describe(follower, group).expect("there").leader, Some(from), "it is still open");
 }

@@ -149,3 +149,43 @@ fn who_has_it_again_does_not_let_it_go_for_old_news() {
     assert_eq!(world.read_all(group), texts);
     world.assert_no_alarms();
 }
+
+#[test]
+fn three_writers_lose_nothing_while_replicas_wander_over_ten_nodes() {
+    let (mut world, group) = World::with_topic();
+    for node in (4..=10).map(NodeId) {
+        world.add(node);
+        world.register(node, raftline_proto::ids::Incarnation(node.0.into())).expect("registered");
+    }
+    let mut next = [0; 3];
+    for round in 0..20 {
+        let wanted: Vec<NodeId> =
+            (0..[3, 1, 5, 2][round as usize % 4]).map(|nth| NodeId((round * 7 + nth * 3) % 10 + 1)).collect();
+        world.place(&wanted).expect("taken");
+        for _ in 0..60 {
+            let leader = world.leader(group);
+            let sent = [0, 1, 2].map(|writer| {
+                world.send_with(
+                    leader,
+                    group,
+                    &format!("{writer}:{}", next[writer]),
+                    (writer as u64, 0, next[writer]),
+                )
+            });
+            for (request, sequence) in sent.into_iter().zip(&mut next) {
+                *sequence += u32::from(world.produced(request).is_ok());
+            }
+            world.run_for(Duration::from_millis(5));
+        }
+        assert_eq!(world.settled().replicas, wanted);
+    }
+    let texts = world.read_all(group);
+    for (writer, count) in next.into_iter().enumerate() {
+        let own = texts.iter().filter(|text| text.starts_with(&format!("{writer}:"))).cloned();
+        assert!(
+            count > 1000 && own.eq((0..count).map(|sequence| format!("{writer}:{sequence}"))),
+            "writer {writer}"
+        );
+    }
+    world.assert_no_alarms();
+}

@@ -107,3 +107,22 @@ fn the_metadata_are_recovered_only_without_a_majority() {
     assert_eq!(world.read_all(group), ["a", "b"]);
     world.assert_no_alarms();
 }
+
+#[test]
+fn a_replica_that_never_had_a_leader_is_recovered() {
+    let mut world = World::registered();
+    world.muted.insert(GroupId(1));
+    let group = world.create_topic("orders", 1);
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(world.describe(N1, group).expect("there").last.index.get(), 0);
+    let command = recover(&mut world, group, 0);
+    world.command(command).expect("taken");
+    world.run_for(Duration::from_secs(1));
+    let sent = world.send(N1, group, "first");
+    world.produced(sent).expect("it needs nobody");
+    world.muted.clear();
+    world.run_for(Duration::from_secs(20));
+    world.end(N1, End::Killed);
+    assert_eq!(world.read_all(group), ["first"]);
+    world.assert_no_alarms();
+}

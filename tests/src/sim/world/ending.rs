@@ -208,6 +208,12 @@ impl World {
     /// Partitions are led by their preferred replicas, where leaders go back to these.
     fn misled(&self) -> Option<String> {
         self.plan.timings.preferred_after?;
+        let is_slow = |node: &&crate::sim::node::Node| {
+            node.process.as_ref().is_some_and(|it| it.pulse.condition().slow)
+        };
+        if let Some(node) = self.nodes.values().find(is_slow) {
+            return Some(format!("node {} still counts as slow, and hands over what it leads", node.id));
+        }
         let image = self.users.image();
         for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
             let preferred = partition.wanted().next()?;

@@ -4,6 +4,7 @@ use super::table::{METRICS, MetricKey};
 use super::{DOORS, Sample, SampleValue, WORKS};
 use crate::services::broker::Broker;
 use crate::services::host;
+use crate::services::replicas::ReplicaReport;
 use raftline_proto::ids::GroupId;
 use raftline_raft::types::Role;
 use raftline_shard::types::ShardAlarm;
@@ -14,6 +15,9 @@ pub(super) const OTHERS: &str = "(others)";
 
 /// After so many the thread does what else waits for it: clients would notice milliseconds.
 const PARTITIONS_AT_ONCE: usize = 256;
+
+/// Of so many partitions the followers are told one by one.
+const LAGGING_MAX: usize = 10;
 
 #[derive(Debug, Default)]
 pub(super) struct Gathered(BTreeMap<&'static str, Vec<Sample>>);
@@ -49,6 +53,8 @@ impl Broker {
         self.gather_partitions(&mut found).await;
         self.gather_requests(&mut found);
         self.gather_engine(&mut found);
+        // Metrics are needed most when a shard hangs.
+        let _ = tokio::time::timeout(crate::limits::ENDS_WAIT, self.gather_followers(&mut found)).await;
         self.gather_host(&mut found);
         self.gather_groups(&mut found).await;
         METRICS.iter().map(|key| (key, found.0.remove(key.name).unwrap_or_default())).collect()
@@ -113,6 +119,29 @@ impl Broker {
             ];
             for (name, value) in names.into_iter().zip(volume) {
                 found.by(name, topic, value);
+            }
+        }
+    }
+
+    async fn gather_followers(&self, found: &mut Gathered) {
+        for group in self.view.counts.most_behind(LAGGING_MAX) {
+            let ReplicaReport::Open(led) = self.replica(group).await else { continue };
+            let (partition, now) = (self.view.place_of(group), self.clock.monotonic());
+            for follower in &led.followers {
+                let labels = [&*partition, &follower.node.to_string()];
+                found.put(
+                    "raftline_follower_lag_entries",
+                    &labels,
+                    SampleValue::Whole(led.last.index.since(follower.matched)),
+                );
+                found.put(
+                    "raftline_follower_in_flight_bytes",
+                    &labels,
+                    SampleValue::Whole(follower.in_flight_bytes),
+                );
+                found.put("raftline_follower_probed", &labels, SampleValue::Whole(follower.is_probed.into()));
+                let silent = follower.asked_since.map_or(0.0, |since| now.since(since).as_secs_f64());
+                found.put("raftline_follower_unanswered_seconds", &labels, SampleValue::Fraction(silent));
             }
         }
     }

@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// In the order in which they are told.
-pub(crate) const METRICS: [MetricKey; 55] = [
+pub(crate) const METRICS: [MetricKey; 59] = [
     key("raftline_build_info", Gauge, &["version"], "1, with the version of the broker."),
     key(
         "raftline_brokers",
@@ -141,6 +141,30 @@ pub(crate) const METRICS: [MetricKey; 55] = [
     ),
     key("raftline_peer_up", Gauge, &["peer"], "1 if this broker hears the other one, else 0."),
     key("raftline_peer_queued_bytes", Gauge, &["peer"], "What waits to be sent to another broker."),
+    key(
+        "raftline_follower_lag_entries",
+        Gauge,
+        &["partition", "peer"],
+        "What a follower lacks, in the ten partitions led here where that is most.",
+    ),
+    key(
+        "raftline_follower_in_flight_bytes",
+        Gauge,
+        &["partition", "peer"],
+        "What was sent to it and is not acknowledged, in the same partitions.",
+    ),
+    key(
+        "raftline_follower_probed",
+        Gauge,
+        &["partition", "peer"],
+        "1 while its leader finds out where their logs agree, in the same partitions.",
+    ),
+    key(
+        "raftline_follower_unanswered_seconds",
+        Gauge,
+        &["partition", "peer"],
+        "For how long it has been asked without any answer, in the same partitions.",
+    ),
     key(
         "raftline_peer_lag_entries",
         Gauge,
