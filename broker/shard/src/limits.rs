@@ -106,3 +106,10 @@ pub const SHIPPED_AT_ONCE: usize = 8;
 
 /// After more failures than this, or as many timeouts in a row, a follower gets entries in place of segments.
 pub const SHIPPING_FAILURES_MAX: u32 = 3;
+
+/// So many partitions of a shard campaign, or ask a silent follower again, in each [`STAGGER_INTERVAL`]: 3,200 a second. Without a bound, thousands of
+/// groups whose answers are late ask again and again, which makes the answers later still.
+pub const STAGGERED_AT_ONCE: usize = 64;
+
+/// See [`STAGGERED_AT_ONCE`].
+pub const STAGGER_INTERVAL: Duration = Duration::from_millis(20);

@@ -421,6 +421,12 @@ impl Group {
         }
     }
 
+    /// When a partition's engine will ask other replicas something, unless they speak first.
+    pub fn asks_at(&self) -> Option<Monotonic> {
+        let Stage::Open(raft) = &self.stage else { return None };
+        raft.deadline().filter(|_| self.id != GroupId::COORDINATOR && self.replicas.len() > 1)
+    }
+
     /// When the engine wants to be looked at next.
     pub fn deadline(&self) -> Option<Monotonic> {
         match &self.stage {

@@ -224,9 +224,16 @@ impl Shard {
 
     fn tick<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         while let Some(id) = self.timers.pop_group(now.monotonic) {
-            if let Some(replica) = self.groups.get_mut(&id) {
-                replica.group.armed = None;
+            let Some(replica) = self.groups.get_mut(&id) else { continue };
+            replica.group.armed = None;
+            match replica.group.asks_at().filter(|at| *at <= now.monotonic) {
+                Some(since) => self.timers.queue(id, since),
+                None => drop(self.touch(now, id, effects, Replica::tick)),
             }
+        }
+        while let Some(id) = self.timers.pop_queued(now.monotonic, |id, since| {
+            self.groups.get(&id).is_some_and(|it| it.group.asks_at() == Some(since))
+        }) {
             self.touch(now, id, effects, Replica::tick);
         }
         if self.timers.pop_note(now.monotonic) {

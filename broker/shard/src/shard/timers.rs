@@ -1,5 +1,6 @@
 //! The shard's deadlines. A group that waits for nothing has none.
 
+use crate::limits::{STAGGER_INTERVAL, STAGGERED_AT_ONCE};
 use alloc::collections::BTreeSet;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
@@ -15,18 +16,23 @@ pub(crate) struct Timers {
     /// Groups whose leader here has to look at its followers again, and when. Invariant: as with the notes.
     looks: BTreeSet<GroupId>,
     look_at: Option<Monotonic>,
+    /// Groups whose engines are due, and wait for their turn.
+    queued: BTreeSet<(Monotonic, GroupId)>,
+    /// When the present [`STAGGER_INTERVAL`] ends, and how many engines have had their turn in it.
+    stagger: (Monotonic, usize),
 }
 
 impl Timers {
     /// The earliest of all.
     pub fn first(&self) -> Option<Monotonic> {
         let group = self.groups.first().map(|(deadline, _)| *deadline);
-        group.into_iter().chain(self.note_at).chain(self.retention_at).chain(self.look_at).min()
+        let queued = self.queued.first().map(|_| self.stagger.0);
+        group.into_iter().chain(queued).chain(self.note_at).chain(self.retention_at).chain(self.look_at).min()
     }
 
     /// How many plans there are.
     pub fn len(&self) -> usize {
-        self.groups.len() + self.notes.len() + self.looks.len()
+        self.groups.len() + self.queued.len() + self.notes.len() + self.looks.len()
     }
 
     /// Moves a group's deadline.
@@ -47,6 +53,30 @@ impl Timers {
         }
         self.groups.pop_first();
         Some(group)
+    }
+
+    /// The group's engine has been due since then.
+    pub fn queue(&mut self, group: GroupId, since: Monotonic) {
+        self.queued.insert((since, group));
+    }
+
+    /// Takes the group that has waited longest and still `is_due` for that, unless enough have had their turn lately.
+    pub fn pop_queued(
+        &mut self,
+        now: Monotonic,
+        is_due: impl Fn(GroupId, Monotonic) -> bool,
+    ) -> Option<GroupId> {
+        if now >= self.stagger.0 {
+            self.stagger = (now + STAGGER_INTERVAL, 0);
+        }
+        while self.stagger.1 < STAGGERED_AT_ONCE {
+            let (since, group) = self.queued.pop_first()?;
+            if is_due(group, since) {
+                self.stagger.1 += 1;
+                return Some(group);
+            }
+        }
+        None
     }
 
     /// The group's commit index moved; all that moved by then are noted together.

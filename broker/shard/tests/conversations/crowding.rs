@@ -71,6 +71,20 @@ fn ten_thousand_groups_outlive_what_happens_to_whole_nodes() {
     drain_kill_and_isolate(10);
 }
 
+#[test]
+fn groups_without_answers_ask_no_more_often_for_being_many() {
+    let mut world = World::registered();
+    world.create_topic("wide", 8000);
+    world.run_for(Duration::from_secs(3));
+    world.isolate(N1);
+    world.run_for(Duration::from_secs(4));
+    let before = world.node(N1).effects_done;
+    world.run_for(Duration::from_secs(1));
+    // Two shards, and two peers for each group.
+    let asked = (world.node(N1).effects_done - before) / 4;
+    assert!((3000..3300).contains(&asked), "{asked} groups of a shard in a second");
+}
+
 /// A topic of 600 partitions, and those of them that node 1 leads.
 fn led_by_the_first() -> (World, Vec<GroupId>) {
     let mut world = World::registered();

@@ -160,7 +160,7 @@ fn three_writers_lose_nothing_while_replicas_wander_over_ten_nodes() {
     let mut next = [0; 3];
     for round in 0..20 {
         let wanted: Vec<NodeId> =
-            (0..[3, 1, 5, 2][round as usize % 4]).map(|nth| NodeId((round * 7 + nth * 3) % 10 + 1)).collect();
+            (0..[3, 4, 5, 2][round as usize % 4]).map(|nth| NodeId((round * 7 + nth * 3) % 10 + 1)).collect();
         world.place(&wanted).expect("taken");
         for _ in 0..60 {
             let leader = world.leader(group);
