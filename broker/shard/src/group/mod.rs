@@ -333,6 +333,11 @@ impl Group {
         }
     }
 
+    /// Whether the engine takes the node to answer. It has to hear otherwise of one that is no member, too: a leader that removes itself is none.
+    pub fn counts_as_up(&self, node: NodeId) -> bool {
+        matches!(&self.stage, Stage::Open(raft) if raft.is_up(node))
+    }
+
     /// Who is to lead instead, if this replica leads and is not the preferred one.
     pub fn stands_in_for(&self) -> Option<NodeId> {
         self.preferred.filter(|preferred| self.leading.is_some() && *preferred != self.node)

@@ -68,7 +68,7 @@ impl Group {
     fn meet_members<P>(&mut self, membership: &Membership, turn: &mut Turn<'_, P>) {
         let group = self.id;
         for node in membership.all().filter(|node| *node != self.node).collect::<Vec<_>>() {
-            let is_up = matches!(&self.stage, Stage::Open(raft) if raft.is_up(node));
+            let is_up = self.counts_as_up(node);
             match (is_up, turn.peers.reaches(node, group)) {
                 (false, true) => drop(self.step(Input::PeerUp { node }, turn)),
                 (true, false) => drop(self.step(Input::PeerDown { node }, turn)),

@@ -20,7 +20,7 @@ impl Shard {
         let shared: Vec<GroupId> = self
             .groups
             .iter()
-            .filter(|(_, replica)| replica.group.has_member(node))
+            .filter(|(_, replica)| replica.group.has_member(node) || replica.group.counts_as_up(node))
             .map(|(id, _)| *id)
             .collect();
         let was = self.peers.clone();

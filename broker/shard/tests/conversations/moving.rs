@@ -189,3 +189,20 @@ fn three_writers_lose_nothing_while_replicas_wander_over_ten_nodes() {
     }
     world.assert_no_alarms();
 }
+
+/// Simulator seed 1001630: nobody told the heir of the death of a node that was no member any more.
+#[test]
+fn a_leader_that_dies_while_it_removes_itself_is_missed() {
+    let (mut world, group) = World::placed(&ALL);
+    world.produce(group, "a").expect("written");
+    world.place(&[N2, N3]).expect("taken");
+    let is_without = |world: &World, node| {
+        let shards = world.nodes[&node].process.iter().flat_map(|process| &process.shards);
+        shards
+            .filter_map(|shard| shard.describe(group))
+            .any(|it| !it.membership.contains(N1) && it.leader == Some(N1))
+    };
+    world.until("its last change", |world| (is_without(world, N2) && is_without(world, N3)).then_some(()));
+    world.end(N1, End::Killed);
+    assert_eq!(world.read_all(group), ["a"]);
+}

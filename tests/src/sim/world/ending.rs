@@ -74,9 +74,12 @@ impl World {
         let begun = self.heap.now();
         // A hand-over that came to nothing among the faults is not tried again at once.
         let limit = limit + self.plan.timings.preferred_after.unwrap_or_default() * 12;
-        // A replica with a torn tail waits so long for a node whose disk is lost.
-        let limit =
-            if self.replacing.is_some() && self.power_lost.is_some() { limit + TORN_WAIT } else { limit };
+        // A replica with a torn tail waits so long for a node whose disk is lost, or that is kept down.
+        let limit = if (self.replacing.is_some() || self.recovering.is_some()) && self.power_lost.is_some() {
+            limit + TORN_WAIT
+        } else {
+            limit
+        };
         let end = begun + limit;
         let mut complaint = self.complaint();
         while let Some(what) = complaint.take() {
