@@ -343,6 +343,7 @@ impl Progress {
     /// Sets the time to ask again: from now if something moved, none at rest.
     pub(crate) fn rearm(&mut self, moved: bool, last: Index, commit: Index, now: Monotonic, config: &Config) {
         if self.at_rest(last, commit) {
+            self.in_flight.shrink_to_fit();
             self.resend_at = None;
         } else if moved || self.resend_at.is_none() {
             self.resend_at = Some(now + config.resend);

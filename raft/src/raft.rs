@@ -51,7 +51,7 @@ pub struct Raft {
     /// See [`Recovered::torn`].
     pub(crate) torn: bool,
     /// Until this replica holds again what it may have vouched for.
-    pub(crate) waits_torn: Option<Torn>,
+    pub(crate) waits_torn: Option<Box<Torn>>,
     /// How long the first replica of a new group waits for answers before it asks again.
     pub(crate) first_wait: Duration,
     /// What other replicas held durable when this one led last, of what is committed: that is never replaced, so whoever lacks
@@ -136,7 +136,7 @@ impl Raft {
             up: Vec::new(),
             ack_wanted: AckWanted::Durable,
             torn,
-            waits_torn: torn.then(|| Torn::new(now)),
+            waits_torn: torn.then(|| Box::new(Torn::new(now))),
             first_wait: limits::FIRST_WAIT,
             vouched: BTreeMap::new(),
             config,

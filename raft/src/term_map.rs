@@ -84,6 +84,7 @@ impl TermMap {
         assert!(id.index == last.index.next(), "entry {id} does not follow {last}");
         assert!(id.term >= last.term, "entry {id} is of an older term than {last}");
         if self.starts.is_empty() || id.term > last.term {
+            self.starts.reserve_exact(1);
             self.starts.push(id);
         }
         self.last = id.index;

@@ -55,11 +55,11 @@ pub struct Log<D: Disk> {
     pub(crate) write_buffer: WriteBuffer,
     pub(crate) durability: Durability<D>,
     /// It was cut, or thrown away, and there was no room for the segment that goes on from there.
-    pub(crate) owed: Option<Owed>,
+    pub(crate) owed: Option<Box<Owed>>,
     /// The log is about to begin later.
     pub(crate) beginning: Option<Beginning<D>>,
     /// What it let go of last, until that is asked for.
-    pub(crate) let_go: Option<LetGo>,
+    pub(crate) let_go: Option<Box<LetGo>>,
     /// The filler at work on the last segment.
     pub(crate) filling: Option<Arc<Progress>>,
     /// The file of the segment to come, if it is made.
@@ -468,6 +468,7 @@ impl<D: Disk> Log<D> {
             }
             active.index.note(&header, active.end, time_max);
             if self.terms.last().is_none_or(|last| last.term != header.id.term) {
+                self.terms.reserve_exact(1);
                 self.terms.push(header.id);
             }
             active.end += header.entry_bytes();

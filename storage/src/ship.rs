@@ -74,8 +74,12 @@ impl<D: Disk> Staging<D> {
     pub fn store(&self, segment: SealedSegment, at: u64, chunk: &[u8]) -> Result<u64, AdoptError> {
         let (partial, whole) = (self.path(segment, PARTIAL), self.path(segment, WHOLE));
         let failed = |source| AdoptError::Io { file: partial.clone(), source };
-        if self.disk.open(&whole).is_ok() {
-            return Ok(segment.bytes);
+        if let Ok(file) = self.disk.open(&whole) {
+            // It may have lain here for long.
+            if matches!(self.verify(&file, segment), Ok(Some(_))) {
+                return Ok(segment.bytes);
+            }
+            self.disk.remove(&whole).map_err(failed)?;
         }
         let file = self.disk.open(&partial).or_else(|_| self.disk.create(&partial)).map_err(failed)?;
         let mut stored = file.len().map_err(failed)?;
@@ -238,8 +242,17 @@ fn read_header<F: DiskFile>(file: &F, bytes: u64) -> io::Result<Option<SegmentHe
 }
 
 fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
+    // Without what each replica counts by itself, so that another leader can go on.
+    let compacted = header.compacted.map(|range| CompactedRange {
+        last_sequence: 0,
+        end_position: Position::ZERO,
+        ..range
+    });
+    let hashed =
+        footer::identity(SegmentHeader { sequence: 0, base_position: Position::ZERO, compacted, ..header })
+            .into_iter()
+            .chain(bytes.to_le_bytes());
     // FNV-1a.
-    let hashed = footer::identity(header).into_iter().chain(bytes.to_le_bytes());
     let tag = hashed
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3));
     SealedSegment { first: header.base_index(), bytes, tag }

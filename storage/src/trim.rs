@@ -126,7 +126,7 @@ impl<D: Disk> Log<D> {
 
     /// What the log let go of since this was asked last.
     pub fn take_let_go(&mut self) -> Option<LetGo> {
-        self.let_go.take()
+        self.let_go.take().map(|let_go| *let_go)
     }
 
     /// The log begins with this segment, durably. The segment says so itself: then it does not matter which of the files
@@ -148,10 +148,10 @@ impl<D: Disk> Log<D> {
                 self.durability.dead.push((sequence, Position::ZERO));
             }
         }
-        self.let_go = Some(match self.let_go.take() {
+        self.let_go = Some(Box::new(match self.take_let_go() {
             Some(earlier) => LetGo { before: earlier.before, start, bytes: earlier.bytes + bytes },
             None => LetGo { before, start, bytes },
-        });
+        }));
     }
 
     /// How many of the oldest segments hold no record at or above `below` and no entry at or above `up_to`. Never the

@@ -133,7 +133,7 @@ impl<D: Disk> Log<D> {
     fn owe(&mut self, keep: usize, anew: bool) {
         self.stop_filling();
         let (written, end) = (self.written_position(), self.end_position());
-        let owed = self.owed.get_or_insert(Owed { dead: Vec::new(), written, end, anew });
+        let owed = self.owed.get_or_insert_with(|| Box::new(Owed { dead: Vec::new(), written, end, anew }));
         (owed.written, owed.end) = (written, end);
         owed.anew |= anew;
         owed.dead.extend(self.segments.drain(keep..).map(|segment| segment.header.sequence));

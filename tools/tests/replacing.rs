@@ -244,6 +244,12 @@ fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
         String::from_utf8_lossy(&std::fs::read(file).expect("readable")).matches("the witness").count()
     };
     assert_eq!([second, witness].map(records_on), [2, 0]);
+    let dirs = [witness, second].map(|node| {
+        three.kill(node);
+        three.data_dir(node).display().to_string()
+    });
+    let compared = three.text(&["log", "diff", &dirs[0], &dirs[1]]);
+    assert!(compared.contains("identical") && !compared.contains("DIFFERENT"), "{compared}");
 }
 
 #[test]
@@ -260,4 +266,34 @@ fn an_only_copy_is_not_cut_where_its_floor_is_lost_with_the_votes() {
     flip(&three, node, &segment, |bytes| bytes.windows(5).position(|it| it == b"first"));
     three.start_one(node, &[]);
     until_said("Nothing was cut", || three.log(node));
+}
+
+#[test]
+fn a_partition_that_has_lost_all_replicas_waits_for_the_operator_and_says_so() {
+    let mut three = Three::start(1);
+    three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);
+    three.until_healthy();
+    for node in [2, 3] {
+        three.kill(node);
+        std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
+    }
+    until_said("the metadata are recovered", || three.typing(&["cluster", "recover"], "accept data loss"));
+    until_said("recovered: 1 of 3", || three.typing(&["partition", "recover", "--all"], "accept data loss"));
+    [2, 3].into_iter().for_each(|node| three.start_one(node, &[]));
+    until_said("(2)", || {
+        format!(
+            "({})",
+            three
+                .text(&["partition", "recover", "--all", "--dry-run"])
+                .lines()
+                .filter(|line| line.starts_with("single/") && line.contains("up to 0"))
+                .count()
+        )
+    });
+    let listed = three.text(&["partition", "list", "--topic", "single"]);
+    assert_eq!(listed.matches("no leader").count(), 2, "{listed}");
+    until_said("partitions recovered", || {
+        three.typing(&["partition", "recover", "--all"], "accept data loss")
+    });
+    three.until_healthy();
 }

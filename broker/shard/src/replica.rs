@@ -242,6 +242,7 @@ impl Replica {
     pub fn replicated<P>(&mut self, replicated: Replicated, turn: &mut Turn<'_, P>) {
         if let (Some(partition), Some(status)) = (self.kind.partition_mut(), self.group.status())
             && partition.is_paced(replicated.to, &status)
+            && replicated.bytes > 0
         {
             turn.pacer.spend(replicated.bytes);
             partition.catch_up.sent(replicated.to, replicated.bytes, turn.now.monotonic);

@@ -70,6 +70,10 @@ fn a_shipment_goes_on_where_a_killed_process_left_it() {
     assert_eq!([segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)), [1, 3]);
     staging(&disk).discard(Index(1));
     assert_eq!([segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)), [10, 1]);
+    for name in raftline_storage::Disk::list(&disk, &dir()).unwrap() {
+        disk.damage(&dir().join(name), 500, b"rot").unwrap();
+    }
+    assert_eq!(ship(&log, segments[0], &disk), 10, "what has gone bad since comes again");
 }
 
 #[test]

@@ -209,7 +209,8 @@ fn leaderless(sight: &Sight) -> Vec<String> {
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (named(&places), output::nodes(&replicas));
         format!(
-            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas open"
+            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas open. If those are lost for good, \
+             see `raftline partition recover`"
         )
     };
     among.into_iter().map(line).collect()

@@ -10,6 +10,8 @@ pub struct Placed {
     pub topic: String,
     pub partition: u32,
     pub replicas: Vec<u32>,
+    /// Brokers that are or were its witnesses, and so can keep none of its records.
+    pub witnesses: Vec<u32>,
 }
 
 /// What is where, and the brokers that can take replicas.
@@ -34,6 +36,7 @@ impl Layout {
                     topic: topic.name.clone(),
                     partition: found.partition,
                     replicas: wanted.copied().collect(),
+                    witnesses: found.witnesses.clone(),
                 }
             })
         });
@@ -61,8 +64,11 @@ impl Layout {
     }
 
     /// Of the brokers that lack this partition, in the racks that have least of it, the one with the fewest replicas.
-    fn taker(&self, replicas: &[u32], except: Option<u32>) -> Option<u32> {
-        let others = self.takers.iter().filter(|node| !replicas.contains(node) && Some(**node) != except);
+    fn taker(&self, Placed { replicas, witnesses, .. }: &Placed, except: Option<u32>) -> Option<u32> {
+        let others = self
+            .takers
+            .iter()
+            .filter(|node| !replicas.contains(node) && !witnesses.contains(node) && Some(**node) != except);
         others.min_by_key(|node| (self.neighbours(**node, replicas, except), self.held.get(node))).copied()
     }
 
@@ -83,7 +89,7 @@ impl Layout {
         let (mut moves, mut stuck) = (Vec::new(), Vec::new());
         for mut placed in self.partitions.clone() {
             let Some(at) = placed.replicas.iter().position(|replica| *replica == node) else { continue };
-            match self.taker(&placed.replicas, Some(node)) {
+            match self.taker(&placed, Some(node)) {
                 Some(taker) => {
                     self.count(Some(node), Some(taker));
                     placed.replicas[at] = taker;
@@ -115,9 +121,13 @@ impl Layout {
                 .collect();
             donors.sort_unstable_by(|one, other| other.cmp(one));
             let found = donors.into_iter().filter(|(held, _)| *held > share).find_map(|(_, donor)| {
-                let gives = |Placed { replicas, .. }: &Placed| {
+                let gives = |Placed { replicas, witnesses, .. }: &Placed| {
                     let beside = |node| self.neighbours(node, replicas, Some(donor));
-                    !replicas.contains(&node) && replicas.contains(&donor) && beside(node) <= beside(donor)
+                    !witnesses.contains(&node)
+                        && !witnesses.contains(&donor)
+                        && !replicas.contains(&node)
+                        && replicas.contains(&donor)
+                        && beside(node) <= beside(donor)
                 };
                 let is_led = |placed: &Placed| placed.replicas.first() == Some(&donor);
                 let wanted = left.iter().position(|placed| gives(placed) && is_led(placed) == (lacks > 0));
@@ -135,18 +145,19 @@ impl Layout {
         moves
     }
 
-    /// Moves that give each partition of a topic so many replicas. The preferred leaders stay.
+    /// Moves that give each partition of a topic so many copies of its records, and no witness if that is news. The preferred leaders stay.
     ///
     /// # Errors
     /// How many there can be at most.
     pub fn with_replicas(mut self, topic: &str, count: usize) -> Result<Vec<Placed>, usize> {
         let mut moves = Vec::new();
         for mut placed in self.partitions.clone().into_iter().filter(|placed| placed.topic == topic) {
+            placed.replicas.retain(|node| !placed.witnesses.contains(node));
             if placed.replicas.len() == count {
                 continue;
             }
             while placed.replicas.len() < count {
-                let taker = self.taker(&placed.replicas, None).ok_or(placed.replicas.len())?;
+                let taker = self.taker(&placed, None).ok_or(placed.replicas.len())?;
                 self.count(None, Some(taker));
                 placed.replicas.push(taker);
             }
@@ -171,6 +182,7 @@ mod tests {
     /// Partitions of a topic `t` with these replicas.
     fn layout(replicas: &[&[u32]], takers: &[u32]) -> Layout {
         let placed = |(replicas, partition): (&&[u32], u32)| Placed {
+            witnesses: Vec::new(),
             topic: "t".to_owned(),
             partition,
             replicas: replicas.to_vec(),

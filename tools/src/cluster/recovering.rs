@@ -46,7 +46,8 @@ impl<'s> Survivors<'s> {
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
-                "no open copy of {what} answers: start a broker that has one, or had one and is empty now"
+                "no open copy of {what} answers: start a broker that has one, or had one and is empty now. If all are damaged, put a \
+                 file back as it was, or keep what is sound in a new cluster (`raftline cluster restore`)"
             )
         })?;
         let node = to.unwrap_or(most);
@@ -172,7 +173,12 @@ pub async fn partitions(common: &Common, only: Option<u64>, args: RecoverArgs) -
         requests.len(),
         losses.len()
     );
-    tell(common, &document, &done)
+    tell(common, &document, &done)?;
+    ensure!(
+        requests.len() == losses.len(),
+        "the others have no leader still: run this again once their brokers are back"
+    );
+    Ok(())
 }
 
 /// Recovers the coordinator group.

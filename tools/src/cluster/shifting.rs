@@ -138,7 +138,7 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
     loop {
         while no_wait || under_way.len() < AT_ONCE {
             let Some(next) = waiting.next() else { break };
-            let Placed { topic, partition, replicas } = next;
+            let Placed { topic, partition, replicas, .. } = next;
             let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
             let asked = admin.move_partition(topic, PartitionIndex(*partition), &replicas).await;
             asked.with_context(|| {

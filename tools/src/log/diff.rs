@@ -13,6 +13,7 @@ use bytes::Bytes;
 use raftline_client::proto::batch::{BatchView, Record};
 use raftline_client::proto::entry::{EntryHeader, EntryKind};
 use raftline_client::proto::ids::{GroupId, Index, Offset};
+use raftline_client::proto::payload::decode_membership;
 use raftline_storage::Log;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
@@ -67,19 +68,26 @@ pub fn compare(places: &[Option<LogPlace>]) -> Comparison {
 /// # Errors
 /// One of them is damaged or cannot be read.
 fn compare_entries(logs: &[Option<Log<ReadOnlyDisk>>], comparison: &mut Comparison) -> anyhow::Result<()> {
-    let held: Vec<(usize, &Log<ReadOnlyDisk>)> =
+    let mut held: Vec<(usize, &Log<ReadOnlyDisk>)> =
         (1..).zip(logs).filter_map(|(copy, log)| Some((copy, log.as_ref()?))).collect();
+    // The others are compared with the first.
+    held.sort_by_cached_key(|(_, log)| is_of_witness(log));
     let from = held.iter().map(|(_, log)| log.start().0.index.next()).max().unwrap_or_default();
     let clean_through =
         held.iter().map(|(_, log)| log.compaction_facts().clean_through).max().unwrap_or_default();
-    let mut copies: Vec<_> = held.iter().map(|(copy, log)| (copy, log.replay(from))).collect();
-    let Some(((one, first), others @ [_, ..])) = copies.split_first_mut() else { return Ok(()) };
+    let mut copies: Vec<_> = held
+        .iter()
+        .map(|(copy, log)| {
+            (copy, log.replay(from), if is_of_witness(log) { Index(u64::MAX) } else { clean_through })
+        })
+        .collect();
+    let Some(((one, first, _), others @ [_, ..])) = copies.split_first_mut() else { return Ok(()) };
     for entry in first {
         let entry = entry.with_context(|| format!("copy {one}"))?;
-        for (copy, other) in &mut *others {
+        for (copy, other, gaps_through) in &mut *others {
             let Some(other) = other.next() else { return Ok(()) };
             let other = other.with_context(|| format!("copy {copy}"))?;
-            if other != entry && !is_compacted(&entry, &other, clean_through) {
+            if other != entry && !is_compacted(&entry, &other, *gaps_through) {
                 let what = if other.0 == entry.0 { "payload" } else { "header" };
                 comparison.difference = Some(format!(
                     "entry {} of copy {one} and {} of copy {copy} have another {what}",
@@ -91,6 +99,19 @@ fn compare_entries(logs: &[Option<Log<ReadOnlyDisk>>], comparison: &mut Comparis
         comparison.compared += 1;
     }
     Ok(())
+}
+
+/// Whether the log holds no batch, and its group has a witness.
+fn is_of_witness(log: &Log<ReadOnlyDisk>) -> bool {
+    let names_one = |payload: &Bytes| decode_membership(payload).is_ok_and(|it| !it.witnesses.is_empty());
+    let mut has_one = log.start_membership().is_some_and(names_one);
+    for (header, payload) in log.replay(Index::ZERO).map_while(Result::ok) {
+        if header.kind == EntryKind::Data {
+            return false;
+        }
+        has_one |= header.kind == EntryKind::Membership && names_one(&payload);
+    }
+    has_one
 }
 
 /// Whether two copies of an entry differ by no more than what compaction drops.

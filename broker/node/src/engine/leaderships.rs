@@ -132,6 +132,14 @@ impl Leaderships {
         true
     }
 
+    /// A broker's disk is struck off: its next one leads and holds nothing of that.
+    pub fn forget_node(&mut self, node: NodeId) {
+        for news in self.heard.values_mut() {
+            news.leader.take_if(|leader| *leader == node);
+            news.in_sync.retain(|replica| *replica != node);
+        }
+    }
+
     /// How many groups peers told of.
     pub fn heard_count(&self) -> usize {
         self.heard.len()

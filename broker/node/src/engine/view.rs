@@ -388,7 +388,16 @@ impl NodeView {
     }
 
     pub(crate) fn set_image(&self, image: Arc<MetadataImage>) {
-        self.image.store(image);
+        let before = self.image.swap(Arc::clone(&image));
+        if !Arc::ptr_eq(&before.removed, &image.removed) {
+            for gone in before
+                .brokers
+                .values()
+                .filter(|broker| image.removed.contains(&(broker.node, broker.incarnation)))
+            {
+                self.leaderships.write().forget_node(gone.node);
+            }
+        }
         self.changed();
     }
 

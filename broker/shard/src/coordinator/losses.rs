@@ -46,13 +46,21 @@ fn given_up(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord
     Some(next)
 }
 
-/// The partition without its replica on this broker, which is lost; `None` if it has none there, or no other.
+/// The partition without its replica on this broker, which is lost; `None` if it has none there.
 pub(super) fn without(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
     let replicas: Vec<NodeId> = partition.replicas.iter().copied().filter(|held| *held != node).collect();
-    if replicas.len() == partition.replicas.len() || replicas.is_empty() {
+    if replicas.len() == partition.replicas.len() {
         return None;
     }
     let mut changes = changes_of(partition);
+    if replicas.is_empty() {
+        // Only a recovery of the metadata strikes the last one off. The broker's next replica waits for a recovery of its own: else it would
+        // give out the lost offsets again, and nobody would have agreed to that.
+        if let Err(place) = changes.former.binary_search(&node) {
+            changes.former.insert(place, node);
+        }
+        return Some(PartitionRecord { changes: Some(Box::new(changes)), ..partition.clone() });
+    }
     if changes.returning.is_empty() && partition.wanted().any(|wanted| wanted == node) {
         changes.returning = partition.wanted().collect();
     }

@@ -98,6 +98,17 @@ fn witnesses(
         witnesses.push(node);
         witnesses.sort_unstable();
     }
+    let is_unasked = |node: &&NodeId| {
+        witnesses.contains(node)
+            && !partition.replicas.contains(node)
+            && !partition.awaited().any(|awaited| awaited == **node)
+            && new != Some(**node)
+    };
+    if let Some(node) = wanted.iter().find(is_unasked) {
+        return Err(format!(
+            "broker {node} has been a witness of the partition, and can keep none of its records: choose another, or name it with --witness"
+        ));
+    }
     let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();
     match of_wanted[..] {
         [] => Ok(witnesses),

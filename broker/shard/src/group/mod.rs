@@ -56,7 +56,7 @@ pub(crate) struct Group {
     /// The commit index last noted for the next start.
     pub noted: Index,
     /// What closes the group as soon as whoever proposes is done.
-    failure: Option<ShardAlarm>,
+    failure: Option<Box<ShardAlarm>>,
     /// Who voted when the group began.
     first: Vec<NodeId>,
     /// Where the metadata have replicas of a partition.

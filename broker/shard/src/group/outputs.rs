@@ -103,7 +103,7 @@ impl Group {
         debug_assert!(matches!(said, Some(Output::Append(_))), "{said:?}");
         let entry = EntryInfo::new(self.id, id, self.tail.end_offset(), body);
         if let Err(error) = self.tail.push(&entry) {
-            self.failure = Some(error.into());
+            self.failure = Some(Box::new(error.into()));
             return Err(nobody);
         }
         turn.effects.push(Effect::Append { entry, payload });
@@ -112,7 +112,7 @@ impl Group {
 
     /// What stopped a proposal and closes the group.
     pub fn take_failure(&mut self) -> Option<ShardAlarm> {
-        self.failure.take()
+        self.failure.take().map(|alarm| *alarm)
     }
 
     /// What no honest leader sends, found before the engine takes it in.

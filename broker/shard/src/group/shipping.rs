@@ -15,13 +15,15 @@ use core::time::Duration;
 use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId, SealedSegment, Term};
 use raftline_proto::time::Monotonic;
 
-/// What a leader ships to one follower. Forgotten when the follower holds an entry or is down, and when the term or the log's start changes.
+/// What a leader ships to one follower. Forgotten when the follower holds an entry or is down, and when the term changes.
 #[derive(Debug)]
 pub(super) struct Shipment {
     to: NodeId,
     term: Term,
     previous: Index,
     phase: ShipmentPhase,
+    /// As they were listed last, ascending.
+    segments: Vec<SegmentProgress>,
     /// Chunks that were refused, and segments that have changed.
     failures: u32,
     /// Waits in a row that brought no answer.
@@ -36,7 +38,7 @@ pub(super) struct Shipment {
 enum ShipmentPhase {
     Unlisted,
     Listing,
-    Sending(EntryRange, Vec<SegmentProgress>),
+    Sending(EntryRange),
     /// Entries travel instead.
     GivenUp,
 }
@@ -72,7 +74,7 @@ impl Shipment {
             self.phase = ShipmentPhase::Listing;
             give(ShipOrder::List { committed });
         }
-        let ShipmentPhase::Sending(range, all) = &mut self.phase else { return 0 };
+        let (ShipmentPhase::Sending(range), all) = (&self.phase, &mut self.segments) else { return 0 };
         let resend_at = now + turn.config.timings.election_max * (self.timeouts + 1);
         if self.resend_at.is_none() && all.iter().all(|it| it.stored == it.segment.bytes) {
             give(ShipOrder::Conclude {
@@ -140,6 +142,7 @@ impl Group {
             timeouts: 0,
             resend_at: None,
             paced_until: None,
+            segments: Vec::new(),
         });
         true
     }
@@ -152,11 +155,18 @@ impl Group {
     /// Goes on with all shipments, for the `paced` followers as far as the pacer allows. Says how many bytes leave for whom.
     pub fn ship<P>(&mut self, paced: &[NodeId], turn: &mut Turn<'_, P>) -> Vec<(NodeId, u64)> {
         let Stage::Open(raft) = &self.stage else { return Vec::new() };
-        self.shipments.retain(|shipment| {
-            let lacks_all = raft
-                .peers()
-                .any(|peer| peer.node == shipment.to && peer.alive && peer.received <= shipment.previous);
-            lacks_all && (shipment.term, shipment.previous) == (raft.term(), raft.start().previous.index)
+        let previous = raft.start().previous.index;
+        self.shipments.retain_mut(|shipment| {
+            if core::mem::replace(&mut shipment.previous, previous) != previous
+                && !matches!(shipment.phase, ShipmentPhase::GivenUp)
+            {
+                // Retention has taken the first ones. What has arrived of the others counts on.
+                shipment.phase = ShipmentPhase::Unlisted;
+            }
+            shipment.term == raft.term()
+                && raft
+                    .peers()
+                    .any(|peer| peer.node == shipment.to && peer.alive && peer.received <= previous)
         });
         self.shipments.shrink_to_fit();
         let sent = self
@@ -172,8 +182,15 @@ impl Group {
         shipment.resend_at = None;
         shipment.phase = match (&shipment.phase, found) {
             (ShipmentPhase::Listing, Some((range, segments))) => {
-                let unsent = |segment| SegmentProgress { segment, stored: 0, is_in_flight: false };
-                ShipmentPhase::Sending(range, segments.into_iter().map(unsent).collect())
+                let before = core::mem::take(&mut shipment.segments);
+                let progress = |segment: SealedSegment| {
+                    let known = before
+                        .get(before.partition_point(|it| it.segment.first < segment.first))
+                        .filter(|it| it.segment == segment);
+                    SegmentProgress { segment, stored: known.map_or(0, |it| it.stored), is_in_flight: false }
+                };
+                shipment.segments = segments.into_iter().map(progress).collect();
+                ShipmentPhase::Sending(range)
             }
             (ShipmentPhase::Listing | ShipmentPhase::GivenUp, _) => ShipmentPhase::GivenUp,
             (ShipmentPhase::Unlisted, _) => ShipmentPhase::Unlisted,
@@ -190,8 +207,9 @@ impl Group {
         else {
             return;
         };
-        let ShipmentPhase::Sending(_, all) = &mut shipment.phase else { return };
-        let Some(progress) = all.iter_mut().find(|it| (it.segment, it.stored) == (chunk.segment, chunk.at))
+
+        let Some(progress) =
+            shipment.segments.iter_mut().find(|it| (it.segment, it.stored) == (chunk.segment, chunk.at))
         else {
             return;
         };
@@ -202,9 +220,9 @@ impl Group {
 
     /// How much a follower has of what is being shipped to it.
     pub(super) fn bytes_shipped(&self, to: NodeId) -> u64 {
-        let phase = self.shipments.iter().find(|shipment| shipment.to == to).map(|shipment| &shipment.phase);
-        let Some(ShipmentPhase::Sending(_, all)) = phase else { return 0 };
-        all.iter().map(|progress| progress.stored).sum()
+        let under_way =
+            self.shipments.iter().filter(|it| it.to == to && !matches!(it.phase, ShipmentPhase::GivenUp));
+        under_way.flat_map(|it| &it.segments).map(|progress| progress.stored).sum()
     }
 
     fn shipment(&mut self, to: NodeId) -> Option<&mut Shipment> {

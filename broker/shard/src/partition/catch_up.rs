@@ -62,6 +62,10 @@ impl Partition {
             timed.get_or_insert((status.last(), now));
         }
         copies.retain(|node, copy| !self.in_sync.has(*node) && now < copy.since + RATE_SPAN * 5);
+        if copies.is_empty() {
+            // An empty tree keeps its root, and most groups are idle.
+            copies.clear();
+        }
         if let Some(before) = committed_bytes.replace(self.committed_bytes) {
             pacer.credit((self.committed_bytes - before) * copies.len() as u64);
         }

@@ -85,3 +85,12 @@ fn a_broker_has_one_role_in_a_partition() {
         assert!(world.command(wrong.clone()).is_err(), "{wrong:?}");
     }
 }
+
+#[test]
+fn a_former_witness_is_not_taken_for_a_copy() {
+    let (mut world, _) = witnessed();
+    world.command(place(&[N1, N2, N3], None)).expect("taken");
+    world.run_for(Duration::from_secs(10));
+    let refused = world.command(place(&[N1, N2, NodeId(4)], None)).expect_err("it would leave two copies");
+    assert!(refused.to_string().contains("has been a witness"), "{refused}");
+}

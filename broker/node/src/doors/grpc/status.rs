@@ -185,7 +185,8 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
             ))
         }
         NotHandedOver::Leads(node) => invalid(format!("node {node} leads {place} already")),
-        NotHandedOver::Nobody => {
+NotHandedOver::Nobody if to.is_some() => invalid(format!("{place} was not handed over: node {wanted} is down, is still catching up, or is a witness")),
+NotHandedOver::Nobody => {
             invalid(format!("{place} was not handed over: no other replica that could lead is up"))
         }
         NotHandedOver::NotLeader(leader) => errors::not_leader(place, leader),

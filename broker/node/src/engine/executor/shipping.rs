@@ -56,7 +56,7 @@ impl<D: Disk> StagingJob<D> {
             self.staging.discard(Index(u64::MAX));
             return None;
         };
-        if chunk.at == 0 && chunk.segment.first.previous() == Some(chunk.previous) {
+        if chunk.at == 0 {
             // Retention may have taken the beginning of an earlier shipment.
             self.staging.discard(chunk.previous);
         }
