@@ -10,6 +10,7 @@ use crate::disk::{Disk, DiskFile};
 use crate::error::{AdoptError, OpenError};
 use crate::footer;
 use crate::recover::{Footers, Reader, Scan, Scanned, chain, scan_all};
+use crate::roll::NEW_LOG_DIRS;
 use crate::segment::{
     HEAD_BYTES_MAX, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentStart, file_name, sequence_of,
 };
@@ -237,7 +238,11 @@ pub fn salvage<D: Disk>(
 pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -> Result<(), AdoptError> {
     let begin = || {
         disk.create_dir_all(dir)?;
-        let held = dir.ancestors().take(2).map(|dir| disk.hold_dir(dir)).collect::<io::Result<Vec<_>>>()?;
+        let held = dir
+            .ancestors()
+            .take(NEW_LOG_DIRS)
+            .map(|dir| disk.hold_dir(dir))
+            .collect::<io::Result<Vec<_>>>()?;
         let sequences: Vec<u64> = disk.list(dir)?.iter().filter_map(|name| sequence_of(name)).collect();
         sequences.iter().try_for_each(|sequence| disk.remove(&dir.join(file_name(*sequence))))?;
         let header = SegmentHeader {
@@ -258,8 +263,13 @@ pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -
         Ok((file, path, held))
     };
     let (file, path, _held) = begin().map_err(|source| AdoptError::Io { file: dir.to_path_buf(), source })?;
-    swap_in(disk, &*file, &path)?;
-    disk.sync_dir(dir.parent().unwrap_or(dir)).map_err(|source| AdoptError::SyncFailed { file: path, source })
+    // All directories of logs may have been lost. First these: a start that finds the segment takes them for durable.
+    dir.ancestors()
+        .take(NEW_LOG_DIRS)
+        .skip(1)
+        .try_for_each(|above| disk.sync_dir(above))
+        .map_err(|source| AdoptError::SyncFailed { file: path.clone(), source })?;
+    swap_in(disk, &*file, &path)
 }
 
 /// The first sound frame from `at` on that is wanted, and where it is. Damage is passed byte by byte.

@@ -94,3 +94,11 @@ fn a_truncation_does_not_go_by_a_damaged_count_of_records() {
     assert!(disk.rot(&segment_files(&disk)[0], Rot::Flip { at: 64 + 32, bit: 3 }).unwrap());
     assert_eq!(log.truncate(Index(2)).unwrap_err().source.kind(), std::io::ErrorKind::InvalidData);
 }
+
+/// Simulator seed 1004178.
+#[test]
+fn a_log_that_begins_anew_is_durable_though_all_directories_were_lost() {
+    let (disk, floor) = (crate::common::disk(), raftline_proto::ids::Position(1000));
+    raftline_storage::repair::discard(&disk, &dir(), GROUP, floor).unwrap();
+    open(&disk.durable(), 4096, floor).unwrap();
+}

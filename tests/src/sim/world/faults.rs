@@ -273,7 +273,7 @@ impl World {
                 }
             });
         }
-        if self.closed_by_rot(life, group) || self.closed_by_loss(life, group) {
+        if self.closed_by_loss(life, group) || self.closed_by_rot(life, group) {
             return;
         }
         let excused = |node: &crate::sim::node::Node| node.sync_fails && reason.contains("sync");
