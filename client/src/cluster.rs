@@ -35,7 +35,7 @@ pub(crate) struct TopicView {
     pub(crate) message_bytes_max: usize,
 }
 
-/// A partition as last heard. Invariant: within one topic id the term never falls.
+/// A partition as last heard. Invariant: within one topic id a known leader gives way to no earlier one.
 #[derive(Clone, Debug)]
 pub(crate) struct PartitionView {
     pub(crate) leader: Option<NodeId>,
@@ -189,7 +189,8 @@ fn merge(old: &View, reply: api::MetadataReply) -> View {
         let partitions = partitions.into_iter().enumerate().map(|(index, heard)| {
             let heard = PartitionView { leader: heard.leader_node.map(NodeId), term: Term(heard.term) };
             match known.and_then(|known| known.partitions.get(index)) {
-                Some(known) if known.term > heard.term => known.clone(),
+                // A term without a leader may be a candidate's alone, and end with it.
+                Some(known) if known.term > heard.term && known.leader.is_some() => known.clone(),
                 _ => heard,
             }
         });
@@ -271,6 +272,8 @@ mod tests {
         assert_eq!(view.leader("t", 0), Some((NodeId(2), "b:2")));
         let view = merge(&view, reply(6, None, "a"));
         assert_eq!(view.leader("t", 0), None, "a newer term without a leader is news");
+        let view = merge(&view, reply(5, Some(2), "a"));
+        assert_eq!(view.leader("t", 0), Some((NodeId(2), "b:2")), "its candidate has gone");
     }
 
     #[test]

@@ -55,6 +55,15 @@ impl Leaderships {
         }
     }
 
+    /// The latest term that is known to have had a leader: all that others are told. A later one may be a candidate's alone:
+    /// 1. a replica campaigns for term 3, and a client hears of that term;
+    /// 2. its broker stops before any other replica has heard of it, and the leader of term 2 goes on;
+    /// 3. the client takes all news of term 2 for stale, and never finds a leader.
+    pub fn led_term(&self, group: GroupId) -> Term {
+        let own = self.heard_itself.get(&group).copied();
+        own.max(self.heard.get(&group).map(|news| news.term)).unwrap_or_default()
+    }
+
     /// The last one that said it leads the group, and its term, although it may be silent now.
     pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
         let heard = self.heard.get(&group)?;
@@ -95,10 +104,10 @@ impl Leaderships {
 
     /// The replica here was closed: it hears nothing any more.
     pub fn close_own(&mut self, group: GroupId) {
-        self.heard_itself.remove(&group);
-        if let Some(own) = self.own.remove(&group) {
+        let term = self.heard_itself.remove(&group).unwrap_or_default();
+        if self.own.remove(&group).is_some() {
             // What it knew is kept as if it had been told, for the sake of the term.
-            let news = LeaderNews { term: own.term, leader: None, in_sync: Vec::new() };
+            let news = LeaderNews { term, leader: None, in_sync: Vec::new() };
             self.take_in(group, news, None);
         }
     }
@@ -175,7 +184,7 @@ impl Leaderships {
     pub fn news_of(&self, group: GroupId) -> Option<LeaderNews> {
         let known = self.leader(group)?;
         let in_sync = self.in_sync(group).unwrap_or_default().to_vec();
-        Some(LeaderNews { term: known.term, leader: known.leader, in_sync })
+        Some(LeaderNews { term: self.led_term(group), leader: known.leader, in_sync })
     }
 
     /// The groups of which something is known.
@@ -229,6 +238,16 @@ mod tests {
         assert_eq!(told(&known), (5, None, vec![2, 3]), "who was in sync is kept");
         known.hear(GROUP, news(6, Some(3), &[3]), NodeId(3));
         assert_eq!(told(&known), (6, Some(3), vec![3]));
+    }
+
+    #[test]
+    fn a_term_without_a_leader_is_told_to_nobody() {
+        let mut known = Leaderships::default();
+        known.set_own(GROUP, own(2, Some(2), Role::Follower));
+        known.set_own(GROUP, own(3, None, Role::Candidate));
+        assert_eq!(known.news_of(GROUP), Some(news(2, None, &[])));
+        known.close_own(GROUP);
+        assert_eq!(known.led_term(GROUP), Term(2));
     }
 
     /// A peer that told of a new leader first repeated what that had found then, and nobody took it back.

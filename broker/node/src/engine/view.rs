@@ -387,6 +387,12 @@ impl NodeView {
         }
     }
 
+    /// Who leads, and the latest term that is known to have had a leader: Kafka's leader epoch.
+    pub(crate) fn leader_and_epoch(&self, group: GroupId) -> Option<(Option<NodeId>, Term)> {
+        let leaderships = self.leaderships.read();
+        Some((leaderships.leader(group)?.leader, leaderships.led_term(group)))
+    }
+
     pub(crate) fn set_image(&self, image: Arc<MetadataImage>) {
         let before = self.image.swap(Arc::clone(&image));
         if !Arc::ptr_eq(&before.removed, &image.removed) {

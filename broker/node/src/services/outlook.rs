@@ -96,7 +96,7 @@ impl Broker {
     /// # Errors
     /// They differ: who is behind has to look again before it reads.
     pub(crate) fn check_term(&self, record: &PartitionRecord, known: Term) -> Result<(), OtherTerm> {
-        let latest = self.view.leader(record.group).map_or(Term(0), |known| known.term);
+        let latest = self.view.leader_and_epoch(record.group).map_or(Term(0), |(_, epoch)| epoch);
         if known < latest {
             Err(OtherTerm::Earlier)
         } else if known > latest {
@@ -109,13 +109,13 @@ impl Broker {
     /// Whom clients are sent to as a partition's leader, if there is anybody, and the latest term that is known of it. The term
     /// never goes back; 0 if nothing was heard of the partition since the start.
     pub(crate) fn leader_told(&self, outlook: &Outlook, record: &PartitionRecord) -> (Option<NodeId>, Term) {
-        let Some(known) = self.view.leader(record.group) else { return (None, Term(0)) };
-        let leader = known.leader.filter(|node| outlook.tells(*node) && !outlook.is_gone(*node));
+        let Some((leader, epoch)) = self.view.leader_and_epoch(record.group) else { return (None, Term(0)) };
+        let leader = leader.filter(|node| outlook.tells(*node) && !outlook.is_gone(*node));
         let leader = leader.or_else(|| {
             let last = self.view.last_leader(record.group);
             outlook.where_led_out_of_reach(&record.replicas, last, self.clock.monotonic())
         });
-        (leader, known.term)
+        (leader, epoch)
     }
 }
 
