@@ -608,6 +608,9 @@ pub struct Alive {
     /// Whether the sender's syncs have been slow for a while.
     #[prost(bool, tag = "15")]
     pub slow: bool,
+    /// Whether the sender is about to stop.
+    #[prost(bool, tag = "16")]
+    pub stopping: bool,
 }
 /// What the sender knows of who leads the group: for clients that ask a node whose own replica does not know, or that has
 /// none.

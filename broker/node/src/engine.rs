@@ -321,6 +321,7 @@ impl Engine {
     /// to stay up meanwhile. Says whether every shard got there.
     pub async fn drain(&mut self, at_most: Duration) -> bool {
         let shards = self.shards.count();
+        self.pulse().tell(PulseEvent::Draining);
         // Never refused: see `Shards::submit`.
         let _ = self.shards.submit(Event::Drain);
         let all = async {

@@ -82,6 +82,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     unread.iter().for_each(|line| tracing::warn!("{line}"));
     raise_descriptor_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
+        .on_thread_park(allocator::trim_own_end)
         .worker_threads(config.workers)
         .max_blocking_threads(limits::BLOCKING_THREADS_MAX)
         .thread_name("raftline-io")

@@ -114,6 +114,7 @@ pub struct Pulse {
     waiting: Vec<Option<(u64, Monotonic)>>,
     /// Up with each beat that finds a sync overdue, down with each other; from 0 to [`SLOW_BEATS`].
     slowness: u32,
+    stopping: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -158,9 +159,15 @@ impl Pulse {
             began: now.monotonic,
             waiting: Vec::new(),
             slowness: 0,
+            stopping: false,
         };
         pulse.learn(peers);
         pulse
+    }
+
+    /// The process is about to stop. The next beat says so, and is due now.
+    pub fn announce_stop(&mut self, now: Monotonic) {
+        (self.stopping, self.next_beat) = (true, self.next_beat.min(now));
     }
 
     /// What this node said of itself last.
@@ -326,6 +333,7 @@ impl Pulse {
             stuck,
             full,
             slow,
+            stopping: self.stopping,
             clock_off,
             metadata_closed,
             replicas_max,

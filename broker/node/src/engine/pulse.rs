@@ -40,6 +40,8 @@ pub(crate) enum PulseEvent {
     Full(bool),
     /// Whoever looks after this node has set its wall clock right.
     TrustClock { at: Now },
+    /// The process hands its leaderships over.
+    Draining,
     /// The process stops.
     Stop,
 }
@@ -197,6 +199,7 @@ impl<S: PeerSender> PulseThread<S> {
                 Ok(PulseEvent::Refused { peer }) => self.pulse.refused(peer, &mut beats),
                 Ok(PulseEvent::Full(now_full)) => full = now_full,
                 Ok(PulseEvent::TrustClock { at }) => self.pulse.trust_clock(at),
+                Ok(PulseEvent::Draining) => self.pulse.announce_stop(self.clock.monotonic()),
                 Ok(PulseEvent::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {}
             }
@@ -244,18 +247,22 @@ impl<S: PeerSender> PulseThread<S> {
     fn log(&self, peer: NodeId, change: &LivenessChange) {
         match change {
             LivenessChange::Condition(condition) if peer == self.own => log_own(&self.said, condition),
+            LivenessChange::Condition(Condition { stopping: true, .. }) => {
+                tracing::info!(%peer, "peer is stopping")
+            }
             LivenessChange::Up => tracing::info!(%peer, "peer answers"),
             LivenessChange::Down => tracing::warn!(%peer, "peer is down: it does not answer"),
             LivenessChange::Reset => tracing::info!(%peer, "peer restarted, or is connected anew"),
-            LivenessChange::Condition(Condition { stuck, full, clock_off, .. })
-                if stuck.is_empty() && !full && !clock_off =>
+            LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. })
+                if stuck.is_empty() && !full && !slow && !clock_off =>
             {
                 tracing::info!(%peer, "peer is well");
             }
-            LivenessChange::Condition(Condition { stuck, full, clock_off, .. }) => {
+            LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
                 let ills = [
                     (!stuck.is_empty()).then_some("shards, or the disk under them, hang"),
                     full.then_some("its disk is full"),
+                    slow.then_some("its disk is slow"),
                     clock_off.then_some("its clock is off"),
                 ];
                 let ills: Vec<&str> = ills.into_iter().flatten().collect();

@@ -267,7 +267,8 @@ impl NodeView {
     pub fn place_of(&self, group: GroupId) -> String {
         let image = self.image();
         let found = image.topics.iter().find_map(|topic| {
-            let at = topic.partitions.iter().position(|partition| partition.group == group)?;
+            // Groups are numbered as they are made.
+            let at = topic.partitions.binary_search_by_key(&group, |partition| partition.group).ok()?;
             Some(format!("{}/{at}", topic.name))
         });
         found.unwrap_or_else(|| unnamed(group))

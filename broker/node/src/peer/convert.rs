@@ -96,6 +96,7 @@ pub(super) fn encode(message: PeerMessage, boot: BootId) -> pb::GroupMessage {
             stuck: condition.stuck,
             full: condition.full,
             slow: condition.slow,
+            stopping: condition.stopping,
             clock_off: condition.clock_off,
             metadata_closed: condition.metadata_closed,
             replicas_max: condition.replicas_max,
@@ -203,6 +204,7 @@ pub(super) fn decode(message: pb::GroupMessage) -> Result<Inbound, Malformed> {
             let feature_level_max = alive.feature_level_max;
             let condition = Condition {
                 slow: alive.slow,
+                stopping: alive.stopping,
                 shards,
                 stuck,
                 full,
@@ -454,6 +456,7 @@ mod tests {
             replicas_max: 700,
             feature_level_max: 2,
             slow: false,
+            stopping: true,
         };
         let echo = Some(Echo { sent: Monotonic(70), held: Duration::from_micros(8) });
         let sign =

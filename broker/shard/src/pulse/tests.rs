@@ -317,3 +317,13 @@ fn a_disk_is_slow_after_seconds_of_overdue_syncs_and_well_after_as_many() {
     let slow: Vec<u64> = (0..30_000).step_by(100).filter(is_slow).collect();
     assert!(slow.iter().copied().eq((6_200..24_900).step_by(100)), "{slow:?}");
 }
+
+#[test]
+fn a_stop_is_announced_at_once() {
+    let Tested { mut pulse, mut beats } = Tested::new();
+    pulse.tick(now(0), WELL, &mut beats);
+    assert!(pulse.condition().is_well());
+    pulse.announce_stop(at(1));
+    pulse.tick(now(1), WELL, &mut beats);
+    assert!(!pulse.condition().is_well());
+}

@@ -55,7 +55,10 @@ impl Shard {
 /// The follower that holds the most, of those with the highest priority that are better off than this replica.
 fn heir<P>(Replica { group, kind }: &Replica, image: &MetadataImage, turn: &Turn<'_, P>) -> Option<NodeId> {
     let suits = |node: NodeId| {
-        turn.peers.reaches(node, group.id) && turn.peers.has_room(node) && !group.is_witness(node)
+        turn.peers.reaches(node, group.id)
+            && turn.peers.has_room(node)
+            && !turn.peers.conditions().get(&node).is_some_and(|it| it.stopping)
+            && !group.is_witness(node)
     };
     let status = group.status()?;
     // A leader with room goes on taking records rather than wait for somebody.

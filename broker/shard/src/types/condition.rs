@@ -14,6 +14,8 @@ pub struct Condition {
     pub full: bool,
     /// Whether its syncs have been slow for a while.
     pub slow: bool,
+    /// It is about to stop: nothing is to be handed back to it.
+    pub stopping: bool,
     /// Whether its wall clock cannot be trusted: it lets no record go by age.
     pub clock_off: bool,
     /// Whether its replica of the coordinator group is closed: it opens no new partition.
@@ -28,7 +30,7 @@ impl Condition {
     /// Whether partitions are served there as well as anywhere.
     #[must_use]
     pub fn is_well(&self) -> bool {
-        self.stuck.is_empty() && !self.full && !self.slow
+        self.stuck.is_empty() && !self.full && !self.slow && !self.stopping
     }
 
     /// Whether the replica of a group cannot be counted on although its node answers.
