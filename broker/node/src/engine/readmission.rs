@@ -69,5 +69,6 @@ fn cautious_floor(disk: &impl Disk, data_dir: &Path, group: GroupId) -> Position
     let Ok(log) = Log::inspect(disk.clone(), &dir, group, Position::ZERO) else { return Position::ZERO };
     let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
     let goes_on = log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }));
-    log.durable_position() + u64::from(goes_on)
+    // A sound log gets none: its end may be in the page cache alone, and opening syncs only what is above the floor.
+    if goes_on { log.durable_position() + 1 } else { Position::ZERO }
 }
