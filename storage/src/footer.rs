@@ -34,7 +34,7 @@ impl<D: Disk> Log<D> {
             let (segment, next) = (&pair[0], &pair[1]);
             // Until the next one is durable, a power cut may make this one the last again.
             let is_final = segment.up_to <= committed.next() && next.header.base_position < durable;
-            !segment.has_footer && segment.end >= bytes_min && is_final
+            !segment.has_footer && segment.end >= bytes_min && is_final && !segment.ends_before_its_range()
         };
         let nth = self.segments.windows(2).position(wants)?;
         self.segments[nth].has_footer = true;

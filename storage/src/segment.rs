@@ -429,6 +429,11 @@ impl Segment {
         self.header.base_index()
     }
 
+    /// Whether it is a compacted one that was cut since: its header tells of more entries than the log has of it.
+    pub(crate) fn ends_before_its_range(&self) -> bool {
+        self.header.compacted.is_some_and(|range| self.end < range.end)
+    }
+
     /// Whether it has no entries in the present view.
     pub(crate) fn is_empty(&self) -> bool {
         self.up_to == self.base_index()

@@ -23,15 +23,12 @@ impl<D: Disk> Log<D> {
         let (_, sealed) = self.segments.split_last()?;
         let sealed = &sealed[..sealed.partition_point(|segment| segment.up_to <= committed.next())];
         let index = sealed.last()?.up_to.previous()?;
-        // A compacted segment that was cut since is not what its header says.
-        let is_whole =
-            |segment: &Segment| segment.header.compacted.is_none_or(|range| range.end == segment.end);
         let range = EntryRange { previous: self.start.0, last: EntryId::new(self.term_at(index)?, index) };
         let named = sealed
             .iter()
             .filter(|segment| !segment.is_empty())
             .map(|segment| name(segment.header, segment.end));
-        sealed.iter().all(is_whole).then(|| (range, named.collect()))
+        (!sealed.iter().any(Segment::ends_before_its_range)).then(|| (range, named.collect()))
     }
 
     /// Up to `bytes_max` of a segment's file from `at` on, for who verifies it.

@@ -524,6 +524,11 @@ fn a_segment_that_is_cut_while_it_gets_its_name_stays() {
         let result = placement.run();
         log.placed(placement, result).unwrap();
         sync(&mut log);
+        // Simulator seed 1010883: a footer that told of less than the header was taken for damage.
+        while let Some(job) = log.footer_wanted(log.last().index, 0) {
+            job.run().unwrap();
+        }
+        open(&disk, 1 << 20, log.durable_position()).unwrap();
         let again = open(&disk.durable(), 1 << 20, log.durable_position()).unwrap();
         assert!(seen(&log) == seen(&twin) && seen(&again) == seen(&twin), "cut from {from}");
     }
