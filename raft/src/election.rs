@@ -183,6 +183,7 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         self.hear_of_ambition(now, from, term, outputs);
+        self.hear_of_successor(now, last, outputs);
         self.hear_end(now, from, last);
         let believed = self.believed_leader(now);
         let granted = believed.is_none()
@@ -236,6 +237,7 @@ impl Raft {
             return;
         }
         self.hear_of_ambition(now, from, term, outputs);
+        self.hear_of_successor(now, last, outputs);
         self.hear_end(now, from, last);
         if self.hard_state.joining {
             return;
@@ -324,6 +326,14 @@ impl Raft {
     /// Only newer terms say so: the request by which the leader won *this* term may arrive late or twice.
     fn hear_of_ambition(&mut self, now: Monotonic, from: NodeId, term: Term, outputs: &mut Vec<Output>) {
         if self.leader == Some(from) && term > self.hard_state.term && from != self.config.node {
+            self.forget_leader(now, outputs);
+        }
+    }
+
+    /// An entry of a later term shows that our leader has had a successor. A replica that takes itself for a learner has no timer to find
+    /// that out by, and may have become a voter that nobody can be elected without.
+    fn hear_of_successor(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
+        if last.term > self.hard_state.term && self.leader.is_some_and(|leader| leader != self.config.node) {
             self.forget_leader(now, outputs);
         }
     }
