@@ -55,6 +55,13 @@ impl<T> EventHeap<T> {
         Some(due.what)
     }
 
+    /// Has the events that `is_due` picks happen now.
+    pub fn bring_forward(&mut self, is_due: impl Fn(&T) -> bool) {
+        let mut planned = std::mem::take(&mut self.heap).into_vec();
+        planned.iter_mut().filter(|due| is_due(&due.what)).for_each(|due| due.at = self.now);
+        self.heap = planned.into();
+    }
+
     /// How many events are planned.
     #[must_use]
     pub fn len(&self) -> usize {

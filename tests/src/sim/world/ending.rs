@@ -61,6 +61,11 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let all = std::mem::replace(&mut node.paused_until, now) > now;
         let Some(process) = &mut node.process else { return };
+        if all {
+            self.heap.bring_forward(
+                |step| matches!(step, Step::Beat(life, _) | Step::News(life, _) if life.node == id),
+            );
+        }
         for (shard, unit) in process.shards.iter_mut().enumerate() {
             let paused = std::mem::replace(&mut unit.paused_until, now) > now;
             if unit.turn_due && (all || paused) {
