@@ -1327,9 +1327,12 @@ pub struct ReadTermsRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadTermsReply {
-    /// By group.
+    /// By group, of the replicas that are open.
     #[prost(btree_map = "uint64, uint64", tag = "1")]
     pub terms: ::prost::alloc::collections::BTreeMap<u64, u64>,
+    /// The old and the new voters of the coordinator group.
+    #[prost(uint32, repeated, tag = "2")]
+    pub coordinators: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]

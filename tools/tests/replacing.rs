@@ -3,6 +3,7 @@
 mod common;
 
 use common::three::{PATIENCE, Three};
+use raftline_broker::free_addresses::free_addresses;
 use std::io::{BufRead, BufReader};
 use tokio::time::Instant;
 
@@ -191,6 +192,29 @@ fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
     three.kill(3);
     three.write("t", "2\n");
     assert_eq!(three.run(&["topic", "delete", "after-1"]).0, Some(0), "both vote again");
+    assert_eq!(three.numbers(), [1, 2]);
+}
+
+#[test]
+fn a_broker_with_damaged_votes_comes_back_while_another_is_down() {
+    let mut three = Three::start(2);
+    let (dir, address) =
+        (three.data_dir(4).display().to_string(), free_addresses(1).expect("a port").remove(0));
+    let place = ["--node-id", "4", "--data-dir", &dir, "--listen", &address];
+    let join = ["broker", "--log-level", "error", "--cluster", "health", "--join", &three.addresses[0]];
+    three.brokers.push(Some(three.spawn(&[&join[..], &place].concat())));
+    until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"]));
+    three.write("t", "1\n2\n");
+    [4, 1].into_iter().for_each(|node| three.kill(node));
+    (0..)
+        .map(|shard| format!("shard-{shard}/state"))
+        .take_while(|file| three.data_dir(1).join(file).exists())
+        .for_each(|file| flip(&three, 1, &file, |_| Some(20)));
+    three.start_one(1, &[]);
+    until_said("readmitted: each", || three.log(1));
+    let join = ["broker", "--log-level", "error", "--cluster", "health", "--join", &three.addresses[1]];
+    three.brokers[3] = Some(three.spawn(&[&join[..], &place].concat()));
+    three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
 }
 

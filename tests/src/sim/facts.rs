@@ -190,6 +190,8 @@ pub enum Fact<'a> {
     },
     /// A replica let go of all it had, since the group has settled without it.
     Left { node: NodeId, group: GroupId },
+    /// A node was readmitted without hearing all of a group: it may begin in an earlier term than it had.
+    TermForgotten { node: NodeId, group: GroupId },
     /// A replica threw its log away and begins anew where its leader's log begins.
     Reset {
         life: Life,

@@ -115,6 +115,8 @@ pub enum Mark {
     DiskReplaced,
     /// A rotten replica made way for a new one.
     RotReplaced,
+    /// A node was readmitted though a replica of a partition did not tell its term.
+    ReadmittedByFewer,
     /// A partition went on without its majority, and an old replica made way for a new one.
     Recovered,
     /// A node came back without the votes of a shard.
@@ -138,7 +140,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 65] = [
+pub const ALL: [Mark; 66] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -194,6 +196,7 @@ pub const ALL: [Mark; 65] = [
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::RotReplaced,
+    Mark::ReadmittedByFewer,
     Mark::Recovered,
     Mark::Readmitted,
     Mark::MetadataShipped,

@@ -96,13 +96,14 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<ReadTermsReply>, Status> {
         let ReadTermsRequest { cluster_name, applied } = request.into_inner();
         self.check(&cluster_name)?;
-        let terms = self
+        let told = self
             .0
             .terms_here(Index(applied))
             .await
-            .ok_or_else(|| Status::unavailable("not all its replicas are open yet"))?;
+            .ok_or_else(|| Status::unavailable("it lacks those metadata"))?;
         Ok(Response::new(ReadTermsReply {
-            terms: terms.into_iter().map(|(group, term)| (group.0, term.0)).collect(),
+            coordinators: told.coordinators.iter().map(|node| node.0).collect(),
+            terms: told.terms.into_iter().map(|(group, term)| (group.0, term.0)).collect(),
         }))
     }
 

@@ -1,18 +1,85 @@
 //! The state file that takes the place of a damaged one (docs/decisions/0024).
 
 use raftline_proto::ids::{GroupId, HardState, NodeId, Position, Term};
+use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::MetadataImage;
 use raftline_storage::{Disk, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+
+/// What the other brokers have told of their open replicas, since the node stopped.
+#[derive(Debug, Default)]
+pub struct Survey {
+    /// By group, and by who told it.
+    terms: BTreeMap<GroupId, BTreeMap<NodeId, Term>>,
+    /// Who votes in the coordinator group, by the log of any of them.
+    coordinators: BTreeSet<NodeId>,
+}
+
+/// One broker's part of a [`Survey`].
+#[derive(Debug, Default)]
+pub struct ReplicaTerms {
+    pub terms: Vec<(GroupId, Term)>,
+    /// The old and the new voters of the coordinator group.
+    pub coordinators: Vec<NodeId>,
+}
+
+impl Survey {
+    /// Takes in a broker's answer.
+    pub fn add(&mut self, from: NodeId, told: ReplicaTerms) {
+        self.coordinators.extend(told.coordinators);
+        for (group, term) in told.terms {
+            self.terms.entry(group).or_default().insert(from, term);
+        }
+    }
+
+    /// A broker without whose term in that group `own` cannot be readmitted. The coordinator's leader must be among those that have told.
+    #[must_use]
+    pub fn awaited(&self, image: &MetadataImage, own: NodeId) -> Option<(NodeId, GroupId)> {
+        let coordinators = self.coordinators.iter().filter(|_| self.coordinators.contains(&own));
+        if let Some(node) = self.silent(GroupId::COORDINATOR, coordinators, own).next() {
+            return Some((node, GroupId::COORDINATOR));
+        }
+        partitions(image).filter(|it| it.replicas.contains(&own)).find_map(|it| {
+            // Of three or four, nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And
+            // one that was elected before, in a term that nobody has told, is the silent one itself.
+            let spares_one =
+                matches!(it.replicas.len(), 3 | 4) && !it.is_moving() && it.witnesses().is_empty();
+            Some((self.silent(it.group, &it.replicas, own).nth(spares_one.into())?, it.group))
+        })
+    }
+
+    /// Whether all other replicas of the partition have told their terms.
+    #[must_use]
+    pub fn covers(&self, partition: &PartitionRecord, own: NodeId) -> bool {
+        self.silent(partition.group, &partition.replicas, own).next().is_none()
+    }
+
+    fn silent<'n>(
+        &self,
+        group: GroupId,
+        nodes: impl IntoIterator<Item = &'n NodeId>,
+        own: NodeId,
+    ) -> impl Iterator<Item = NodeId> {
+        let told = self.terms.get(&group);
+        nodes
+            .into_iter()
+            .copied()
+            .filter(move |node| *node != own && !told.is_some_and(|told| told.contains_key(node)))
+    }
+
+    fn highest(&self, group: GroupId) -> Term {
+        self.terms.get(&group).and_then(|told| told.values().copied().max()).unwrap_or_default()
+    }
+}
 
 /// What a node that has lost its votes has found out.
 pub struct Readmission<'a> {
     pub node: NodeId,
     /// As a majority has confirmed it since the node stopped.
     pub image: &'a MetadataImage,
-    /// The highest of each group among *all* other brokers.
-    pub terms: &'a BTreeMap<GroupId, Term>,
+    /// Invariant: [`Survey::awaited`] names nobody.
+    pub survey: &'a Survey,
     /// Of each shard's state file, as the directory's identity has them.
     pub generations: &'a [u64],
     /// How often the directory was started.
@@ -25,50 +92,97 @@ impl Readmission<'_> {
     /// # Errors
     /// As the disk says. It may be done again.
     pub fn replace_state(&self, disk: &impl Disk, data_dir: &Path, shard: u32) -> Result<(), StateError> {
-        let Self { node, image, terms, generations, starts } = *self;
+        let Self { image, survey, generations, starts, .. } = *self;
         let (dir, generation) = (data_dir.join(format!("shard-{shard}")), generations[shard as usize]);
-        let mut groups = states_after(image, terms, node);
-        groups.retain(|group, _| group.0 % generations.len() as u64 == u64::from(shard));
-        for (group, state) in groups.iter_mut().filter(|(_, state)| !state.hard_state.joining) {
-            state.floor = cautious_floor(disk, data_dir, *group);
+        let here = partitions(image).filter(|it| it.group.0 % generations.len() as u64 == u64::from(shard));
+        let mut groups: BTreeMap<GroupId, GroupState> =
+            here.filter_map(|it| Some((it.group, self.state_of(it, disk, data_dir)?))).collect();
+        if shard == 0 {
+            let hard_state = HardState {
+                term: survey.highest(GroupId::COORDINATOR).next(),
+                voted_for: None,
+                joining: true,
+            };
+            groups.insert(GroupId::COORDINATOR, GroupState { hard_state, ..GroupState::default() });
         }
         // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
         let recorded = starts.saturating_mul(1 << 40).min(u64::MAX >> 8);
         let replacement = Replacement { groups, followed: image.applied, generation, recorded };
         StateFile::replace(disk.clone(), &dir, shard, replacement)
     }
+
+    /// What the node's replica of a partition begins with, if it has one.
+    fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, data_dir: &Path) -> Option<GroupState> {
+        let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
+        let dir = data_dir.join("groups").join(group.to_string());
+        let is_held = partition.replicas.contains(&own);
+        // A replica that is to go may be wanted again before the node has deleted it.
+        let is_left_over = || changes.is_some_and(|it| it.former.contains(&own)) && disk.list(&dir).is_ok();
+        if !is_held && !is_left_over() {
+            return None;
+        }
+        // Nobody is elected without one of two. But the other one holds all that is committed, and votes for no shorter log.
+        let joining = partition.quorums().all(|voters| voters.len() > 2 || !voters.contains(&own));
+        // A silent replica may lead still, and count on what this one has acknowledged.
+        let counts_at_once = !joining || is_held && !self.survey.covers(partition, own);
+        let floor = if counts_at_once { cautious_floor(disk, &dir, group) } else { Position::ZERO };
+        let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();
+        Some(GroupState {
+            hard_state: HardState { term, voted_for: None, joining },
+            floor,
+            ..GroupState::default()
+        })
+    }
 }
 
-/// What the node's replicas begin with, where the others are in these terms.
-fn states_after(
-    image: &MetadataImage,
-    terms: &BTreeMap<GroupId, Term>,
-    own: NodeId,
-) -> BTreeMap<GroupId, GroupState> {
-    let here = image
-        .topics
-        .iter()
-        .flat_map(|topic| &topic.partitions)
-        .filter(|partition| partition.replicas.contains(&own));
-    // Nobody is elected without one of two. But the other one holds all that is committed, and votes for no shorter log.
-    let partitions =
-        here.map(|it| (it.group, it.quorums().all(|voters| voters.len() > 2 || !voters.contains(&own))));
-    let state = |(group, joining)| {
-        let term = terms.get(&group).copied().unwrap_or_default().next();
-        (
-            group,
-            GroupState { hard_state: HardState { term, voted_for: None, joining }, ..GroupState::default() },
-        )
-    };
-    partitions.chain([(GroupId::COORDINATOR, true)]).map(state).collect()
+fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
+    image.topics.iter().flat_map(|topic| &topic.partitions)
 }
 
 /// The floor of a log that counts at once, should its own be lost too. Damage cannot be told from a torn tail then, so nothing is cut.
-fn cautious_floor(disk: &impl Disk, data_dir: &Path, group: GroupId) -> Position {
-    let dir = data_dir.join("groups").join(group.to_string());
-    let Ok(log) = Log::inspect(disk.clone(), &dir, group, Position::ZERO) else { return Position::ZERO };
+fn cautious_floor(disk: &impl Disk, dir: &Path, group: GroupId) -> Position {
+    let Ok(log) = Log::inspect(disk.clone(), dir, group, Position::ZERO) else { return Position::ZERO };
     let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
     let goes_on = log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }));
     // A sound log gets none: its end may be in the page cache alone, and opening syncs only what is above the floor.
     if goes_on { log.durable_position() + 1 } else { Position::ZERO }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::TopicId;
+    use raftline_shard::image::TopicImage;
+
+    /// Whom node 1 waits for, with a partition on the first so many nodes.
+    fn awaited(replicas: u32, coordinators: [u32; 3], answering: &[u32]) -> Option<(u32, u64)> {
+        let partition = PartitionRecord {
+            group: GroupId(1),
+            replicas: (1..=replicas).map(NodeId).collect(),
+            changes: None,
+        };
+        let (mut image, mut survey) = (MetadataImage::default(), Survey::default());
+        let topic = TopicImage {
+            id: TopicId(1),
+            name: "t".into(),
+            partitions: vec![partition],
+            configs: BTreeMap::new(),
+        };
+        image.topics.insert(topic.into());
+        for node in answering {
+            let terms = vec![(GroupId(0), Term(1)), (GroupId(1), Term(1))];
+            survey.add(NodeId(*node), ReplicaTerms { terms, coordinators: coordinators.map(NodeId).into() });
+        }
+        survey.awaited(&image, NodeId(1)).map(|(node, group)| (node.0, group.0))
+    }
+
+    #[test]
+    fn a_silent_broker_is_waited_for_only_where_a_forgotten_vote_could_elect_it_unseen() {
+        assert_eq!(awaited(3, [1, 2, 3], &[2, 3]), None, "nothing is shared with 4 and 5");
+        assert_eq!(awaited(3, [3, 4, 5], &[2, 4, 5]), None, "one of three");
+        assert_eq!(awaited(3, [3, 4, 5], &[4, 5]), Some((3, 1)), "two of three");
+        assert_eq!(awaited(2, [3, 4, 5], &[3, 4, 5]), Some((2, 1)), "one of two");
+        assert_eq!(awaited(5, [3, 4, 5], &[3, 4, 5]), Some((2, 1)), "one of five");
+        assert_eq!(awaited(3, [1, 2, 5], &[2, 3, 4]), Some((5, 0)));
+    }
 }

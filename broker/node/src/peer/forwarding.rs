@@ -3,6 +3,7 @@
 
 use super::{coordinate, group_requests};
 use crate::engine::coordinator::Refused;
+use crate::engine::readmission::ReplicaTerms;
 use crate::limits;
 use raftline_machines::consumer_groups::types::{
     Answer, GroupError, GroupListing, GroupRequest, GroupType, ListGroups,
@@ -187,10 +188,13 @@ impl OtherBroker {
     }
 
     /// The terms of its replicas, by metadata that are at least that far.
-    pub(crate) async fn read_terms(self, applied: Index) -> Result<Vec<(GroupId, Term)>, Status> {
+    pub(crate) async fn read_terms(self, applied: Index) -> Result<ReplicaTerms, Status> {
         let request = pb::ReadTermsRequest { cluster_name: self.cluster_name, applied: applied.0 };
         let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
-        Ok(reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect())
+        Ok(ReplicaTerms {
+            terms: reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect(),
+            coordinators: reply.coordinators.into_iter().map(NodeId).collect(),
+        })
     }
 
     /// Asks it for what this node has to know that is about to join.

@@ -2,8 +2,9 @@
 
 use super::broker::Broker;
 use crate::engine::payload::OutReply;
+use crate::engine::readmission::ReplicaTerms;
 use crate::engine::view::NodeView;
-use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
+use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::types::{Event, ReplicaDescription};
 use std::collections::BTreeSet;
@@ -41,8 +42,8 @@ impl Broker {
         }
     }
 
-    /// The term of each replica here, by metadata that are at least that far; `None` while one is not known.
-    pub(crate) async fn terms_here(&self, applied: Index) -> Option<Vec<(GroupId, Term)>> {
+    /// The term of each open replica here; `None` without metadata that are at least that far.
+    pub(crate) async fn terms_here(&self, applied: Index) -> Option<ReplicaTerms> {
         let (image, own) =
             (Some(self.view.image()).filter(|image| image.applied >= applied)?, self.identity.node());
         let here = image
@@ -50,14 +51,15 @@ impl Broker {
             .iter()
             .flat_map(|topic| &topic.partitions)
             .filter(|partition| partition.replicas.contains(&own));
-        let groups: Vec<GroupId> =
-            here.map(|partition| partition.group).chain([GroupId::COORDINATOR]).collect();
-        let mut terms = Vec::new();
+        let groups: Vec<GroupId> = here.map(|partition| partition.group).collect();
+        let ReplicaReport::Open(metadata) = self.replica(GroupId::COORDINATOR).await else { return None };
+        let mut terms = vec![(GroupId::COORDINATOR, metadata.term)];
         for group in groups {
-            let ReplicaReport::Open(found) = self.replica(group).await else { return None };
-            terms.push((group, found.term));
+            if let ReplicaReport::Open(found) = self.replica(group).await {
+                terms.push((group, found.term));
+            }
         }
-        Some(terms)
+        Some(ReplicaTerms { terms, coordinators: metadata.membership.electors().collect() })
     }
 
     /// How far partitions are committed, as far as their replicas here know; without those that have none here, or none that is open.

@@ -46,6 +46,10 @@ impl Check for AppendDurable {
                 }
                 Ok(())
             }
+            Fact::TermForgotten { node, group } => {
+                self.claims.entry((*node, *group)).or_default().term = Term::ZERO;
+                Ok(())
+            }
             Fact::Left { node, group } => {
                 self.claims.remove(&(*node, *group));
                 Ok(())

@@ -1,12 +1,12 @@
 //! A node's state file is damaged while it is down, and it comes back without that shard's votes. One node at a time.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftline_broker::engine::readmission::Readmission;
-use raftline_proto::ids::{GroupId, NodeId, Term};
+use raftline_broker::engine::readmission::{Readmission, ReplicaTerms, Survey};
+use raftline_proto::ids::{GroupId, NodeId};
 
 use super::{Step, World};
+use crate::sim::facts::Fact;
 use crate::sim::marks::Mark;
 use crate::sim::node::{Death, Node};
 use crate::sim::trace::Place;
@@ -22,7 +22,7 @@ impl World {
         });
         if all_run
             && all_vote
-            && self.terms_of_others(NodeId(0)).is_some()
+            && self.nodes.values().all(|node| self.terms_of(node).is_some())
             && self.has_majorities_without(victim)
         {
             self.voteless = Some(victim);
@@ -30,13 +30,15 @@ impl World {
         }
     }
 
-    /// Before a node starts. Says whether it may: one without its votes waits until all others tell their terms.
+    /// Before a node starts. Says whether it may: one without its votes waits until enough others tell their terms.
     pub(super) fn readmit(&mut self, id: NodeId) -> bool {
         if self.voteless != Some(id) {
             return true;
         }
-        let (terms, node) = (self.terms_of_others(id), &self.nodes[&id]);
-        let Some(terms) = terms.filter(|_| !node.is_full && (!node.sync_fails || self.calm_since.is_some()))
+        let out_of_reach = self.rng.pick(&self.ids()).copied();
+        let (survey, node) = (self.survey(id, out_of_reach), &self.nodes[&id]);
+        let Some(survey) =
+            survey.filter(|_| !node.is_full && (!node.sync_fails || self.calm_since.is_some()))
         else {
             self.heap.push(self.heap.now() + Duration::from_millis(10), Step::Start(id));
             return false;
@@ -45,33 +47,56 @@ impl World {
         let readmission = Readmission {
             node: id,
             image: self.users.image(),
-            terms: &terms,
+            survey: &survey,
             generations: &node.papers.promised,
             starts: node.papers.starts + 1,
         };
         readmission.replace_state(&node.disk, &Node::data_dir(), shard).expect("the disk is well");
         self.voteless = None;
-        self.trace(Place::on(id), "readmitted", shard.into(), || format!("shard {shard}, after {terms:?}"));
+        for partition in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
+            if !survey.covers(partition, id) {
+                self.judge.fact(&Fact::TermForgotten { node: id, group: partition.group });
+                self.judge.marks.hit(Mark::ReadmittedByFewer);
+            }
+        }
+        self.trace(Place::on(id), "readmitted", shard.into(), || format!("shard {shard}, after {survey:?}"));
         self.mark(Mark::Readmitted);
         true
     }
 
-    /// The highest term of each group, if all other nodes have the latest metadata and their replicas open.
-    fn terms_of_others(&self, own: NodeId) -> Option<BTreeMap<GroupId, Term>> {
-        let (image, mut terms) = (self.users.image(), BTreeMap::new());
-        for node in self.nodes.values().filter(|node| node.id != own) {
-            let here = image
-                .topics
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-                .filter(|it| it.replicas.contains(&node.id));
-            for group in here.map(|partition| partition.group).chain([GroupId::COORDINATOR]) {
-                let shard = &node.process.as_ref()?.shards[self.shard_of(group)].shard;
-                self.views.get(&(node.id, group)).filter(|_| shard.image().applied >= image.applied)?;
-                let highest: &mut Term = terms.entry(group).or_default();
-                *highest = shard.describe(group)?.term.max(*highest);
+    /// What the others tell, if that is enough and a majority of them follows the coordinator's leader.
+    fn survey(&self, own: NodeId, out_of_reach: Option<NodeId>) -> Option<Survey> {
+        let (mut survey, mut answering) = (Survey::default(), Vec::new());
+        for node in self.nodes.values().filter(|node| node.id != own && Some(node.id) != out_of_reach) {
+            if let Some(told) = self.terms_of(node) {
+                answering.push((node.id, told.terms[0].1));
+                survey.add(node.id, told);
             }
         }
-        Some(terms)
+        let is_confirmed = answering.iter().any(|(node, term)| {
+            let view = &self.views[&(*node, GroupId::COORDINATOR)];
+            view.leads && view.memberships[0].is_majority(|voter| answering.contains(&(voter, *term)))
+        });
+        (is_confirmed && survey.awaited(self.users.image(), own).is_none()).then_some(survey)
+    }
+
+    /// A node's terms, the coordinator group's first, if it has the latest metadata and its replicas open.
+    fn terms_of(&self, node: &Node) -> Option<ReplicaTerms> {
+        let (image, mut told) = (self.users.image(), ReplicaTerms::default());
+        let here = image
+            .topics
+            .iter()
+            .flat_map(|topic| &topic.partitions)
+            .filter(|it| it.replicas.contains(&node.id));
+        for group in [GroupId::COORDINATOR].into_iter().chain(here.map(|partition| partition.group)) {
+            let shard = &node.process.as_ref()?.shards[self.shard_of(group)].shard;
+            self.views.get(&(node.id, group)).filter(|_| shard.image().applied >= image.applied)?;
+            let described = shard.describe(group)?;
+            told.terms.push((group, described.term));
+            if group == GroupId::COORDINATOR {
+                told.coordinators = described.membership.electors().collect();
+            }
+        }
+        Some(told)
     }
 }
