@@ -1095,6 +1095,8 @@ pub struct AlterSubjectRequest {
     #[prost(bool, tag = "6")]
     pub force: bool,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotMetadataRequest {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ErrorCode {
@@ -1860,6 +1862,28 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "CordonBroker"));
             self.inner.unary(req, path, codec).await
         }
+        /// Writes the metadata into their log now. Answered when that is committed.
+        pub async fn snapshot_metadata(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SnapshotMetadataRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/SnapshotMetadata",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "SnapshotMetadata"));
+            self.inner.unary(req, path, codec).await
+        }
         /// NOT SAFE. A partition goes on with the log of one replica: what only the others hold is lost.
         pub async fn recover_partition(
             &mut self,
@@ -2413,6 +2437,11 @@ pub mod broker_server {
         async fn cordon_broker(
             &self,
             request: tonic::Request<super::CordonBrokerRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
+        /// Writes the metadata into their log now. Answered when that is committed.
+        async fn snapshot_metadata(
+            &self,
+            request: tonic::Request<super::SnapshotMetadataRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
         /// NOT SAFE. A partition goes on with the log of one replica: what only the others hold is lost.
         async fn recover_partition(
@@ -3438,6 +3467,51 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CordonBrokerSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/SnapshotMetadata" => {
+                    #[allow(non_camel_case_types)]
+                    struct SnapshotMetadataSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::SnapshotMetadataRequest>
+                    for SnapshotMetadataSvc<T> {
+                        type Response = super::AdminReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SnapshotMetadataRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::snapshot_metadata(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SnapshotMetadataSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

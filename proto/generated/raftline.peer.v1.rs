@@ -6,7 +6,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -52,6 +52,8 @@ pub mod coordinate_request {
         RecoverPartition(super::RecoverPartition),
         #[prost(message, tag = "19")]
         RecoverCoordinator(super::RecoverCoordinator),
+        #[prost(message, tag = "20")]
+        SnapshotMetadata(super::SnapshotMetadata),
     }
 }
 /// Where a broker is.
@@ -1334,6 +1336,8 @@ pub struct ReadTermsReply {
     #[prost(uint32, repeated, tag = "2")]
     pub coordinators: ::prost::alloc::vec::Vec<u32>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotMetadata {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum RefusedReason {

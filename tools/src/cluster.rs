@@ -104,6 +104,8 @@ pub enum ClusterCommand {
     Recover(recovering::RecoverArgs),
     /// Make the data directories of a new cluster from a backup of an old one's. Needs no running broker.
     Restore(restoring::RestoreArgs),
+    /// Take a snapshot of the metadata now. Brokers keep the last two, and let go of the changes before them.
+    Snapshot,
     /// Have so many brokers decide about the cluster's metadata: 3 unless you say otherwise.
     Voters {
         /// An odd number, and no more than there are brokers.
@@ -175,6 +177,7 @@ pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<Exi
         ClusterCommand::Priority { node, priority } => removing::set_priority(common, node, priority).await,
         ClusterCommand::Remove { node } => removing::remove(common, node).await,
         ClusterCommand::Replace { node, no_wait } => removing::replace(common, node, no_wait).await,
+        ClusterCommand::Snapshot => snapshot(common).await,
         ClusterCommand::Voters { count } => removing::count_voters(common, count).await,
         ClusterCommand::Recover(args) => recovering::metadata(common, args).await,
         ClusterCommand::Restore(args) => restoring::run(common, &args),
@@ -221,6 +224,11 @@ async fn trust_clock(common: &Common, node: NodeId) -> anyhow::Result<ExitCode> 
 }
 
 /// A cluster that cannot be reached, or does not answer in time, is not healthy either.
+async fn snapshot(common: &Common) -> anyhow::Result<()> {
+    common.client().await?.admin().snapshot_metadata().await?;
+    removing::tell(common, &json!({ "done": true }), "a snapshot of the metadata is committed")
+}
+
 async fn health(common: &Common) -> anyhow::Result<ExitCode> {
     // Time is left to say who has said nothing.
     let until = common.deadline() - common.left() / 6;

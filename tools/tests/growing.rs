@@ -34,6 +34,9 @@ fn partitions_follow_their_brokers() {
     let stuck = first.refused(&["cluster", "drain", "1"], b"");
     assert!(stuck.contains("t/0") && stuck.contains("raftlined --join"), "{stuck}");
 
+    for _ in 0..2 {
+        assert!(second.text(&["cluster", "snapshot"], b"").contains("is committed"));
+    }
     let third = Broker::join(&second, 3);
     assert!(third.text(&["cluster", "drain", "2"], b"").contains("node 2 has no replicas"));
     assert_eq!(held(&third), [6, 0, 6]);

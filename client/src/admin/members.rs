@@ -78,6 +78,18 @@ impl Admin {
         Ok(())
     }
 
+    /// Has a snapshot of the metadata taken now. Brokers keep the last two, and let go of the log before them.
+    ///
+    /// # Errors
+    /// The metadata have no leader, or the cluster's feature level is too low.
+    pub async fn snapshot_metadata(&self) -> Result<(), AdminError> {
+        self.ask("take a snapshot of the metadata", Whom::Coordinator, |mut stub| async move {
+            stub.snapshot_metadata(api::SnapshotMetadataRequest {}).await
+        })
+        .await
+        .map(drop)
+    }
+
     /// Keeps new replicas from a broker, or lets them come again. It keeps those that it has.
     ///
     /// # Errors

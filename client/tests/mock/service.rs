@@ -203,6 +203,10 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn snapshot_metadata(&self, _: Request<api::SnapshotMetadataRequest>) -> Answer<AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn describe_topic(&self, _: Request<DescribeTopicRequest>) -> Answer<DescribeTopicReply> {
         Err(Status::unimplemented("not in the mock"))
     }

@@ -229,6 +229,14 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(Response::new(admin::recover_partition(&self.0, request.into_inner(), deadline).await))
     }
 
+    async fn snapshot_metadata(
+        &self,
+        request: Request<pb::SnapshotMetadataRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        let deadline = context(&request)?.deadline;
+        Ok(Response::new(admin::snapshot_metadata(&self.0, request.into_inner(), deadline).await))
+    }
+
     async fn trust_clock(
         &self,
         _: Request<pb::TrustClockRequest>,

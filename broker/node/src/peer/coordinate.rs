@@ -44,6 +44,7 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
             let (set, reset) = set_and_reset(configs);
             Command::AlterBroker(pb::AlterBroker { node: node.0, set, reset })
         }
+        CoordinatorCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
         CoordinatorCommand::CountVoters { wanted } => Command::CountVoters(pb::CountVoters { wanted }),
         CoordinatorCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
             Command::CreateTopic(pb::CreateTopic {
@@ -127,6 +128,7 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
         Command::AlterBroker(pb::AlterBroker { node, set, reset }) => {
             CoordinatorCommand::AlterBroker { node: NodeId(node), configs: changes(set, reset) }
         }
+        Command::SnapshotMetadata(_) => CoordinatorCommand::SnapshotMetadata,
         Command::CountVoters(pb::CountVoters { wanted }) => CoordinatorCommand::CountVoters { wanted },
         Command::CreateTopic(topic) => CoordinatorCommand::CreateTopic {
             id: topic_id(&topic.id)?,
@@ -331,6 +333,7 @@ mod tests {
             }),
             CoordinatorCommand::AlterBroker { node: NodeId(4), configs: [(name(), None)].into() },
             CoordinatorCommand::CountVoters { wanted: 5 },
+            CoordinatorCommand::SnapshotMetadata,
             CoordinatorCommand::DeleteTopic { name: name(), id: None },
             CoordinatorCommand::DeleteTopic { name: name(), id: Some(TopicId(0)) },
             CoordinatorCommand::AlterTopic {

@@ -44,6 +44,12 @@ impl Coordinator {
                 context.effect(answer(request, Err(error)));
             }
             Err(error) => self.answer_once_sure(request, Err(error), deadline, context),
+            Ok((_, reply)) if *command == CoordinatorCommand::SnapshotMetadata => {
+                match self.snapshot(context) {
+                    Some(entry) => self.parked.park(request, entry, deadline, reply),
+                    None => context.effect(answer(request, Err(CoordinatorError::Busy))),
+                }
+            }
             Ok((records, reply)) => {
                 let entry = match records.is_empty() {
                     true => last_metadata(context.tail()),

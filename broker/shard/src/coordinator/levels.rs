@@ -2,7 +2,7 @@
 //! by then could not be read any more.
 
 use super::plan::{Plan, Situation};
-use crate::limits::FEATURE_LEVEL_MAX;
+use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL};
 use crate::types::Condition;
 use crate::types::{CoordinatorError, CoordinatorReply};
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -18,6 +18,14 @@ use raftline_proto::metadata::MetadataRecord;
 pub fn first(alive: &BTreeSet<NodeId>, conditions: &BTreeMap<NodeId, Condition>) -> u32 {
     let known = alive.iter().filter_map(|node| conditions.get(node)).map(level_of);
     known.min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX)
+}
+
+/// Changes nothing; refuses where older brokers could not read a snapshot.
+pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
+    match situation.image.feature_level {
+        SNAPSHOT_LEVEL.. => Ok((Vec::new(), CoordinatorReply::Done)),
+        level => Err(stays(&format!("for a snapshot {}", raise_first(SNAPSHOT_LEVEL, level)))),
+    }
 }
 
 /// Raises the level to `asked`, or to the highest that all brokers know if that is zero.

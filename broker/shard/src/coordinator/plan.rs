@@ -103,6 +103,7 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
             let next = ProducerId(id.get() + PRODUCER_IDS_BLOCK);
             Ok((vec![MetadataRecord::ProducerIds { next }], CoordinatorReply::ProducerId(id)))
         }
+        CoordinatorCommand::SnapshotMetadata => levels::allows_snapshots(situation),
         CoordinatorCommand::RaiseFeatureLevel { level } => levels::raise(situation, *level),
         CoordinatorCommand::ChangeSchemas { judged, change } => schemas::plan(image, judged, change),
         CoordinatorCommand::ConfirmMetadata => Ok((Vec::new(), CoordinatorReply::Through(image.applied))),

@@ -97,29 +97,35 @@ pub(super) fn fold(
 }
 
 impl Coordinator {
-    /// Writes the image into the log if so much has changed that a start would take long without. All of it in one turn, so that no
-    /// change comes between.
+    /// Writes the image into the log if so much has changed that a start would take long without.
     pub fn snapshot_if_due<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = self.planned() else { return };
         let is_due = self.snapshots.changes >= context.config().snapshot_after.max(image_weight(image));
-        if !is_due || image.feature_level < SNAPSHOT_LEVEL {
-            return;
+        if is_due && image.feature_level >= SNAPSHOT_LEVEL {
+            self.snapshot(context);
         }
+    }
+
+    /// Proposes the image, all in one turn so that no change comes between. Gives its last entry; `None` if that cannot be done now.
+    pub(super) fn snapshot<P>(&mut self, context: &mut Context<'_, '_, P>) -> Option<EntryId> {
         let admission = context.admission();
         let is_snapshot = |entry: &TailEntry| matches!(entry.body, TailBody::Snapshot(_));
         if admission.draining
             || admission.disk != DiskSpace::Enough
             || context.tail().pending().any(is_snapshot)
         {
-            return;
+            return None;
         }
-        for part in parts(image) {
-            if context.propose(EntryBody::Snapshot(part), None).is_err() {
+        let mut last = None;
+        for part in parts(self.planned()?) {
+            last = context.propose(EntryBody::Snapshot(part), None).ok();
+            if last.is_none() {
                 // Too much waits to be committed, or somebody else is to lead. What was written of it counts for nothing.
                 self.snapshots.changes = 0;
-                return;
+                break;
             }
         }
+        last
     }
 
     /// Lets go of the log below the last snapshot but one.

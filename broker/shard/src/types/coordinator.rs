@@ -104,6 +104,8 @@ pub enum CoordinatorCommand {
         /// The disks of all brokers that do not answer. They are struck off.
         lost: Vec<(NodeId, Incarnation)>,
     },
+    /// The metadata are written into their log now, however little has changed. Answered when that is committed.
+    SnapshotMetadata,
     /// A block of producer ids that nobody else gets ([`crate::limits::PRODUCER_IDS_BLOCK`]): for a broker to give away.
     AllocateProducerIds,
     /// The cluster may write what is newer, if all brokers know it.

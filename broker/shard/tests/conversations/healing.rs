@@ -124,3 +124,18 @@ fn shipped_segments_replace_no_entries() {
     });
     assert_eq!(world.describe(follower, group).expect("there").leader, Some(from), "it is still open");
 }
+
+#[test]
+fn snapshots_on_demand_shorten_the_log_of_the_metadata() {
+    let (mut world, group) = World::with_topic();
+    for _ in 0..2 {
+        world.command(CoordinatorCommand::SnapshotMetadata).expect("committed");
+    }
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(world.node(N1).disk.live[&GroupId::COORDINATOR].log.entries.len(), 2);
+    world.end(N1, End::Killed);
+    world.start(N1);
+    world.run_for(Duration::from_secs(3));
+    assert!(world.describe(N1, group).is_some(), "the topic is in the snapshot");
+    world.assert_no_alarms();
+}

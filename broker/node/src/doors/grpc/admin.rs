@@ -5,7 +5,7 @@ use raftline_proto::api::{
     AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
     CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply,
     FinalizeUpgradeRequest, InitProducerReply, MovePartitionRequest, PrioritizeBrokerRequest,
-    RecoverMetadataRequest, RecoverPartitionRequest, RemoveBrokerRequest, Replicas,
+    RecoverMetadataRequest, RecoverPartitionRequest, RemoveBrokerRequest, Replicas, SnapshotMetadataRequest,
 };
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::time::Monotonic;
@@ -79,6 +79,14 @@ pub(super) async fn remove_broker(
         is_lost,
     });
     execute(broker, command, deadline).await
+}
+
+pub(super) async fn snapshot_metadata(
+    broker: &Broker,
+    _: SnapshotMetadataRequest,
+    deadline: Option<Monotonic>,
+) -> AdminReply {
+    execute(broker, Ok(CoordinatorCommand::SnapshotMetadata), deadline).await
 }
 
 pub(super) async fn count_voters(

@@ -125,7 +125,7 @@ fn patience(value: &str) -> Option<Duration> {
 const STREAMS: [&str; 5] = ["Produce", "Subscribe", "Watch", "Bulk", "Control"];
 
 /// The methods of `api.proto` and of gRPC's health service, and what work they make.
-const METHODS: [(&str, Work); 38] = [
+const METHODS: [(&str, Work); 39] = [
     ("Produce", Work::Produce),
     ("Fetch", Work::Fetch),
     ("Subscribe", Work::Fetch),
@@ -145,6 +145,7 @@ const METHODS: [(&str, Work); 38] = [
     ("RemoveBroker", Work::Alter),
     ("CountVoters", Work::Alter),
     ("CordonBroker", Work::Alter),
+    ("SnapshotMetadata", Work::Alter),
     ("RecoverPartition", Work::Alter),
     ("RecoverMetadata", Work::Alter),
     ("PrioritizeBroker", Work::Alter),
