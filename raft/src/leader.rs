@@ -275,6 +275,7 @@ impl Raft {
         if !progress.rejects_fresh(previous) {
             return;
         }
+        progress.count_error();
         // Above the hint nothing agrees; nor does an entry of ours whose term is later than the hint's, as the
         // follower's log up to the hint has no such term. So each round trip passes at least one whole term.
         let below = Index(previous.get() - 1);

@@ -59,6 +59,8 @@ pub(crate) struct Progress {
     busy_wait: Option<Duration>,
     /// Since when it has been asked without any answer.
     pub(crate) asked_since: Option<Monotonic>,
+    /// Rejections, and waits that ran out, since it last acknowledged something new.
+    pub(crate) errors: u16,
 }
 
 /// How a peer is sent to.
@@ -144,6 +146,7 @@ impl Progress {
             busy_until: None,
             busy_wait: None,
             asked_since: None,
+            errors: 0,
         }
     }
 
@@ -297,6 +300,10 @@ impl Progress {
         self.wanted = round;
     }
 
+    pub(crate) fn count_error(&mut self) {
+        self.errors = self.errors.saturating_add(1);
+    }
+
     /// Any answer to anything.
     pub(crate) fn heard(&mut self) {
         self.asked_since = None;
@@ -321,6 +328,9 @@ impl Progress {
         start: Index,
     ) -> bool {
         let moved = matched > self.matched || received > self.received || commit > self.commit;
+        if moved {
+            self.errors = 0;
+        }
         self.matched = self.matched.max(matched);
         self.received = self.received.max(received);
         self.commit = self.commit.max(commit);
@@ -344,6 +354,7 @@ impl Progress {
     pub(crate) fn rearm(&mut self, moved: bool, last: Index, commit: Index, now: Monotonic, config: &Config) {
         if self.at_rest(last, commit) {
             self.in_flight.shrink_to_fit();
+            self.errors = 0;
             self.resend_at = None;
         } else if moved || self.resend_at.is_none() {
             self.resend_at = Some(now + config.resend);
@@ -436,7 +447,28 @@ impl Progress {
         }
         self.busy_until = None;
         if self.resend_at.is_some_and(|at| at <= now) {
+            self.count_error();
             self.ask_again(now, config);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::ids::Membership;
+
+    #[test]
+    fn errors_add_up_until_something_new_is_acknowledged() {
+        let config = Config::new(NodeId(1), Membership::of_voters(alloc::vec![NodeId(1), NodeId(2)]), 1);
+        let mut progress = Progress::new(NodeId(2), true, Index(1));
+        progress.reset(Monotonic::ZERO, Index::ZERO, &config);
+        for waits in 1..=3 {
+            progress.due(Monotonic::ZERO + config.resend * waits, &config);
+        }
+        for (matched, errors) in [(Index::ZERO, 3), (Index(1), 0)] {
+            progress.acknowledged(matched, matched, Index::ZERO, Index::ZERO);
+            assert_eq!(progress.errors, errors);
         }
     }
 }

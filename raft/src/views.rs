@@ -26,6 +26,8 @@ pub struct PeerView {
     pub streaming: bool,
     /// Since when it has been asked without any answer.
     pub asked_since: Option<Monotonic>,
+    /// Rejections, and waits that ran out, since it last acknowledged something new.
+    pub consecutive_errors: u16,
 }
 
 impl Raft {
@@ -139,6 +141,7 @@ impl Raft {
             in_flight_bytes: progress.in_flight_bytes(),
             streaming: progress.phase == Phase::Stream,
             asked_since: progress.asked_since,
+            consecutive_errors: progress.errors,
         })
     }
 }

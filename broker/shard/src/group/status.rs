@@ -82,6 +82,7 @@ impl<'a> RaftStatus<'a> {
                 in_flight_bytes: peer.in_flight_bytes,
                 is_probed: !peer.streaming,
                 asked_since: peer.asked_since,
+                consecutive_errors: peer.consecutive_errors,
                 bytes_behind: 0,
                 bytes_per_second: 0,
                 bytes_shipped: 0,

@@ -171,6 +171,7 @@ mod tests {
             bytes_per_second: 0,
             bytes_shipped: 0,
             asked_since: None,
+            consecutive_errors: 0,
             in_flight_bytes: 0,
             is_probed: false,
         };

@@ -353,6 +353,8 @@ pub struct FollowerDescription {
     pub is_probed: bool,
     /// Since when it has been asked without any answer.
     pub asked_since: Option<Monotonic>,
+    /// Rejections, and waits that ran out, since it last acknowledged something new.
+    pub consecutive_errors: u16,
     /// Whether its node answers.
     pub alive: bool,
 }

@@ -142,6 +142,11 @@ impl Broker {
                 found.put("raftline_follower_probed", &labels, SampleValue::Whole(follower.is_probed.into()));
                 let silent = follower.asked_since.map_or(0.0, |since| now.since(since).as_secs_f64());
                 found.put("raftline_follower_unanswered_seconds", &labels, SampleValue::Fraction(silent));
+                found.put(
+                    "raftline_follower_consecutive_errors",
+                    &labels,
+                    SampleValue::Whole(follower.consecutive_errors.into()),
+                );
             }
         }
     }

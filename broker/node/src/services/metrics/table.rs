@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// In the order in which they are told.
-pub(crate) const METRICS: [MetricKey; 59] = [
+pub(crate) const METRICS: [MetricKey; 60] = [
     key("raftline_build_info", Gauge, &["version"], "1, with the version of the broker."),
     key(
         "raftline_brokers",
@@ -164,6 +164,12 @@ pub(crate) const METRICS: [MetricKey; 59] = [
         Gauge,
         &["partition", "peer"],
         "For how long it has been asked without any answer, in the same partitions.",
+    ),
+    key(
+        "raftline_follower_consecutive_errors",
+        Gauge,
+        &["partition", "peer"],
+        "Appends that it rejected or left unanswered since it last took one, in the same partitions.",
     ),
     key(
         "raftline_peer_lag_entries",
