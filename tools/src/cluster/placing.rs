@@ -205,6 +205,13 @@ mod tests {
     }
 
     #[test]
+    fn a_former_witness_is_passed_over_by_a_drain() {
+        let placed = Placed { witnesses: vec![3], topic: "t".to_owned(), partition: 0, replicas: vec![1, 2] };
+        let layout = Layout::new(vec![placed], (1..=4).collect());
+        assert_eq!(replicas(layout.without(2).unwrap()), [(0, vec![1, 4])]);
+    }
+
+    #[test]
     fn a_new_broker_gets_its_share_and_no_more() {
         let all = [[1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 2, 3], [2, 3, 1], [3, 1, 2], [1, 3, 2], [2, 1, 3]];
         let all: Vec<&[u32]> = all.iter().map(|replicas| &replicas[..]).collect();
