@@ -291,6 +291,9 @@ fn read_records(
 ) -> Result<Records, (u64, SlotError)> {
     let Records { mut groups, mut removed, mut followed, mut recovery } = Records::default();
     let mut first_bad = None;
+    // Most of the file is zeros, which count as its end does.
+    let unused = slots.rchunks_exact(64).take_while(|page| *page == [[0; SLOT_BYTES]; 64]).count() * 64;
+    let slots = &slots[..slots.len() - unused];
     for (slot, bytes) in (0..).zip(slots) {
         match SlotRecord::decode(bytes, record::short(header.generation), header.first + slot) {
             Ok(record) => {
