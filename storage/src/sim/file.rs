@@ -18,6 +18,8 @@ pub enum Rot {
     Flip { at: u64, bit: u32 },
     /// The sector that holds this byte reads as zeros.
     Lost { at: u64 },
+    /// The sector that holds the byte `at` reads as the one that holds `meant`: a write went to the wrong place.
+    Misdirected { at: u64, meant: u64 },
     /// The file ends here.
     Shortened {
         /// Its new length.
@@ -118,10 +120,16 @@ impl FileBytes {
                 let up_to = (from + index(SECTOR_BYTES)).min(self.live.len());
                 Arc::make_mut(&mut self.live)[from..up_to].fill(0);
             }
+            Rot::Misdirected { at, meant } if at < self.len() && !spared(at) => {
+                let stray = sector_of(&self.live, meant / SECTOR_BYTES);
+                put_sector(grown(&mut self.live, 0), at / SECTOR_BYTES, &stray);
+            }
             Rot::Shortened { len } if len < self.len() && self.unsynced.is_empty() => {
                 Arc::make_mut(&mut self.live).truncate(index(len));
             }
-            Rot::Flip { .. } | Rot::Lost { .. } | Rot::Shortened { .. } => return false,
+            Rot::Flip { .. } | Rot::Lost { .. } | Rot::Misdirected { .. } | Rot::Shortened { .. } => {
+                return false;
+            }
         }
         true
     }

@@ -112,7 +112,7 @@ pub enum Fault {
     SyncFails,
     /// An operator hands leadership over.
     Transfer,
-    /// Bytes of one log go bad on a running node: a bit flips, a sector is lost, a file is shortened.
+    /// Bytes of one log go bad on a running node: a bit flips, a sector is lost or misdirected, a file is shortened.
     Rot,
     /// A node comes back with a disk that was set back to an earlier moment, or lacks a part. Later it has the right one.
     WrongDisk,

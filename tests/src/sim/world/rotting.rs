@@ -56,9 +56,11 @@ impl World {
         // What an entry says of itself is little of it, and decides more than the rest.
         let at = if self.rng.coin() { at } else { self.header_near(bytes, at, used) };
         let is_last = files.last() == Some(&file);
-        let rot = match self.rng.between(0, 2) {
+        let meant = self.rng.between(0, used - 1);
+        let rot = match self.rng.between(0, 3) {
             0 if !is_last => Rot::Shortened { len: at },
             1 => Rot::Lost { at },
+            2 if meant / SECTOR != at / SECTOR => Rot::Misdirected { at, meant },
             _ => Rot::Flip { at, bit: u32::try_from(self.rng.between(0, 7)).expect("a bit") },
         };
         if disk.rot(&file, rot).is_ok_and(|done| done) {
