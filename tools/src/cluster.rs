@@ -223,12 +223,12 @@ async fn trust_clock(common: &Common, node: NodeId) -> anyhow::Result<ExitCode> 
     Ok(ExitCode::SUCCESS)
 }
 
-/// A cluster that cannot be reached, or does not answer in time, is not healthy either.
 async fn snapshot(common: &Common) -> anyhow::Result<()> {
     common.client().await?.admin().snapshot_metadata().await?;
     removing::tell(common, &json!({ "done": true }), "a snapshot of the metadata is committed")
 }
 
+/// A cluster that cannot be reached, or does not answer in time, is not healthy either.
 async fn health(common: &Common) -> anyhow::Result<ExitCode> {
     // Time is left to say who has said nothing.
     let until = common.deadline() - common.left() / 6;

@@ -24,7 +24,7 @@ pub fn first(alive: &BTreeSet<NodeId>, conditions: &BTreeMap<NodeId, Condition>)
 pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
     match situation.image.feature_level {
         SNAPSHOT_LEVEL.. => Ok((Vec::new(), CoordinatorReply::Done)),
-        level => Err(stays(&format!("for a snapshot {}", raise_first(SNAPSHOT_LEVEL, level)))),
+        level => Err(CoordinatorError::InvalidFeatureLevel { why: raise_first(SNAPSHOT_LEVEL, level) }),
     }
 }
 
