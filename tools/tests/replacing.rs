@@ -200,7 +200,7 @@ fn a_broker_with_damaged_votes_comes_back_while_another_is_down() {
     let mut three = Three::start(2);
     let (dir, address) =
         (three.data_dir(4).display().to_string(), free_addresses(1).expect("a port").remove(0));
-    let place = ["--node-id", "4", "--data-dir", &dir, "--listen", &address];
+    let place = ["--node-id", "4", "--data-dir", &dir, "--grpc", &address];
     let join = ["broker", "--log-level", "error", "--cluster", "health", "--join", &three.addresses[0]];
     three.brokers.push(Some(three.spawn(&[&join[..], &place].concat())));
     until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"]));
