@@ -80,9 +80,20 @@ pub enum RestoreError {
 }
 
 /// One of the directories.
-struct Backup<'p> {
+pub struct Backup<'p, D> {
+    disk: D,
     directory: &'p Path,
+    shards: u32,
     states: BTreeMap<GroupId, GroupState>,
+}
+
+impl<'p, D: Disk> Backup<'p, D> {
+    /// Of a broker with so many shards. State files that cannot be read are done without.
+    pub fn new(disk: D, directory: &'p Path, shards: u32) -> Self {
+        let states = (0..shards)
+            .flat_map(|shard| StateFile::inspect(&disk, &directory.join(format!("shard-{shard}")), shard));
+        Self { states: states.flatten().collect(), disk, directory, shards }
+    }
 }
 
 impl Restore {
@@ -91,26 +102,36 @@ impl Restore {
     /// # Errors
     /// See [`RestoreError`].
     pub fn plan<D: Disk>(disk: &D, directories: &[PathBuf]) -> Result<Self, RestoreError> {
-        let (mut nodes, mut backups, mut cluster) = (BTreeMap::new(), BTreeMap::new(), None);
+        let (mut backups, mut cluster) = (BTreeMap::new(), None);
         for directory in directories {
             let (node, id) = Identity::owner(directory)?;
             let shards = u32::try_from(Identity::promised(directory)?.len().max(1)).unwrap_or(1);
-            if *cluster.get_or_insert(id) != id || nodes.insert(node, shards).is_some() {
+            if *cluster.get_or_insert(id) != id || backups.contains_key(&node) {
                 return Err(RestoreError::Misfit(directory.clone()));
             }
-            let states = (0..shards)
-                .flat_map(|shard| StateFile::inspect(disk, &directory.join(format!("shard-{shard}")), shard));
-            backups.insert(node, Backup { directory, states: states.flatten().collect() });
+            backups.insert(node, Backup::new(disk.clone(), directory, shards));
         }
+        Self::of_backups(&backups, ClusterId(rand::random()))
+    }
+
+    /// The same of copies that are known to belong together, for a cluster with this id.
+    ///
+    /// # Errors
+    /// [`RestoreError::NoMetadata`].
+    pub fn of_backups<D: Disk>(
+        backups: &BTreeMap<NodeId, Backup<'_, D>>,
+        id: ClusterId,
+    ) -> Result<Self, RestoreError> {
+        let nodes = backups.iter().map(|(node, backup)| (*node, backup.shards)).collect();
         let (log, BestLog { is_cut: are_metadata_cut, .. }) =
-            best_log(disk, &backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
+            best_log(backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
         let old = read_image(&log);
         let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
             return Err(RestoreError::NoMetadata);
         };
         // The brokers register anew.
         let mut image = MetadataImage {
-            cluster: Some((ClusterId(rand::random()), cluster_name.clone())),
+            cluster: Some((id, cluster_name.clone())),
             feature_level: FEATURE_LEVEL_MAX,
             next_group: old.next_group,
             next_producer: unused_producer_id(&old),
@@ -122,7 +143,7 @@ impl Restore {
         topics.sort_by(|left, right| left.name.cmp(&right.name));
         for mut topic in topics {
             for (index, record) in topic.partitions.iter_mut().enumerate() {
-                let source = best_log(disk, &backups, record.group, record.witnesses()).map(|(_, best)| best);
+                let source = best_log(backups, record.group, record.witnesses()).map(|(_, best)| best);
                 *record = placed(record, &nodes, source.as_ref());
                 partitions.push(RestoredPartition {
                     name: format!("{}/{index}", topic.name),
@@ -151,13 +172,18 @@ impl Restore {
         if let Some(taken) = self.nodes.keys().flat_map(names).find(|name| name.exists()) {
             return Err(RestoreError::Exists(taken));
         }
-        for (node, shards) in &self.nodes {
+        for node in self.nodes.keys() {
             let [directory, partial] = names(node);
             let identity = Identity::claim(&partial, *node, &self.cluster_name, Incarnation(rand::random()))?;
             identity.configure_members(self.nodes.keys().copied().collect())?;
             self.image.cluster.iter().try_for_each(|(id, _)| identity.learn_cluster(*id))?;
             identity.learn_feature_level(self.image.feature_level)?;
-            let written = self.write_groups(&partial, *node, *shards).and_then(|()| {
+            // Not with its permissions: a backup may be read-only.
+            let copy = |_, from: &Path, to: &Path| {
+                io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)
+            };
+            let written = RealDisk::new(&partial).and_then(|disk| {
+                self.write_groups(&disk, &partial, *node, copy)?;
                 rustix::fs::syncfs(File::open(to)?)?;
                 std::fs::rename(&partial, &directory)?;
                 File::open(to)?.sync_all()
@@ -167,8 +193,18 @@ impl Restore {
         Ok(())
     }
 
-    fn write_groups(&self, directory: &Path, node: NodeId, shards: u32) -> io::Result<()> {
-        let disk = RealDisk::new(directory)?;
+    /// Writes the logs and state files of one of [`Restore::nodes`]. `copy` brings a file from a node's backup to `disk`, and the caller syncs these.
+    ///
+    /// # Errors
+    /// As the disk says.
+    pub fn write_groups(
+        &self,
+        disk: &impl Disk,
+        directory: &Path,
+        node: NodeId,
+        copy: impl Fn(NodeId, &Path, &Path) -> io::Result<()>,
+    ) -> io::Result<()> {
+        let shards = self.nodes[&node];
         let options = LogOptions { segment_bytes: u64::MAX, segment_ms: i64::MAX };
         let open = |group, floor| {
             Log::open(disk.clone(), &log_dir(directory, group), group, options, floor)
@@ -184,13 +220,9 @@ impl Restore {
         {
             let (Some(source), Some(changes)) = (source, &record.changes) else { continue };
             let dir = log_dir(directory, record.group);
-            std::fs::create_dir_all(&dir)?;
+            disk.create_dir_all(&dir)?;
             for file in &source.files {
-                // Not with its permissions: a backup may be read-only.
-                io::copy(
-                    &mut File::open(file)?,
-                    &mut File::create(dir.join(file.file_name().unwrap_or_default()))?,
-                )?;
+                copy(source.node, file, &dir.join(file.file_name().unwrap_or_default()))?;
             }
             let members = EntryBody::Membership(Membership {
                 wish: changes.wish,
@@ -210,7 +242,7 @@ impl Restore {
 
 /// Appends entries that every replica gets, and gives the state of a replica that knows them to be committed.
 fn commit(
-    mut log: Log<RealDisk>,
+    mut log: Log<impl Disk>,
     term: Term,
     bodies: impl IntoIterator<Item = EntryBody>,
 ) -> io::Result<GroupState> {
@@ -246,14 +278,13 @@ fn placed(old: &PartitionRecord, nodes: &BTreeMap<NodeId, u32>, source: Option<&
 }
 
 fn best_log<D: Disk>(
-    disk: &D,
-    backups: &BTreeMap<NodeId, Backup<'_>>,
+    backups: &BTreeMap<NodeId, Backup<'_, D>>,
     group: GroupId,
     witnesses: &[NodeId],
 ) -> Option<(Log<D>, BestLog)> {
-    let read = |(node, backup): (&NodeId, &Backup<'_>)| {
-        let log =
-            Log::inspect(disk.clone(), &log_dir(backup.directory, group), group, Position::ZERO).ok()?;
+    let read = |(node, backup): (&NodeId, &Backup<'_, D>)| {
+        let log = Log::inspect(backup.disk.clone(), &log_dir(backup.directory, group), group, Position::ZERO)
+            .ok()?;
         let (last, end) = (log.last(), log.durable_position());
         let files = log
             .recovery()
