@@ -115,6 +115,10 @@ pub enum Mark {
     DiskReplaced,
     /// A rotten replica made way for a new one.
     RotReplaced,
+    /// Directories for a new cluster were made of a backup.
+    Restored,
+    /// One node went on alone, and the others came back empty.
+    MetadataRecovered,
     /// A node was readmitted though a replica of a partition did not tell its term.
     ReadmittedByFewer,
     /// A partition went on without its majority, and an old replica made way for a new one.
@@ -140,7 +144,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 66] = [
+pub const ALL: [Mark; 68] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -196,6 +200,8 @@ pub const ALL: [Mark; 66] = [
     Mark::Joined,
     Mark::DiskReplaced,
     Mark::RotReplaced,
+    Mark::Restored,
+    Mark::MetadataRecovered,
     Mark::ReadmittedByFewer,
     Mark::Recovered,
     Mark::Readmitted,

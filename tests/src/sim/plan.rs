@@ -122,6 +122,8 @@ pub enum Fault {
     LostVotes,
     /// Most replicas of a partition go away, and an operator recovers it.
     LostMajority,
+    /// All nodes but one lose their disks. An operator recovers the metadata and each partition, and the others come back empty.
+    LostBrokers,
     /// A process can open few files more for a while, or none.
     FewDescriptors,
 }

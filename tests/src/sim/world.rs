@@ -2,7 +2,8 @@
 //!
 //! In reading order: this file (what there is, what can happen), `turn` (a shard's turn and what comes out of it),
 //! `watch` and `report` (what the checkers are shown), `compacting`, `retaining`, `disks`, `rotting`, `swapping`,
-//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `replacing`, `readmitting`, `recovering`, `users`, `requests`, `growing`, `ending`.
+//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `replacing`, `readmitting`, `recovering`, `surviving`, `restoring`,
+//! `users`, `requests`, `growing`, `ending`.
 
 mod compacting;
 mod coordinating;
@@ -19,8 +20,10 @@ mod recovering;
 mod replacing;
 mod report;
 mod requests;
+mod restoring;
 mod retaining;
 mod rotting;
+mod surviving;
 mod swapping;
 mod turn;
 mod users;
@@ -74,6 +77,7 @@ pub struct World {
     /// The node whose state file is damaged, until it is readmitted.
     voteless: Option<NodeId>,
     recovering: Option<recovering::Recovering>,
+    survivor: Option<surviving::Survivor>,
     /// Pairs that are trying to connect.
     dialling: BTreeSet<(NodeId, NodeId)>,
     /// When the faults ended; `None` before.
@@ -175,6 +179,8 @@ pub(super) enum Step {
     Replace,
     /// An operator looks how far an unsafe recovery is.
     Recover,
+    /// An operator takes the next step from one node to a whole cluster.
+    Regrow,
     /// A process starts.
     Start(NodeId),
 }
@@ -213,6 +219,7 @@ impl World {
             rng,
             plan,
             recovering: None,
+            survivor: None,
             voteless: None,
         };
         for id in ids {
@@ -288,6 +295,7 @@ impl World {
             Step::RightDisk(node) => self.right_disk(node),
             Step::Replace => self.replace(),
             Step::Recover => self.recover(),
+            Step::Regrow => self.regrow(),
             Step::Start(node) => self.start(node),
         }
     }

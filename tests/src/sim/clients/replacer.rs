@@ -23,6 +23,12 @@ impl Replacer {
         (self.command, self.answer, self.under_way) = (Some(command), None, None);
     }
 
+    /// Whether the last command has no answer yet.
+    #[must_use]
+    pub fn is_asking(&self) -> bool {
+        self.command.is_some()
+    }
+
     /// The answer, once.
     pub fn take_answer(&mut self) -> Option<Result<CoordinatorReply, CoordinatorError>> {
         self.answer.take()

@@ -55,6 +55,17 @@ impl Plan {
         }
         let fault =
             if self.upkeep.moving.is_none() && rng.coin() { Fault::LostMajority } else { Fault::LostVotes };
+        // The one that is left has a replica of everything, and nobody wants three of a new topic meanwhile.
+        let one_has_all = self.nodes == 3 && self.upkeep.meddling.is_none();
+        let fault = if fault == Fault::LostMajority && one_has_all && rng.coin() {
+            Fault::LostBrokers
+        } else {
+            fault
+        };
+        if fault == Fault::LostVotes && rng.coin() {
+            // Then one may be out of reach, too.
+            self.nodes = self.nodes.max(5);
+        }
         self.faults.push((fault, rng.span(self.safety / 15, self.safety / 4)));
     }
 

@@ -25,6 +25,7 @@ const LOOK: Duration = Duration::from_millis(50);
 impl World {
     /// Faults stop. Partitions end, dead nodes start soon, disks have room.
     pub fn calm_down(&mut self) {
+        self.try_restore();
         let now = self.heap.now();
         self.calm_since = Some(now);
         self.trace(Place::WORLD, "calm", 0, || "no more faults".to_owned());

@@ -77,6 +77,7 @@ impl World {
             Fault::LostDisk => self.lose_disk(victim),
             Fault::LostVotes => self.lose_votes(victim),
             Fault::LostMajority => self.lose_majority(victim),
+            Fault::LostBrokers => self.lose_brokers(victim),
         }
     }
 

@@ -4,6 +4,7 @@
 
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::image::TopicImage;
 use raftline_shard::types::CoordinatorCommand;
 
 use super::replacing::LOOK;
@@ -43,20 +44,36 @@ impl World {
     fn recovery_by(&mut self, survivor: NodeId) -> Option<Recovering> {
         let topic = self.users.image().topics.named("topic-1")?.clone();
         let partition = topic.partitions.first().filter(|it| !it.is_moving() && it.replicas.len() == 3)?;
-        let (group, life) = (partition.group, self.views.get(&(survivor, partition.group))?.life);
+        let group = partition.group;
         let others: Vec<NodeId> =
             partition.replicas.iter().copied().filter(|node| *node != survivor).collect();
-        let committed = self.judge.checks.ledger().entries(group).last()?.digest.id();
-        let command = CoordinatorCommand::RecoverPartition {
-            name: topic.name.clone(),
-            index: PartitionIndex(0),
-            survivor,
-            term: self.describe(life, self.shard_of(group), group)?.term,
-            wish: partition.changes.as_ref().map_or(0, |changes| changes.wish),
-        };
+        let command = self.recovery_of(&topic, 0, survivor)?;
         let recovering =
             Recovering { group, command, epoch: epoch_of(partition), away: others.try_into().ok()? };
-        self.durable.log(&self.nodes[&survivor], group).has(committed).then_some(recovering)
+        self.holds_all_committed(survivor, group).then_some(recovering)
+    }
+
+    pub(super) fn holds_all_committed(&mut self, node: NodeId, group: GroupId) -> bool {
+        let committed = self.judge.checks.ledger().entries(group).last();
+        committed.is_some_and(|last| self.durable.log(&self.nodes[&node], group).has(last.digest.id()))
+    }
+
+    /// What an operator asks for, if the survivor's replica is open.
+    pub(super) fn recovery_of(
+        &mut self,
+        topic: &TopicImage,
+        index: u32,
+        survivor: NodeId,
+    ) -> Option<CoordinatorCommand> {
+        let PartitionRecord { group, changes, .. } = &topic.partitions[index as usize];
+        let life = self.views.get(&(survivor, *group))?.life;
+        Some(CoordinatorCommand::RecoverPartition {
+            name: topic.name.clone(),
+            index: PartitionIndex(index),
+            survivor,
+            term: self.describe(life, self.shard_of(*group), *group)?.term,
+            wish: changes.as_ref().map_or(0, |changes| changes.wish),
+        })
     }
 
     /// The operator looks how far it is.
@@ -80,6 +97,6 @@ impl World {
     }
 }
 
-fn epoch_of(partition: &PartitionRecord) -> u64 {
+pub(super) fn epoch_of(partition: &PartitionRecord) -> u64 {
     partition.recovery().map_or(0, |recovery| recovery.epoch.into())
 }

@@ -101,10 +101,7 @@ impl World {
                     Step::Replace,
                 );
             }
-            Some(Ok(_)) if self.nodes[&node].is_barred => {
-                self.wipe(node);
-                self.have_decided(CoordinatorCommand::AdmitBroker { node }, Step::Replace);
-            }
+            Some(Ok(_)) if self.nodes[&node].is_barred => self.admit_empty(node),
             Some(Ok(_)) => {
                 self.mark(Mark::DiskReplaced);
                 self.replacing = None;
@@ -126,6 +123,13 @@ impl World {
                 self.judge.fact(&Fact::Failed { life, group: GroupId::COORDINATOR, reason: &reason });
             }
         }
+    }
+
+    /// A node whose disk is struck off gets an empty one.
+    pub(super) fn admit_empty(&mut self, node: NodeId) {
+        self.replacing = Some(node);
+        self.wipe(node);
+        self.have_decided(CoordinatorCommand::AdmitBroker { node }, Step::Replace);
     }
 
     /// Nothing is left of what the node had, and the others know it.

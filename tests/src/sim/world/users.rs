@@ -228,7 +228,10 @@ impl World {
             }
         }
         self.add_members();
-        if self.plan.has(Fault::LostDisk) || self.plan.has(Fault::LostMajority) {
+        if [Fault::LostDisk, Fault::LostMajority, Fault::LostBrokers]
+            .into_iter()
+            .any(|fault| self.plan.has(fault))
+        {
             self.add_client(Client::Replacer(Replacer::default()));
         }
         if let Some(pause) = self.plan.upkeep.moving {
