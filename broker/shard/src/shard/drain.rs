@@ -11,6 +11,7 @@ use crate::shard::Shard;
 use crate::types::Effect;
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::ops::Bound;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 
@@ -62,7 +63,7 @@ impl Shard {
         let untouched = untouched.and_then(|_| led.nth(wave)).map(|(id, _)| *id);
         // A hand-over that came to nothing is given up by the engine after an election timeout: then ask again.
         let wait = if untouched.is_some() {
-            timings.drain_limit / 2 / DRAIN_WAVES_MAX
+            timings.drain_limit * 3 / 4 / DRAIN_WAVES_MAX
         } else {
             timings.election_max
         };
@@ -84,8 +85,10 @@ impl Shard {
 
     /// Once nothing is left to wait for, has the next wave begin, or says that all is done.
     pub(crate) fn end_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
-        let Some(drain @ Drain::Waiting { limit, untouched, .. }) = self.drain else { return };
-        let mut begun = self.groups.iter().take_while(|(id, _)| drain.covers(**id));
+        let Some(Drain::Waiting { limit, untouched, .. }) = self.drain else { return };
+        // The last wave first: this is asked in every turn.
+        let mut begun =
+            self.groups.range((Bound::Unbounded, untouched.map_or(Bound::Unbounded, Bound::Excluded))).rev();
         if begun.any(|(_, replica)| holds_up_drain(replica, self.peers.alive())) {
             return;
         }
