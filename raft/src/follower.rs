@@ -16,6 +16,8 @@ pub(crate) struct Following {
     verified: Index,
     /// The leader's commit index, as far as it told.
     leader_commit: Index,
+    /// What it told when our logs first agreed. By then it had learnt what this replica has lost, so no later commit rests on that.
+    first_commit: Option<Index>,
     /// The durable index last told.
     told: Index,
     /// The leader's latest question whether it still leads.
@@ -39,11 +41,17 @@ impl Following {
         Self {
             verified: commit,
             leader_commit: Index::ZERO,
+            first_commit: None,
             told: Index::ZERO,
             round: Round(0),
             round_told: Round(0),
             answer: Acknowledgement::None,
         }
+    }
+
+    fn hear_commit(&mut self, commit: Index) {
+        self.leader_commit = self.leader_commit.max(commit);
+        self.first_commit.get_or_insert(commit);
     }
 
     /// The leader is to hear from this replica again, whatever it has heard.
@@ -195,7 +203,7 @@ impl Raft {
         };
         // Appends of one term may overtake each other: an older one verifies less.
         following.verified = following.verified.max(through);
-        following.leader_commit = following.leader_commit.max(append.commit);
+        following.hear_commit(append.commit);
         let at_once =
             fresh.is_empty() || append.ack == AckWanted::Memory || following.round > following.round_told;
         if at_once {
@@ -239,7 +247,7 @@ impl Raft {
         let holds_all = through == following.leader_commit;
         if self.log.id_at(through).is_some_and(|id| id.term == self.hard_state.term) {
             // A leader that commits in its own term has committed all before: whatever was decided in earlier ones is here.
-            self.hard_state.joining = false;
+            self.hard_state.joining &= following.first_commit > Some(through);
             if holds_all {
                 // And whatever this replica had vouched for.
                 self.waits_torn = None;
@@ -281,7 +289,7 @@ impl Raft {
             unreachable!("it was heard as the leader")
         };
         following.verified = following.verified.max(first.index);
-        following.leader_commit = following.leader_commit.max(commit);
+        following.hear_commit(commit);
         following.answer = Acknowledgement::Due;
         self.advance_follower_commit(outputs);
     }

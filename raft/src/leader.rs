@@ -215,19 +215,19 @@ impl Raft {
         };
         let Some(progress) = leading.progress_mut(from) else { return };
         progress.heard();
+        progress.joined |= matches!(result, AppendResult::Matched { joining: false, .. });
         progress.confirmed = progress.confirmed.max(round);
         self.advance_confirmed(outputs);
         let RoleState::Leader(leading) = &mut self.state else { return };
         let Some(progress) = leading.progress_mut(from) else { return };
         match result {
-            AppendResult::Matched { durable, received, commit, joining } => {
+            AppendResult::Matched { durable, received, commit, joining: _ } => {
                 let last = self.log.last().index;
                 let claimed = received.max(durable);
                 if claimed > last {
                     outputs.push(Output::Alarm(Alarm::MatchPastEnd { node: from, claimed, last }));
                     return;
                 }
-                progress.joined |= !joining;
                 let start = self.log.start().previous.index;
                 let moved = progress.acknowledged(durable, claimed, commit, start);
                 progress.rearm(moved, last, self.commit, now, &self.config);
@@ -306,10 +306,10 @@ impl Raft {
         // 1. it counts its entry 7, not synced, and B's; 2. it tells the client; 3. it crashes, and so does B;
         // 4. it comes back without 7, is elected with C: the acknowledged entry is gone.
         let durable = quorum::majority_reached(membership, |voter| {
-            if voter == own { self.log.durable() } else { leading.matched(voter) }
+            if voter == own { self.log.durable() } else { leading.counted(voter, |peer| peer.matched) }
         });
         let received = quorum::majority_reached(membership, |voter| {
-            if voter == own { self.log.last().index } else { leading.received(voter) }
+            if voter == own { self.log.last().index } else { leading.counted(voter, |peer| peer.received) }
         });
         // What was proposed in this batch is not written yet, and the disk may refuse it. Followers have none of it.
         let received = received.min(leading.held);

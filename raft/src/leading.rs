@@ -143,7 +143,7 @@ impl Leading {
         let (latest, _) = self.round;
         let confirmed = quorum::majority_reached(membership, |voter| match voter == own {
             true => latest,
-            false => self.progress(voter).map_or(Round(0), |progress| progress.confirmed.min(latest)),
+            false => self.counted(voter, |progress| progress.confirmed.min(latest)),
         });
         let news = confirmed > self.confirmed;
         self.confirmed = self.confirmed.max(confirmed);
@@ -245,9 +245,11 @@ impl Leading {
         self.progress(node).map_or(Index::ZERO, |progress| progress.matched)
     }
 
-    /// Known to be held by `node` through here.
-    pub(crate) fn received(&self, node: NodeId) -> Index {
-        self.progress(node).map_or(Index::ZERO, |progress| progress.received)
+    /// What a peer adds to a majority. Nothing, until it has joined:
+    /// 1. of five, B votes for C in term 9 and loses its votes; 2. this leader of term 6 commits an entry with A and B;
+    /// 3. D's vote elects C, which lacks the entry.
+    pub(crate) fn counted<T: Default>(&self, node: NodeId, reached: impl Fn(&Progress) -> T) -> T {
+        self.progress(node).filter(|progress| progress.joined).map(reached).unwrap_or_default()
     }
 
     /// An entry was appended.

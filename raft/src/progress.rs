@@ -169,6 +169,7 @@ impl Progress {
     /// Whether it has all that we have, knows it committed and was asked nothing: nothing to send, nothing to wait for.
     pub(crate) fn at_rest(&self, last: Index, commit: Index) -> bool {
         self.phase == Phase::Stream
+            && self.joined
             && self.matched == last
             && self.commit >= commit
             && self.confirmed >= self.wanted

@@ -1,9 +1,9 @@
 //! A replica that left its group and is wanted again: it has forgotten whom it voted for.
 
 use crate::support::id;
-use crate::tested::{A, B, Tested, config, entry};
-use raftline_proto::ids::{EntryId, HardState, Term};
-use raftline_raft::types::{AppendResult, Message, Output, Recovered, Role};
+use crate::tested::{A, B, Tested, committed, config, entry};
+use raftline_proto::ids::{EntryId, HardState, Index, Term};
+use raftline_raft::types::{AppendResult, Message, Output, Recovered, Role, Round};
 
 /// The group had settled in term 4 when it was told to leave.
 fn returned() -> Tested {
@@ -84,4 +84,33 @@ fn who_returns_and_restarts_still_elects_nobody() {
     let mut outputs = tested.vote(B, 8, id(5, 9));
     outputs.extend(tested.saved());
     assert!(!is_granted(&outputs), "{outputs:?}");
+}
+
+/// Its leader may be of the term in which it acknowledged what it has lost since.
+#[test]
+fn who_returns_elects_nobody_before_it_holds_what_was_committed_when_it_came() {
+    let mut tested = returned();
+    // The commit index stays ahead of it, as under load.
+    for (previous, commit, joining) in [(EntryId::ZERO, 2, true), (id(5, 1), 3, false)] {
+        tested.append(B, 5, previous, &[entry(5, previous.index.0 + 1)], commit);
+        tested.saved();
+        tested.synced();
+        assert_eq!(tested.raft.hard_state().joining, joining);
+    }
+}
+
+/// It may have voted in a later term.
+#[test]
+fn who_has_yet_to_join_neither_commits_nor_confirms() {
+    let mut tested = Tested::fresh();
+    tested.win();
+    tested.synced();
+    let (term, last) = (tested.raft.term(), tested.raft.last().index);
+    let round: Round = tested.raft.confirm(&mut Vec::new()).unwrap();
+    for joining in [true, false] {
+        let result = AppendResult::Matched { durable: last, received: last, commit: Index::ZERO, joining };
+        let outputs = tested.hear(A, Message::AppendReply { term, result, round });
+        assert_eq!(committed(&outputs).is_none(), joining);
+        assert_eq!(!outputs.contains(&Output::Confirmed { through: round }), joining);
+    }
 }

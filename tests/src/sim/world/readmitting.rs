@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftline_broker::engine::readmission::{Readmission, ReplicaTerms, Survey};
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_storage::Disk;
 
 use super::{Step, World};
 use crate::sim::facts::Fact;
@@ -44,6 +45,10 @@ impl World {
             return false;
         };
         let shard = u32::try_from(self.rng.index_through(self.shards() - 1)).expect("few shards");
+        if self.rng.coin() {
+            self.lose_logs(id, shard);
+        }
+        let node = &self.nodes[&id];
         let readmission = Readmission {
             node: id,
             image: self.users.image(),
@@ -62,6 +67,23 @@ impl World {
         self.trace(Place::on(id), "readmitted", shard.into(), || format!("shard {shard}, after {survey:?}"));
         self.mark(Mark::Readmitted);
         true
+    }
+
+    /// The shard's floors are gone as well, and its logs of partitions that have two more copies.
+    fn lose_logs(&mut self, id: NodeId, shard: u32) {
+        let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
+        self.with_node(id, |node| node.former_image = Some(disk.durable()));
+        disk.remove(&dir.join(format!("shard-{shard}/floors"))).expect("it has run");
+        for it in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
+            let has_more = it.replicas.len() > 2 && !it.is_moving() && it.witnesses().is_empty();
+            if has_more
+                && self.shard_of(it.group) == shard as usize
+                && disk.remove_dir_all(&dir.join(format!("groups/{}", it.group))).is_ok()
+            {
+                disk.sync_dir(&dir.join("groups")).expect("the disk is well");
+                self.judge.fact(&Fact::Left { node: id, group: it.group });
+            }
+        }
     }
 
     /// What the others tell, if that is enough and a majority of them follows the coordinator's leader.
