@@ -120,7 +120,9 @@ impl Coordinator {
             return Err(recovery::has_majority());
         }
         recovery::check_lost(situation(&self.image, context), lost)?;
-        context.recover(recovery::next_epoch(&self.image, status.term())?, Membership::of_voters(vec![own]));
+        // Nobody is left to tell that the feature level in the log is committed.
+        let term = recovery::next_epoch(&self.with_pending(context.tail()), status.term())?;
+        context.recover(term, Membership::of_voters(vec![own]));
         Ok(())
     }
 

@@ -68,13 +68,19 @@ impl Coordinator {
 
     /// This replica leads now: from here on it plans.
     pub fn begin_leading(&mut self, tail: &Tail) {
+        let planned = self.with_pending(tail);
+        // One that lacks a part cannot be elected: the others have all that is committed, and a log begins with a whole snapshot.
+        self.planned = (planned.applied == tail.last_index()).then_some(planned);
+    }
+
+    /// The image as it will be if all of the log is committed.
+    fn with_pending(&self, tail: &Tail) -> MetadataImage {
         let (mut planned, mut snapshots) = ((*self.image).clone(), self.snapshots.clone());
         for entry in tail.pending() {
             // What cannot apply will be ignored, with an alarm, once it is committed.
             fold(&mut planned, &mut snapshots, entry, |_| {});
         }
-        // One that lacks a part cannot be elected: the others have all that is committed, and a log begins with a whole snapshot.
-        self.planned = (planned.applied == tail.last_index()).then_some(planned);
+        planned
     }
 
     /// The image to plan against, while this replica leads.
