@@ -1332,9 +1332,9 @@ pub struct ReadTermsReply {
     /// By group, of the replicas that are open.
     #[prost(btree_map = "uint64, uint64", tag = "1")]
     pub terms: ::prost::alloc::collections::BTreeMap<u64, u64>,
-    /// The old and the new voters of the coordinator group.
-    #[prost(uint32, repeated, tag = "2")]
-    pub coordinators: ::prost::alloc::vec::Vec<u32>,
+    /// By group, where this broker and one other are the only voters: that other one.
+    #[prost(btree_map = "uint64, uint32", tag = "2")]
+    pub partners: ::prost::alloc::collections::BTreeMap<u64, u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotMetadata {}

@@ -178,9 +178,11 @@ fn flip(three: &Three, node: usize, file: &str, at: impl Fn(&[u8]) -> Option<usi
 fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
     let mut three = Three::start(3);
     three.write("t", "1\n");
-    for (node, file, says) in
-        [(1, "shard-0/state", "readmitted"), (2, "groups/0/0000000000000001.segment", "replica repaired")]
-    {
+    for (node, file, says) in [
+        (1, "shard-0/state", "readmitted"),
+        (3, "shard-0/floors", "readmitted"),
+        (2, "groups/0/0000000000000001.segment", "replica repaired"),
+    ] {
         three.kill(node);
         flip(&three, node, file, |_| Some(20));
         three.start_one(node, &[]);
@@ -196,7 +198,7 @@ fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
 }
 
 #[test]
-fn a_broker_with_damaged_votes_comes_back_while_another_is_down() {
+fn a_broker_without_its_votes_comes_back_while_another_is_down() {
     let mut three = Three::start(2);
     let (dir, address) =
         (three.data_dir(4).display().to_string(), free_addresses(1).expect("a port").remove(0));
@@ -206,10 +208,7 @@ fn a_broker_with_damaged_votes_comes_back_while_another_is_down() {
     until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"]));
     three.write("t", "1\n2\n");
     [4, 1].into_iter().for_each(|node| three.kill(node));
-    (0..)
-        .map(|shard| format!("shard-{shard}/state"))
-        .take_while(|file| three.data_dir(1).join(file).exists())
-        .for_each(|file| flip(&three, 1, &file, |_| Some(20)));
+    std::fs::remove_dir_all(three.data_dir(1).join("shard-0")).expect("removed");
     three.start_one(1, &[]);
     until_said("readmitted: each", || three.log(1));
     let join = ["broker", "--log-level", "error", "--cluster", "health", "--join", &three.addresses[1]];
@@ -262,6 +261,11 @@ fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
     three.kill(first);
     three.write("w", "with the witness\n");
     until_said("one more loss loses data", || three.text(&["cluster", "health"]));
+    // One of the two that vote now loses its votes.
+    three.kill(second);
+    flip(&three, second, "shard-0/state", |_| Some(20));
+    [first, second].into_iter().for_each(|node| three.start_one(node, &[]));
+    three.until_healthy();
     let records_on = |node| {
         let file =
             three.data_dir(node).join(format!("groups/{}/0000000000000001.segment", placed[0]["group"]));

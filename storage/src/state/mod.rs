@@ -101,7 +101,7 @@ pub enum StateError {
     /// old identity.
     #[error(
         "{}: damaged at byte {at}, in a record that was synced: {reason}. It may hold a vote, \
-         so this node must not vote without it: start it while all other brokers are up and a majority, and it is readmitted; or \
+         so this node must not vote without it: start it while the other brokers are a majority, and it is readmitted; or \
          put the file back as it was. If neither can be done, \
          run `raftline cluster replace NODE`, and only if that agrees empty the data directory",
         file.display()
@@ -115,7 +115,7 @@ pub enum StateError {
     /// The file is not as long as it was: the votes at its end are gone.
     #[error(
         "{}: the file was shortened, to {bytes} bytes: votes at its end are gone, and this node must not \
-         vote without them: start it while all other brokers are up and a majority, and it is readmitted; or \
+         vote without them: start it while the other brokers are a majority, and it is readmitted; or \
          put the file back as it was. If neither can be done, \
          run `raftline cluster replace NODE`, and only if that agrees empty the data directory",
         file.display()

@@ -209,7 +209,7 @@ fn leaderless(sight: &Sight) -> Vec<String> {
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (named(&places), output::nodes(&replicas));
         format!(
-            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas open. If those are lost for good, \
+            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas open. If those or their state files are lost, \
              see `raftline partition recover`"
         )
     };

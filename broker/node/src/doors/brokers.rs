@@ -102,7 +102,7 @@ impl Forwarding for ForwardingService {
             .await
             .ok_or_else(|| Status::unavailable("it lacks those metadata"))?;
         Ok(Response::new(ReadTermsReply {
-            coordinators: told.coordinators.iter().map(|node| node.0).collect(),
+            partners: told.partners.into_iter().map(|(group, node)| (group.0, node.0)).collect(),
             terms: told.terms.into_iter().map(|(group, term)| (group.0, term.0)).collect(),
         }))
     }

@@ -1,10 +1,11 @@
 //! The state file that takes the place of a damaged one (docs/decisions/0024).
 
-use raftline_proto::ids::{GroupId, HardState, NodeId, Position, Term};
+use raftline_proto::ids::{GroupId, HardState, Membership, NodeId, Position, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::MetadataImage;
+use raftline_shard::types::ReplicaDescription;
 use raftline_storage::{Disk, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// What the other brokers have told of their open replicas, since the node stopped.
@@ -12,58 +13,67 @@ use std::path::Path;
 pub struct Survey {
     /// By group, and by who told it.
     terms: BTreeMap<GroupId, BTreeMap<NodeId, Term>>,
-    /// Who votes in the coordinator group, by the log of any of them.
-    coordinators: BTreeSet<NodeId>,
+    /// Where one of them and one other are the only voters: that other one.
+    partners: BTreeMap<(GroupId, NodeId), NodeId>,
 }
 
 /// One broker's part of a [`Survey`].
 #[derive(Debug, Default)]
 pub struct ReplicaTerms {
     pub terms: Vec<(GroupId, Term)>,
-    /// The old and the new voters of the coordinator group.
-    pub coordinators: Vec<NodeId>,
+    /// Of the groups in which this broker and one other are the only voters: that other one.
+    pub partners: Vec<(GroupId, NodeId)>,
+}
+
+impl ReplicaTerms {
+    /// Takes in an open replica of broker `own`.
+    pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
+        self.terms.push((group, replica.term));
+        let Membership { voters, outgoing, .. } = &replica.membership;
+        if voters.len() == 2 && outgoing.is_empty() && voters.contains(&own) {
+            self.partners.extend(voters.iter().filter(|node| **node != own).map(|node| (group, *node)));
+        }
+    }
 }
 
 impl Survey {
     /// Takes in a broker's answer.
     pub fn add(&mut self, from: NodeId, told: ReplicaTerms) {
-        self.coordinators.extend(told.coordinators);
+        self.partners.extend(told.partners.into_iter().map(|(group, partner)| ((group, from), partner)));
         for (group, term) in told.terms {
             self.terms.entry(group).or_default().insert(from, term);
         }
     }
 
-    /// A broker without whose term in that group `own` cannot be readmitted. The coordinator's leader must be among those that have told.
+    /// A broker without whose term in that group `own` cannot be readmitted.
+    /// The coordinator group needs its leader's term alone, since a majority has confirmed that.
     #[must_use]
     pub fn awaited(&self, image: &MetadataImage, own: NodeId) -> Option<(NodeId, GroupId)> {
-        let coordinators = self.coordinators.iter().filter(|_| self.coordinators.contains(&own));
-        if let Some(node) = self.silent(GroupId::COORDINATOR, coordinators, own).next() {
-            return Some((node, GroupId::COORDINATOR));
-        }
         partitions(image).filter(|it| it.replicas.contains(&own)).find_map(|it| {
-            // Of three or four, nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And
-            // one that was elected before, in a term that nobody has told, is the silent one itself.
-            let spares_one =
-                matches!(it.replicas.len(), 3 | 4) && !it.is_moving() && it.witnesses().is_empty();
-            Some((self.silent(it.group, &it.replicas, own).nth(spares_one.into())?, it.group))
+            let spared = match it.replicas.len() {
+                _ if it.is_moving() || !it.witnesses().is_empty() => 0,
+                ..=2 => 0,
+                // Nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And one that
+                // was elected before, in a term that nobody has told, is the silent one itself.
+                3 | 4 => 1,
+                // A majority has told of every term that had a leader.
+                voters => voters - 1 - (voters / 2 + 1),
+            };
+            Some((self.silent(it, own).nth(spared)?, it.group))
         })
     }
 
     /// Whether all other replicas of the partition have told their terms.
     #[must_use]
     pub fn covers(&self, partition: &PartitionRecord, own: NodeId) -> bool {
-        self.silent(partition.group, &partition.replicas, own).next().is_none()
+        self.silent(partition, own).next().is_none()
     }
 
-    fn silent<'n>(
-        &self,
-        group: GroupId,
-        nodes: impl IntoIterator<Item = &'n NodeId>,
-        own: NodeId,
-    ) -> impl Iterator<Item = NodeId> {
-        let told = self.terms.get(&group);
-        nodes
-            .into_iter()
+    fn silent(&self, partition: &PartitionRecord, own: NodeId) -> impl Iterator<Item = NodeId> {
+        let told = self.terms.get(&partition.group);
+        partition
+            .replicas
+            .iter()
             .copied()
             .filter(move |node| *node != own && !told.is_some_and(|told| told.contains_key(node)))
     }
@@ -122,10 +132,18 @@ impl Readmission<'_> {
             return None;
         }
         // Nobody is elected without one of two. But the other one holds all that is committed, and votes for no shorter log.
-        let joining = partition.quorums().all(|voters| voters.len() > 2 || !voters.contains(&own));
-        // A silent replica may lead still, and count on what this one has acknowledged.
-        let counts_at_once = !joining || is_held && !self.survey.covers(partition, own);
-        let floor = if counts_at_once { cautious_floor(disk, &dir, group) } else { Position::ZERO };
+        let is_one_of_two = partition.quorums().any(|voters| voters.len() <= 2 && voters.contains(&own))
+            // Beside a witness a copy becomes a learner, of which the metadata say nothing.
+            || is_held && !partition.witnesses().is_empty()
+                && partition.replicas.iter().any(|other| self.survey.partners.get(&(group, *other)) == Some(&own));
+        let joining = !is_one_of_two;
+        let floor = match joining {
+            true => Position::ZERO,
+            // An only copy that is gone stays closed: it would give out its offsets again.
+            false => {
+                cautious_floor(disk, &dir, group).unwrap_or(Position((partition.replicas == [own]).into()))
+            }
+        };
         let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();
         Some(GroupState {
             hard_state: HardState { term, voted_for: None, joining },
@@ -140,12 +158,13 @@ fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
 }
 
 /// The floor of a log that counts at once, should its own be lost too. Damage cannot be told from a torn tail then, so nothing is cut.
-fn cautious_floor(disk: &impl Disk, dir: &Path, group: GroupId) -> Position {
-    let Ok(log) = Log::inspect(disk.clone(), dir, group, Position::ZERO) else { return Position::ZERO };
+/// `None` without a log that holds something.
+fn cautious_floor(disk: &impl Disk, dir: &Path, group: GroupId) -> Option<Position> {
+    let log = Log::inspect(disk.clone(), dir, group, Position::ZERO).ok()?;
     let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
     let goes_on = log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }));
     // A sound log gets none: its end may be in the page cache alone, and opening syncs only what is above the floor.
-    if goes_on { log.durable_position() + 1 } else { Position::ZERO }
+    if goes_on { Some(log.durable_position() + 1) } else { last_used.map(|_| Position::ZERO) }
 }
 
 #[cfg(test)]
@@ -155,7 +174,7 @@ mod tests {
     use raftline_shard::image::TopicImage;
 
     /// Whom node 1 waits for, with a partition on the first so many nodes.
-    fn awaited(replicas: u32, coordinators: [u32; 3], answering: &[u32]) -> Option<(u32, u64)> {
+    fn awaited(replicas: u32, answering: &[u32]) -> Option<u32> {
         let partition = PartitionRecord {
             group: GroupId(1),
             replicas: (1..=replicas).map(NodeId).collect(),
@@ -171,18 +190,18 @@ mod tests {
         image.topics.insert(topic.into());
         for node in answering {
             let terms = vec![(GroupId(0), Term(1)), (GroupId(1), Term(1))];
-            survey.add(NodeId(*node), ReplicaTerms { terms, coordinators: coordinators.map(NodeId).into() });
+            survey.add(NodeId(*node), ReplicaTerms { terms, partners: Vec::new() });
         }
-        survey.awaited(&image, NodeId(1)).map(|(node, group)| (node.0, group.0))
+        survey.awaited(&image, NodeId(1)).map(|(node, _)| node.0)
     }
 
     #[test]
     fn a_silent_broker_is_waited_for_only_where_a_forgotten_vote_could_elect_it_unseen() {
-        assert_eq!(awaited(3, [1, 2, 3], &[2, 3]), None, "nothing is shared with 4 and 5");
-        assert_eq!(awaited(3, [3, 4, 5], &[2, 4, 5]), None, "one of three");
-        assert_eq!(awaited(3, [3, 4, 5], &[4, 5]), Some((3, 1)), "two of three");
-        assert_eq!(awaited(2, [3, 4, 5], &[3, 4, 5]), Some((2, 1)), "one of two");
-        assert_eq!(awaited(5, [3, 4, 5], &[3, 4, 5]), Some((2, 1)), "one of five");
-        assert_eq!(awaited(3, [1, 2, 5], &[2, 3, 4]), Some((5, 0)));
+        assert_eq!(awaited(3, &[2, 3]), None, "nothing is shared with 4 and 5");
+        assert_eq!(awaited(3, &[2, 4, 5]), None, "one of three");
+        assert_eq!(awaited(3, &[4, 5]), Some(3), "two of three");
+        assert_eq!(awaited(2, &[3, 4, 5]), Some(2), "one of two");
+        assert_eq!(awaited(5, &[3, 4, 5]), None, "one of five");
+        assert_eq!(awaited(5, &[4, 5]), Some(3), "two of five");
     }
 }

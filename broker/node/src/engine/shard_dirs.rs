@@ -34,7 +34,7 @@ pub enum ShardDirsError {
     /// The floors of one shard's groups are gone.
     #[error(
         "{file} is {what}: it says what this node's logs held when it ran last, so that nothing of them can be missed without \
-         it. The directory has lost a part: put it back as it was"
+         it. The directory has lost a part: put it back as it was, or run `raftline cluster replace NODE`"
     )]
     Floors {
         file: PathBuf,

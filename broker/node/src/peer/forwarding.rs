@@ -193,7 +193,11 @@ impl OtherBroker {
         let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
         Ok(ReplicaTerms {
             terms: reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect(),
-            coordinators: reply.coordinators.into_iter().map(NodeId).collect(),
+            partners: reply
+                .partners
+                .into_iter()
+                .map(|(group, node)| (GroupId(group), NodeId(node)))
+                .collect(),
         })
     }
 

@@ -53,13 +53,14 @@ impl Broker {
             .filter(|partition| partition.replicas.contains(&own));
         let groups: Vec<GroupId> = here.map(|partition| partition.group).collect();
         let ReplicaReport::Open(metadata) = self.replica(GroupId::COORDINATOR).await else { return None };
-        let mut terms = vec![(GroupId::COORDINATOR, metadata.term)];
+        let mut told = ReplicaTerms::default();
+        told.add(own, GroupId::COORDINATOR, &metadata);
         for group in groups {
             if let ReplicaReport::Open(found) = self.replica(group).await {
-                terms.push((group, found.term));
+                told.add(own, group, &found);
             }
         }
-        Some(ReplicaTerms { terms, coordinators: metadata.membership.electors().collect() })
+        Some(told)
     }
 
     /// How far partitions are committed, as far as their replicas here know; without those that have none here, or none that is open.

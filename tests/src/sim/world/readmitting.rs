@@ -113,11 +113,7 @@ impl World {
         for group in [GroupId::COORDINATOR].into_iter().chain(here.map(|partition| partition.group)) {
             let shard = &node.process.as_ref()?.shards[self.shard_of(group)].shard;
             self.views.get(&(node.id, group)).filter(|_| shard.image().applied >= image.applied)?;
-            let described = shard.describe(group)?;
-            told.terms.push((group, described.term));
-            if group == GroupId::COORDINATOR {
-                told.coordinators = described.membership.electors().collect();
-            }
+            told.add(node.id, group, &shard.describe(group)?);
         }
         Some(told)
     }
