@@ -193,8 +193,11 @@ pub const SCRUB_STEP_FILES: usize = 16;
 /// See [`SCRUB_STEP_BYTES`].
 pub const SCRUB_INTERVAL: Duration = Duration::from_millis(100);
 
-/// How long the scrub rests between two passes over all logs.
-pub const SCRUB_REST: Duration = Duration::from_secs(600);
+/// How long the scrub rests between two passes over all logs: four times as long as the pass took, at least so long,
+pub const SCRUB_REST_MIN: Duration = Duration::from_secs(40);
+
+/// and at most so long.
+pub const SCRUB_REST_MAX: Duration = Duration::from_secs(600);
 
 /// KiB of records copied for replies that are not encoded yet, all fetches of the process together.
 pub const FETCH_KIBIBYTES_MAX: usize = 128 << 10;

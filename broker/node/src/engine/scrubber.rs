@@ -1,6 +1,7 @@
 //! The thread that looks at what nobody reads, at a bounded rate.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{Builder, JoinHandle};
@@ -33,10 +34,12 @@ impl Scrubber {
         let thread = builder.spawn(move || {
             let _guard = AbortOnPanic;
             let (mut wait, mut step_bytes) = (limits::SCRUB_INTERVAL, limits::SCRUB_FIRST_STEP_BYTES);
+            let mut pass = Duration::ZERO;
             while stopped.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-                wait = some(&mut scrub, step_bytes, &tell);
-                if wait == limits::SCRUB_REST {
-                    step_bytes = limits::SCRUB_STEP_BYTES;
+                wait = limits::SCRUB_INTERVAL;
+                pass += wait;
+                if some(&mut scrub, step_bytes, &tell).is_break() {
+                    (wait, step_bytes) = (rest_after(std::mem::take(&mut pass)), limits::SCRUB_STEP_BYTES);
                 }
             }
         })?;
@@ -50,25 +53,30 @@ impl Scrubber {
     }
 }
 
-/// Looks at as much as an interval may take; says how long to wait then.
-fn some<D: Disk>(scrub: &mut Scrub<D>, mut bytes_left: u64, tell: &impl Fn(Suspect)) -> Duration {
+/// Looks at as much as an interval may take; breaks at the end of a pass.
+fn some<D: Disk>(scrub: &mut Scrub<D>, mut bytes_left: u64, tell: &impl Fn(Suspect)) -> ControlFlow<()> {
     for _ in 0..limits::SCRUB_STEP_FILES {
         match scrub.step(bytes_left) {
-            Ok(seen) if seen.is_end => return limits::SCRUB_REST,
+            Ok(seen) if seen.is_end => return ControlFlow::Break(()),
             Ok(seen) => {
                 seen.suspect.into_iter().for_each(tell);
                 bytes_left = bytes_left.saturating_sub(seen.bytes);
             }
             Err(error) => {
                 tracing::debug!(%error, "the scrub waits: a directory cannot be listed");
-                return limits::SCRUB_REST;
+                return ControlFlow::Break(());
             }
         }
         if bytes_left == 0 {
             break;
         }
     }
-    limits::SCRUB_INTERVAL
+    ControlFlow::Continue(())
+}
+
+/// Where little is stored, damage is found within a minute.
+fn rest_after(pass: Duration) -> Duration {
+    (pass * 4).clamp(limits::SCRUB_REST_MIN, limits::SCRUB_REST_MAX)
 }
 
 #[cfg(test)]
