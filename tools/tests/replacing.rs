@@ -2,10 +2,8 @@
 
 mod common;
 
-use common::three::{PATIENCE, Three};
-use raftline_broker::free_addresses::free_addresses;
+use common::three::{Three, until_said};
 use std::io::{BufRead, BufReader};
-use tokio::time::Instant;
 
 #[test]
 fn a_lost_data_directory_is_replaced_by_one_command() {
@@ -85,18 +83,6 @@ fn until_all_hold(three: &Three, records: u64) {
             .is_some_and(|all| all.iter().all(holds))
             .to_string()
     });
-}
-
-/// Asks until the answer has these words.
-fn until_said(words: &str, ask: impl Fn() -> String) -> String {
-    let until = Instant::now() + PATIENCE;
-    loop {
-        let said = ask();
-        if said.contains(words) {
-            return said;
-        }
-        assert!(Instant::now() < until, "not `{words}`, but: {said}");
-    }
 }
 
 #[test]
@@ -200,19 +186,14 @@ fn a_broker_with_damaged_votes_or_metadata_comes_back_by_itself() {
 #[test]
 fn a_broker_without_its_votes_comes_back_while_another_is_down() {
     let mut three = Three::start(2);
-    let (dir, address) =
-        (three.data_dir(4).display().to_string(), free_addresses(1).expect("a port").remove(0));
-    let place = ["--node-id", "4", "--data-dir", &dir, "--grpc", &address];
-    let join = ["broker", "--log-level", "error", "--cluster", "health", "--join", &three.addresses[0]];
-    three.brokers.push(Some(three.spawn(&[&join[..], &place].concat())));
+    three.join(4, 1);
     until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,2,4"]));
     three.write("t", "1\n2\n");
     [4, 1].into_iter().for_each(|node| three.kill(node));
     std::fs::remove_dir_all(three.data_dir(1).join("shard-0")).expect("removed");
     three.start_one(1, &[]);
     until_said("readmitted: each", || three.log(1));
-    let join = ["broker", "--log-level", "error", "--cluster", "health", "--join", &three.addresses[1]];
-    three.brokers[3] = Some(three.spawn(&[&join[..], &place].concat()));
+    three.join(4, 2);
     three.until_healthy();
     assert_eq!(three.numbers(), [1, 2]);
 }

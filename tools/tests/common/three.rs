@@ -11,7 +11,19 @@ use std::time::Duration;
 /// Nothing here takes long; a test that waits for this has failed.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Three broker processes. Dropping them kills them.
+/// Asks until the answer has these words.
+pub fn until_said(words: &str, ask: impl Fn() -> String) -> String {
+    let began = monotonic();
+    loop {
+        let said = ask();
+        if said.contains(words) {
+            return said;
+        }
+        assert!(began.elapsed() < PATIENCE, "not `{words}`, but: {said}");
+    }
+}
+
+/// Three broker processes, and those that join them. Dropping them kills them.
 pub struct Three {
     folder: tempfile::TempDir,
     pub addresses: Vec<String>,
@@ -34,16 +46,33 @@ impl Three {
         three
     }
 
+    /// Starts one of the three that the cluster begins with.
     pub fn start_one(&mut self, node: usize, more: &[&str]) {
+        let peers =
+            self.addresses.iter().zip(1..=3).map(|(address, peer)| format!("--peer={peer}={address}"));
+        let peers: Vec<String> = peers.collect();
+        self.start_with(node, &peers, more);
+    }
+
+    /// Starts the next broker, or one of before, which joins by the broker `by`.
+    pub fn join(&mut self, node: usize, by: usize) {
+        if node > self.brokers.len() {
+            self.addresses.extend(free_addresses(1).expect("a free port"));
+            self.brokers.push(None);
+        }
+        let place =
+            [format!("--grpc={}", self.addresses[node - 1]), format!("--join={}", self.addresses[by - 1])];
+        self.start_with(node, &place, &[]);
+    }
+
+    fn start_with(&mut self, node: usize, place: &[String], more: &[&str]) {
         let log =
             std::fs::File::options().create(true).append(true).open(self.log_file(node)).expect("a log");
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));
         command.args(["broker", "--node-id", &node.to_string(), "--cluster", "health"]);
         command.arg("--data-dir").arg(self.data_dir(node));
-        for (address, peer) in self.addresses.iter().zip(1..) {
-            command.arg("--peer").arg(format!("{peer}={address}"));
-        }
-        let child = command.args(more).stdin(Stdio::null()).stderr(log).spawn().expect("the binary runs");
+        let child =
+            command.args(place).args(more).stdin(Stdio::null()).stderr(log).spawn().expect("the binary runs");
         self.brokers[node - 1] = Some(child);
     }
 
