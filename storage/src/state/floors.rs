@@ -1,4 +1,4 @@
-//! The floors as they are this moment, written and never synced.
+//! The floors as they are this moment: written after each sync, and synced only where one has to be forgotten.
 //!
 //! The journal notes a floor about once a second. What was acknowledged since would look like a torn tail if it went bad,
 //! and be cut. So each sync that is confirmed leaves its floors here, before anything is acknowledged for it: one write
@@ -154,14 +154,24 @@ impl<D: Disk> Floors<D> {
             Ok(()) | Err(_) => {}
         }
         let file = self.disk.create(&aside)?;
-        self.birth = file.birth()?;
-        self.note_journal(journal);
-        file.write_at(&[IoSlice::new(&self.encode(0, self.slots.len()))], 0)?;
+        let birth = file.birth()?;
+        let first = FloorSlot::Journal(journal, birth);
+        file.write_at(&[IoSlice::new(&first.encode()), IoSlice::new(&self.encode(1, self.slots.len()))], 0)?;
         file.sync_data()?;
         self.disk.rename(&aside, &path(&self.dir))?;
         self.disk.sync_dir(&self.dir)?;
+        (self.birth, self.slots[0]) = (birth, Some(first));
         self.stale.clear();
         Ok(file)
+    }
+
+    /// Has the file that is there forget the groups that are gone, durably. That takes neither room nor a descriptor.
+    fn erase(&self, file: &D::File) -> io::Result<()> {
+        let places = (0..file.len()?).step_by(SLOT_BYTES).zip(&self.slots);
+        for (at, _) in places.filter(|(_, slot)| slot.is_none()) {
+            file.write_at(&[IoSlice::new(&[0; SLOT_BYTES])], at)?;
+        }
+        file.sync_data()
     }
 
     /// Takes note of a group's floor.
@@ -200,12 +210,16 @@ impl<D: Disk> Floors<D> {
         }
     }
 
-    /// Writes what has changed, in one call. The file is a new one, and durable, if a group begins anew.
+    /// Writes what has changed, in one call. If a group begins anew, its old floor is durably gone.
     pub(super) fn write(&mut self, journal: Synced) -> io::Result<()> {
-        if self.is_outdated && self.file.is_some() {
-            self.file = Some(self.rewrite(journal)?);
-            (self.changed, self.is_outdated) = (None, false);
-            return Ok(());
+        if self.is_outdated {
+            match (self.rewrite(journal), &self.file) {
+                (Ok(file), _) => (self.file, self.changed) = (Some(file), None),
+                // The new replica's vote is written all the same, and ends the journal's word that the group is gone.
+                (Err(_), Some(file)) => self.erase(file)?,
+                (Err(error), None) => return Err(error),
+            }
+            self.is_outdated = false;
         }
         self.note_journal(journal);
         if let Some((first, last)) = self.changed

@@ -318,6 +318,31 @@ fn the_floor_of_a_removed_group_is_not_that_of_its_next_one() {
 }
 
 #[test]
+fn an_old_floor_goes_though_no_file_can_be_made() {
+    let shortages: [fn(&SimDisk); 2] =
+        [|disk| disk.set_descriptors_max(Some(0)), |disk| disk.set_capacity(Some(disk.used_bytes()))];
+    for shortage in shortages {
+        let (disk, group) = (disk(), GroupId(1));
+        let mut state = open(&disk);
+        state.note_floor(group, Position(500));
+        flush(&mut state, Lazy::Flush);
+        let mut state = open(&disk);
+        state.remove(group, Index(7));
+        flush(&mut state, Lazy::Hold);
+        shortage(&disk);
+        state.begin_anew(Index(8));
+        // The broker goes on whatever this says.
+        drop(state.write_floors());
+        state.set_hard_state(group, vote(2, 1));
+        flush(&mut state, Lazy::Hold);
+        let after = disk.durable();
+        after.set_capacity(None);
+        assert_eq!(StateFile::floors_file(&disk.kill(), &dir()).unwrap(), FloorsFile::Own);
+        assert_eq!(open(&after).get(group).floor, Position::ZERO);
+    }
+}
+
+#[test]
 fn a_full_disk_keeps_everything_due() {
     let disk = disk();
     let mut state = open(&disk);
