@@ -169,6 +169,12 @@ fn look<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u64, Ende
 }
 
 impl<D: Disk> Log<D> {
+    /// Whether the log has written something at that byte of that file. Opens nothing.
+    #[must_use]
+    pub fn has_written(&self, sequence: u64, at: u64) -> bool {
+        self.segments.iter().any(|segment| segment.header.sequence == sequence && at < segment.end)
+    }
+
     /// Whether the log misses something at a place that a scrub suspects.
     ///
     /// # Errors

@@ -145,7 +145,9 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let Suspect { group, sequence, at } = suspect;
-        if let Some(open) = self.touch(group)
+        // Most often the file's entries end there. That is no use of the log, and keeps none from its rest.
+        if self.groups.get(&group).is_some_and(|open| open.log.has_written(sequence, at))
+            && let Some(open) = self.touch(group)
             && let Err(error) = open.log.examine(sequence, at)
         {
             self.read_failed(group, &error, outside, answers);

@@ -31,6 +31,17 @@ fn three_at_rest() -> (Machine, [GroupId; 3]) {
 }
 
 #[test]
+fn a_scrub_that_finds_nothing_wakes_no_log() {
+    let (mut machine, groups) = three_at_rest();
+    for group in groups {
+        let end = raftline_storage::Suspect { group, sequence: 1, at: u64::MAX };
+        machine.executor.examine(end, &mut machine.world, &mut Vec::new());
+    }
+    machine.turn();
+    assert_eq!(machine.executor.deadline(), None);
+}
+
+#[test]
 fn reads_are_refused_and_close_nothing() {
     let mut machine = Machine::new();
     machine.open(GROUP);
