@@ -85,12 +85,12 @@ impl Peers {
     #[must_use]
     pub fn new(identity: Arc<Identity>, boot: BootId, addresses: &BTreeMap<NodeId, String>) -> Self {
         let known = KnownPeers::new(identity.node(), addresses);
-        for node in addresses.keys().filter(|node| identity.is_gone(**node)) {
-            known.remove(*node);
-        }
         for (node, address) in identity.addresses() {
             known.remove(node);
             known.add(node, &address);
+        }
+        for node in known.all().keys().filter(|node| identity.is_gone(**node)) {
+            known.remove(*node);
         }
         let local = Local { identity, boot, members: Arc::clone(&known) };
         let shared = SharedPeers {
@@ -226,7 +226,8 @@ impl SharedPeers {
             };
             let is_older = followed.as_ref().is_some_and(|known| image.applied < known.applied);
             if !is_older && followed.as_ref().is_none_or(is_news) && self.follow_disks(&image).await {
-                for broker in image.brokers.values() {
+                // A start may know older metadata than the last process did.
+                for broker in image.brokers.values().filter(|it| !self.local.identity.is_gone(it.node)) {
                     if self.known.add(broker.node, &broker.grpc_address) {
                         tracing::info!(peer = %broker.node, address = broker.grpc_address, "another broker of the cluster");
                         pulse.tell(PulseEvent::Joined { peer: broker.node });

@@ -225,7 +225,7 @@ struct Own<'a> {
     identity: &'a Arc<Identity>,
     boot: BootId,
     clock: Clock,
-    /// Whether the cluster began without this broker, or with another disk of it.
+    /// Whether the cluster began without this broker, or with another disk of it, and may not know this one yet.
     joins: bool,
 }
 
@@ -257,8 +257,10 @@ async fn run(
         kafka: told.kafka.iter().cloned().collect(),
         rack: config.rack.clone(),
     };
-    if own.joins && !engine.view().image().brokers.contains_key(&config.node) {
+    if own.joins {
         tokio::select! {
+            biased;
+            () = joining::until_known(config.node, engine.view()) => {}
             registered = joining::register(config, own.identity, peers, &addresses, engine.view()) => registered?,
             () = asked.in_order.cancelled() => return Ok(()),
         }
@@ -280,6 +282,7 @@ async fn run(
         () = asked.in_order.cancelled() => Ok(()),
         message = peers.unwanted() => Err(ServeError::Unwanted(message)),
         message = registration::register(cluster, &addresses) => Err(ServeError::Unwanted(message)),
+        Err(error) = joining::tell_address(own.identity, peers, &addresses, engine.view()), if !config.join.is_empty() => Err(error),
         error = learn_cluster(own.identity, engine.view()) => Err(error.into()),
         error = serving.failed() => Err(error),
     };
@@ -366,7 +369,7 @@ fn services(
     Services { broker, grpc_places, kafka_places, http_places }
 }
 
-/// Waits until this node's own copy of the metadata is open; the partitions follow from it.
+/// Waits until this node's own copy of the metadata is open. Its image is published a moment later, if it is new enough to count.
 async fn recovered(view: &NodeView, peers: &Peers) -> Result<(), ServeError> {
     let mut changes = view.changes();
     loop {

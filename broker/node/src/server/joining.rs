@@ -8,6 +8,7 @@ use crate::identity::Identity;
 use crate::peer::Peers;
 use crate::peer::forwarding::{Members, OtherBroker};
 use crate::services::registration::Addresses;
+use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::BrokerRecord;
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
@@ -20,7 +21,7 @@ use tokio::task::JoinSet;
 use tonic::{Code, Status};
 
 /// Learns which brokers the cluster began with: from the data directory, if it is part of the cluster, else as configured, or from any
-/// broker that is. Says whether this one joins them.
+/// broker that is. Says whether this one has yet to be registered before it speaks to them.
 ///
 /// # Errors
 /// This one does not belong there.
@@ -44,7 +45,8 @@ pub(super) async fn learn_members(
             identity.configure_members(config.peers.keys().copied().collect())?;
             Ok(false)
         }
-        None => Ok(true),
+        // It is part of the cluster, which may need its vote to decide anything: it waits for nobody, if it knows where the others are.
+        None => Ok(peers.states().is_empty()),
     }
 }
 
@@ -86,6 +88,45 @@ pub(super) async fn register(
         // The directory is part of the cluster, but has lost where the others are.
         ask(config, identity, peers).await?;
     }
+    loop {
+        let leader = announce(identity, peers, addresses).await?;
+        match read_metadata(leader, view).await {
+            Ok(()) => return Ok(()),
+            Err(error) => tracing::debug!(%error, "what there is was not told"),
+        }
+        tokio::time::sleep(AGAIN).await;
+    }
+}
+
+/// Waits until the metadata here name this broker.
+pub(super) async fn until_known(node: NodeId, view: &NodeView) {
+    let mut changes = view.changes();
+    while !view.image().brokers.contains_key(&node) && changes.changed().await.is_ok() {}
+}
+
+/// Tells the cluster where this broker is, if its metadata have it elsewhere: nobody dials it then, so it does not hear who leads.
+///
+/// # Errors
+/// The cluster does not want it.
+pub(super) async fn tell_address(
+    identity: &Identity,
+    peers: &Peers,
+    addresses: &Addresses,
+    view: &NodeView,
+) -> Result<(), ServeError> {
+    let is_here = |known: &BrokerRecord| known.grpc_address == addresses.grpc;
+    if !view.image().brokers.get(&identity.node()).is_some_and(is_here) {
+        announce(identity, peers, addresses).await?;
+    }
+    Ok(())
+}
+
+/// Asks one broker after the other to register this one, until one has: the coordinator's leader.
+async fn announce(
+    identity: &Identity,
+    peers: &Peers,
+    addresses: &Addresses,
+) -> Result<OtherBroker, ServeError> {
     let record = addresses.record(identity);
     let mut leader = None;
     loop {
@@ -95,10 +136,7 @@ pub(super) async fn register(
         for (address, _) in first.into_iter().chain(known.values()) {
             let Ok(broker) = OtherBroker::connect(address, identity.cluster_name()).await else { continue };
             match broker.clone().coordinate(CoordinatorCommand::RegisterBroker(record.clone())).await {
-                Ok(Ok(_)) => match read_metadata(broker, view).await {
-                    Ok(()) => return Ok(()),
-                    Err(error) => tracing::debug!(address, %error, "what there is was not told"),
-                },
+                Ok(Ok(_)) => return Ok(broker),
                 Ok(Err(refused)) if refused.may_pass() => {
                     leader = refused.leader;
                     if leader.is_some_and(|leader| !known.contains_key(&leader))

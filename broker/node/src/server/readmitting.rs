@@ -15,7 +15,7 @@ use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::RECOVERY_LEVEL;
 use raftline_shard::types::CoordinatorCommand;
-use raftline_storage::{FloorsFile, RealDisk, StateError, StateFile};
+use raftline_storage::{Disk, FloorsFile, RealDisk, StateError, StateFile};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -59,7 +59,8 @@ fn lost_file(disk: &RealDisk, data_dir: &Path, shard: u32) -> Option<PathBuf> {
         (Ok(Some(_)), Ok(FloorsFile::Damaged | FloorsFile::Missing)) => "floors",
         _ => return None,
     };
-    data_dir.join("groups/0").exists().then(|| dir.join(name))
+    let groups = disk.list(&data_dir.join("groups")).unwrap_or_default();
+    groups.iter().any(|name| name.parse::<u64>().is_ok()).then(|| dir.join(name))
 }
 
 /// Waits for as long as the others are a majority.

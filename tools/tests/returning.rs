@@ -1,0 +1,70 @@
+//! Brokers that come back otherwise than they went: all at once, elsewhere, or without a part of their data directory.
+
+mod common;
+
+use common::three::{Three, until_said};
+use raftline_broker::free_addresses::free_addresses;
+
+/// Nodes 4, 5 and 6 have joined, and the three that the cluster began with are removed.
+fn without_founders() -> Three {
+    let mut cluster = Three::start(1);
+    cluster.write("t", "1\n");
+    for node in 4..=6 {
+        cluster.join(node, 1);
+        until_said(&format!("node {node} gets"), || {
+            cluster.text(&["cluster", "uncordon", &node.to_string()])
+        });
+    }
+    cluster.until_healthy();
+    for node in 1..=3 {
+        cluster.run(&["cluster", "cordon", &node.to_string()]);
+    }
+    for node in 1..=3 {
+        until_said("no part of the cluster", || cluster.text(&["cluster", "remove", &node.to_string()]));
+    }
+    cluster
+}
+
+#[test]
+fn brokers_that_have_joined_start_again_by_themselves() {
+    let mut cluster = without_founders();
+    for _ in 0..5 {
+        (4..=6).for_each(|node| cluster.kill(node));
+        (4..=6).for_each(|node| cluster.join(node, 1));
+        cluster.until_healthy();
+    }
+    assert_eq!(cluster.numbers(), [1]);
+}
+
+#[test]
+fn a_broker_that_has_joined_comes_back_at_another_address() {
+    let mut cluster = Three::start(1);
+    cluster.write("t", "1\n");
+    cluster.join(4, 1);
+    until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "4,1,2"]));
+    cluster.kill(4);
+    cluster.addresses[3] = free_addresses(1).expect("a free port").remove(0);
+    cluster.join(4, 1);
+    until_said(&cluster.addresses[3], || {
+        cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
+    });
+    cluster.until_healthy();
+    cluster.kill(1);
+    cluster.write("t", "2\n");
+    assert_eq!(cluster.numbers(), [1, 2]);
+}
+
+#[test]
+fn a_broker_without_its_votes_and_its_metadata_comes_back_by_itself() {
+    let mut cluster = Three::start(2);
+    cluster.write("t", "1\n2\n");
+    cluster.kill(3);
+    for part in ["shard-0", "groups/0"] {
+        std::fs::remove_dir_all(cluster.data_dir(3).join(part)).expect("removed");
+    }
+    cluster.start_one(3, &[]);
+    cluster.until_healthy();
+    cluster.kill(1);
+    cluster.write("t", "3\n");
+    assert_eq!(cluster.numbers(), [1, 2, 3]);
+}
