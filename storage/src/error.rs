@@ -51,7 +51,8 @@ pub enum OpenError {
         known: u16,
     },
     /// The directory belongs to another group: it was moved or copied.
-    #[error("{}: this segment belongs to group {found}, not to group {expected}: the directory was moved or mixed up", file.display())]
+    #[error("{}: this segment belongs to group {found}, not to group {expected}: the directory was moved or mixed up. Stop the broker and put the right one back; \
+             or move this one away, and the replica is copied anew from the others", file.display())]
     WrongGroup {
         file: PathBuf,
         /// The group that was asked for.

@@ -10,7 +10,7 @@
 //! [`compact`] makes a log smaller the same way: a job to run, and its result to adopt.
 //!
 //! In reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`, `recover`, [`log`],
-//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, [`repair`], [`ship`], `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`state`], [`error`]. The
+//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`state`], [`error`]. The
 //! byte layouts are in `FORMAT.md`.
 mod allocate;
 mod bytes_in_memory;
@@ -38,6 +38,7 @@ pub mod segment;
 pub mod ship;
 pub mod sim;
 pub mod state;
+mod strays;
 pub mod sync;
 mod trim;
 mod truncate;
@@ -60,5 +61,6 @@ pub use recover::{Recovery, SegmentFacts};
 pub use scrub::{Scrub, Scrubbed, Suspect};
 pub use sim::SimDisk;
 pub use state::{FloorsFile, GroupState, Lazy, Replacement, StateError, StateFile, StateTicket};
+pub use strays::put_strays_aside;
 pub use sync::{SyncPart, SyncPoint, SyncSet, SyncTicket};
 pub use trim::{LetGo, Outlived};

@@ -68,3 +68,19 @@ fn a_broker_without_its_votes_and_its_metadata_comes_back_by_itself() {
     cluster.write("t", "3\n");
     assert_eq!(cluster.numbers(), [1, 2, 3]);
 }
+
+#[test]
+fn a_segment_of_another_group_is_put_aside() {
+    let mut cluster = Three::start(2);
+    cluster.write("t", "1\n2\n");
+    cluster.kill(3);
+    let groups = cluster.data_dir(3).join("groups");
+    let stray = std::fs::read(groups.join("2/0000000000000001.segment")).expect("readable");
+    std::fs::write(groups.join("1/0000000000000007.segment"), &stray).expect("written");
+    cluster.start_one(3, &[]);
+    cluster.until_healthy();
+    assert_eq!(cluster.numbers(), [1, 2]);
+    assert_eq!(std::fs::read(groups.join("1.0000000000000007.segment.stray")).ok(), Some(stray));
+    cluster.kill(3);
+    assert_eq!(cluster.run(&["log", "verify", &cluster.data_dir(3).display().to_string()]).0, Some(0));
+}

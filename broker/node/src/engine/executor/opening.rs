@@ -1,5 +1,6 @@
 //! Opening groups, a bounded bit a turn.
 
+use raftline_storage::put_strays_aside;
 use std::io;
 use std::path::PathBuf;
 
@@ -299,6 +300,13 @@ impl<D: Disk> OpenJob<D> {
         let Self { disk, dir, group, options, floor, committed } = self;
         let open = || Log::open(disk.clone(), &dir, group, options, floor);
         let mut result = open();
+        if matches!(result, Err(OpenError::WrongGroup { .. }))
+            && let Ok(files) = put_strays_aside(&disk, &dir, group)
+            && !files.is_empty()
+        {
+            tracing::warn!(%group, ?files, "segments of other groups were among the log's: they are put aside");
+            result = open();
+        }
         for _ in 0..MENDED_MAX {
             let Err(error @ OpenError::Corrupt { .. }) = &result else { break };
             let Ok(Some(mended)) = mend(&disk, &dir, group, committed) else { break };
