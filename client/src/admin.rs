@@ -3,6 +3,8 @@
 
 mod groups;
 mod members;
+
+pub use members::MoveOptions;
 mod offsets;
 mod overview;
 mod schemas;

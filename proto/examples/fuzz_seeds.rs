@@ -90,6 +90,7 @@ fn bodies() -> Vec<EntryBody> {
         MetadataRecord::TopicConfigured { id, configs: [].into() },
         MetadataRecord::PartitionsAdded { id, partitions },
         MetadataRecord::PartitionPlaced { id, index: PartitionIndex(0), partition: moving },
+        MetadataRecord::LeadersPinned { id, partitions: vec![PartitionIndex(0)], is_pinned: true },
         MetadataRecord::TopicDeleted { id },
         MetadataRecord::ProducerIds { next: ProducerId(1000) },
         MetadataRecord::FeatureLevel { level: 2 },

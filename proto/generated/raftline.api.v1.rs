@@ -229,6 +229,9 @@ pub struct BrokerInfo {
     /// As PrioritizeBroker has set it.
     #[prost(uint32, optional, tag = "9")]
     pub leader_priority: ::core::option::Option<u32>,
+    /// It is to vote in the coordinator group, which decides about the metadata.
+    #[prost(bool, tag = "10")]
+    pub voter: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopicInfo {
@@ -280,6 +283,9 @@ pub struct PartitionInfo {
     /// Brokers whose replica keeps no records, now or whenever they have one again.
     #[prost(uint32, repeated, tag = "10")]
     pub witnesses: ::prost::alloc::vec::Vec<u32>,
+    /// An operator has chosen its preferred leader: the coordinator does not.
+    #[prost(bool, tag = "11")]
+    pub pinned: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitProducerRequest {}
@@ -375,6 +381,9 @@ pub struct MovePartitionRequest {
     /// One of the replicas, not the first, that is to vote without keeping records.
     #[prost(uint32, optional, tag = "4")]
     pub witness: ::core::option::Option<u32>,
+    /// Whether the first of the replicas stays the preferred leader, or the coordinator may put another one first to spread leaders.
+    #[prost(enumeration = "Pinning", tag = "5")]
+    pub pinning: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AdminReply {
@@ -1325,6 +1334,36 @@ impl Consistency {
             "CONSISTENCY_LINEARIZABLE" => Some(Self::Linearizable),
             "CONSISTENCY_LEASE" => Some(Self::Lease),
             "CONSISTENCY_LOCAL" => Some(Self::Local),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum Pinning {
+    Pinned = 0,
+    Unpinned = 1,
+    /// As it was before.
+    Unchanged = 2,
+}
+impl Pinning {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Pinned => "PINNING_PINNED",
+            Self::Unpinned => "PINNING_UNPINNED",
+            Self::Unchanged => "PINNING_UNCHANGED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PINNING_PINNED" => Some(Self::Pinned),
+            "PINNING_UNPINNED" => Some(Self::Unpinned),
+            "PINNING_UNCHANGED" => Some(Self::Unchanged),
             _ => None,
         }
     }

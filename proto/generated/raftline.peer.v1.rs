@@ -158,6 +158,9 @@ pub struct PlacePartition {
     pub replicas: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, optional, tag = "4")]
     pub witness: ::core::option::Option<u32>,
+    /// Whether the coordinator is to leave the preferred leader alone from now on; not set: as before.
+    #[prost(bool, optional, tag = "5")]
+    pub is_pinned: ::core::option::Option<bool>,
 }
 /// The leader of a partition reports that its replicas are where they were wanted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

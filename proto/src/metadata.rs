@@ -68,6 +68,13 @@ pub enum MetadataRecord {
         /// How often by now.
         epoch: u64,
     },
+    /// An operator has chosen the preferred leaders of these partitions, or leaves them to the coordinator again. Since level 8.
+    LeadersPinned {
+        id: TopicId,
+        /// Ascending.
+        partitions: Vec<PartitionIndex>,
+        is_pinned: bool,
+    },
     /// All brokers know this feature level, and from here on the cluster may write what belongs to it. Since level 2.
     FeatureLevel {
         /// Higher than the last one.

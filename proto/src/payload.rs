@@ -31,6 +31,7 @@
 //!  22 PartitionPlaced  as 17, u8 witnesses, u32 each, u32 recovery epoch, and unless that is 0: u64 its term, u8 survivors (0 or 1),
 //!                      u32 each; since level 7, as the next
 //!  23 CoordinatorRecovered u64 epoch
+//!  24 LeadersPinned    u128 id, u8 1 if they are pinned, u32 partitions, u32 each, ascending; since level 8
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -237,6 +238,12 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             writer.u8(TAG_COORDINATOR_RECOVERED);
             writer.u64(*epoch);
         }
+        MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
+            writer.u8(TAG_LEADERS_PINNED);
+            writer.u128(id.0);
+            writer.u8((*is_pinned).into());
+            partitions::put_indexes(writer, partitions)?;
+        }
         MetadataRecord::FeatureLevel { level } => {
             writer.u8(TAG_FEATURE_LEVEL);
             // As wide as what was the shortest record when it came.
@@ -357,11 +364,12 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             subject: reader.text(limits::TEXT_BYTES_MAX)?,
             version: reader.u32()?,
             id: SchemaId(reader.u32()?),
-            is_deleted: match reader.u8()? {
-                0 => false,
-                1 => true,
-                found => return Err(PayloadError::Tag { found }),
-            },
+            is_deleted: get_flag(reader)?,
+        },
+        TAG_LEADERS_PINNED => MetadataRecord::LeadersPinned {
+            id: TopicId(reader.u128()?),
+            is_pinned: get_flag(reader)?,
+            partitions: partitions::get_indexes(reader)?,
         },
         TAG_SUBJECT_VERSION_REMOVED => MetadataRecord::SubjectVersionRemoved {
             subject: reader.text(limits::TEXT_BYTES_MAX)?,
@@ -377,6 +385,14 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
         },
         found => return Err(PayloadError::Tag { found }),
     })
+}
+
+fn get_flag(reader: &mut Reader<'_>) -> Result<bool, PayloadError> {
+    match reader.u8()? {
+        0 => Ok(false),
+        1 => Ok(true),
+        found => Err(PayloadError::Tag { found }),
+    }
 }
 
 fn put_ranges(writer: &mut Writer, ranges: &[(GroupId, GroupId)]) -> Result<(), PayloadError> {
@@ -562,6 +578,7 @@ const TAG_BROKER_IN_RACK: u8 = 20;
 const TAG_BROKER_CONFIGURED: u8 = 21;
 const TAG_PARTITION_EXTENDED: u8 = 22;
 const TAG_COORDINATOR_RECOVERED: u8 = 23;
+const TAG_LEADERS_PINNED: u8 = 24;
 
 /// The shortest record: a tag, an empty text and a `u32`.
 const RECORD_BYTES_MIN: usize = 7;

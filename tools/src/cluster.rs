@@ -11,10 +11,9 @@ mod restoring;
 pub mod shifting;
 pub mod upgrade;
 
-use crate::NOT_HEALTHY;
 use crate::cli::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
-use crate::{patience, time};
+use crate::{NOT_HEALTHY, patience, time};
 use clap::Subcommand;
 use health::Health;
 use raftline_client::proto::api::{Dropped, MetadataReply, NodeStatusReply, ReplicaStatus};
@@ -286,6 +285,8 @@ fn nodes_json(sight: &Sight) -> Value {
             "kafka_listeners": broker.kafka_listeners,
             "rack": broker.rack,
             "cordoned": broker.cordoned,
+            "voter": broker.voter,
+            "leader_priority": broker.leader_priority,
             "incarnation": broker.incarnation,
             "alive": answer.is_some(),
             "error": status.as_ref().err().map(ToString::to_string),
@@ -312,13 +313,16 @@ fn dropped_json(dropped: &Dropped) -> Value {
 }
 
 fn nodes_text(sight: &Sight) -> String {
-    let rows: Vec<Vec<String>> = sight
-        .metadata
-        .brokers
+    let brokers = &sight.metadata.brokers;
+    let all_vote = brokers.iter().all(|broker| broker.voter);
+    let are_alike = brokers.windows(2).all(|pair| pair[0].leader_priority == pair[1].leader_priority);
+    let rows: Vec<Vec<String>> = brokers
         .iter()
         .map(|broker| {
             let notes = [
                 (sight.metadata.coordinator_node == Some(broker.node)).then(|| "coordinator".to_owned()),
+                (broker.voter && !all_vote).then(|| "voter".to_owned()),
+                broker.leader_priority.filter(|_| !are_alike).map(|priority| format!("priority {priority}")),
                 broker.rack.as_ref().map(|rack| format!("rack {rack}")),
                 broker.cordoned.then(|| "cordoned".to_owned()),
             ];

@@ -320,6 +320,7 @@ pub fn topic_json(topic: &TopicInfo) -> serde_json::Value {
                 "term": partition.term,
                 "replicas": partition.replicas,
                 "in_sync": partition.in_sync,
+                "pinned": partition.pinned,
                 "under_replicated": is_under_replicated(partition),
             })
         })

@@ -192,7 +192,7 @@ async fn replicas_that_come_and_go_keep_no_broker_from_being_ready() {
     assert_eq!(client.create_topic(request).await.unwrap().into_inner().error, None);
     cluster.stop_node(3).await;
     let request =
-        MovePartitionRequest { topic: "t".into(), partition: 0, replicas: vec![1, 2], witness: None };
+        MovePartitionRequest { topic: "t".into(), partition: 0, replicas: vec![1, 2], ..<_>::default() };
     assert_eq!(client.move_partition(request).await.unwrap().into_inner().error, None);
     cluster.stop_node(2).await;
     for node in [2, 3] {

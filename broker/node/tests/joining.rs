@@ -29,7 +29,7 @@ async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
         topic: topic.to_owned(),
         partition: 0,
         replicas: replicas.to_vec(),
-        witness: None,
+        ..MovePartitionRequest::default()
     };
     let reply = client.move_partition(request).await.unwrap().into_inner();
     assert_eq!(reply.error, None);

@@ -11,7 +11,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use raftline_proto::ids::{ClusterId, GroupId, Incarnation, Index, NodeId, ProducerId, Term, TopicId};
+use raftline_proto::ids::{
+    ClusterId, GroupId, Incarnation, Index, NodeId, PartitionIndex, ProducerId, Term, TopicId,
+};
 use raftline_proto::metadata::{BrokerRecord, PartitionRecord};
 
 /// The cluster after applying every metadata record through `applied`.
@@ -90,9 +92,22 @@ pub struct TopicImage {
     pub partitions: Vec<PartitionRecord>,
     /// Only what differs from the defaults.
     pub configs: BTreeMap<String, String>,
+    /// The partitions whose preferred leaders an operator has chosen: the coordinator leaves them as they are.
+    pub pinned: BTreeSet<PartitionIndex>,
 }
 
 impl TopicImage {
+    /// A topic as it is made.
+    #[must_use]
+    pub const fn new(
+        id: TopicId,
+        name: String,
+        partitions: Vec<PartitionRecord>,
+        configs: BTreeMap<String, String>,
+    ) -> Self {
+        Self { id, name, partitions, configs, pinned: BTreeSet::new() }
+    }
+
     /// How many replicas its partitions have.
     #[must_use]
     pub fn replication(&self) -> usize {

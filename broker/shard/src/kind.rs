@@ -206,6 +206,7 @@ impl Kind {
             Self::Partition(partition) => partition.compact_if_ready(context),
             Self::Coordinator(coordinator) => {
                 coordinator.fill_quorum(context);
+                coordinator.balance(context);
                 coordinator.snapshot_if_due(context);
             }
         }

@@ -50,12 +50,15 @@ pub const RETAINED_AT_ONCE: usize = 8;
 /// From those to the next.
 pub const RETENTION_PACE: Duration = Duration::from_millis(50);
 
-/// So many partitions of a shard are handed over to their preferred replicas at once.
+/// So many partitions of a shard are handed over to their preferred replicas at once, and so many of the cluster get other ones.
 pub const PREFERRED_AT_ONCE: usize = 16;
+
+/// That is done so often within the time for which a node has to be well before it leads again.
+pub const PREFERRED_LOOKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version knows. docs/decisions/0013 says what belongs to each: nothing of it is written, to disk
 /// or to a peer, before the cluster has that level.
-pub const FEATURE_LEVEL_MAX: u32 = 7;
+pub const FEATURE_LEVEL_MAX: u32 = 8;
 
 /// From this level on the coordinator group's log has snapshots, and lets go of what is below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -71,6 +74,9 @@ pub const MOVES_LEVEL: u32 = 6;
 
 /// From this level on groups can be recovered without a majority. A broker that knows it takes side messages, and honours leases.
 pub const RECOVERY_LEVEL: u32 = 7;
+
+/// From this level on the coordinator spreads preferred leaders, but for those that an operator has pinned.
+pub const BALANCING_LEVEL: u32 = 8;
 
 /// A recovery raises its group's term by so much. No elections make half as many terms, so a replica can tell a message of a later epoch.
 pub const RECOVERY_TERMS: u64 = 1 << 24;

@@ -7,6 +7,15 @@ use crate::error::ErrorCode;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 
+/// What else there is to say of a move.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MoveOptions {
+    /// One more broker, which votes, keeps no records, and never leads.
+    pub witness: Option<NodeId>,
+    /// Whether the first replica stays the preferred leader, as it does by default, or the coordinator may put another one first.
+    pub pinning: api::Pinning,
+}
+
 impl Admin {
     /// Moves a partition's replicas to these brokers, the preferred leader first; to none: back to where they were before the move that is under
     /// way. Done as soon as that is decided, and long before they are there: [`Admin::overview`] tells who comes and who goes.
@@ -19,19 +28,19 @@ impl Admin {
         partition: PartitionIndex,
         replicas: &[NodeId],
     ) -> Result<(), AdminError> {
-        self.move_witnessed(topic, partition, replicas, None).await
+        self.move_with(topic, partition, replicas, MoveOptions::default()).await
     }
 
-    /// The same with a witness beside these, if one is named: it votes, keeps no records, and never leads.
+    /// The same with a witness, or without pinning the preferred leader.
     ///
     /// # Errors
     /// As [`Admin::move_partition`].
-    pub async fn move_witnessed(
+    pub async fn move_with(
         &self,
         topic: &str,
         partition: PartitionIndex,
         replicas: &[NodeId],
-        witness: Option<NodeId>,
+        MoveOptions { witness, pinning }: MoveOptions,
     ) -> Result<(), AdminError> {
         let question = format!("move the replicas of topic `{topic}` partition {partition}");
         let replicas: Vec<u32> = replicas.iter().chain(&witness).map(|node| node.get()).collect();
@@ -42,6 +51,7 @@ impl Admin {
                 partition: partition.0,
                 replicas,
                 witness: witness.map(NodeId::get),
+                pinning: pinning.into(),
             };
             async move { stub.move_partition(request).await }
         })

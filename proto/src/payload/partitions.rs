@@ -2,7 +2,7 @@
 
 use super::{PayloadError, at_most, get_nodes, put_count, put_nodes};
 use crate::cursor::{Reader, Writer};
-use crate::ids::{GroupId, NodeId, Term};
+use crate::ids::{GroupId, NodeId, PartitionIndex, Term};
 use crate::limits;
 use crate::metadata::{PartitionRecord, ReplicaChanges, UnsafeRecovery};
 use alloc::vec::Vec;
@@ -35,6 +35,27 @@ pub(super) fn get_partitions(reader: &mut Reader<'_>) -> Result<Vec<PartitionRec
         });
     }
     Ok(partitions)
+}
+
+/// Some partitions of a topic, ascending.
+pub(super) fn put_indexes(writer: &mut Writer, indexes: &[PartitionIndex]) -> Result<(), PayloadError> {
+    check_indexes(indexes)?;
+    put_count(writer, indexes.len());
+    indexes.iter().for_each(|index| writer.u32(index.0));
+    Ok(())
+}
+
+pub(super) fn get_indexes(reader: &mut Reader<'_>) -> Result<Vec<PartitionIndex>, PayloadError> {
+    let count = reader.count(limits::PARTITIONS_MAX as usize, size_of::<u32>())?;
+    let indexes = (0..count).map(|_| reader.u32().map(PartitionIndex)).collect::<Result<Vec<_>, _>>()?;
+    check_indexes(&indexes)?;
+    Ok(indexes)
+}
+
+fn check_indexes(indexes: &[PartitionIndex]) -> Result<(), PayloadError> {
+    at_most("partitions", indexes.len(), limits::PARTITIONS_MAX as usize)?;
+    let is_sorted = indexes.is_sorted_by(|left, right| left < right);
+    if is_sorted { Ok(()) } else { Err(PayloadError::Order { what: "partitions" }) }
 }
 
 /// A partition whose replicas were changed.

@@ -228,6 +228,13 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         (btree_set(any::<u32>().prop_map(NodeId), 1..9), any::<u32>()).prop_map(|(voters, wanted)| {
             MetadataRecord::CoordinatorVoters { voters: voters.into_iter().collect(), wanted }
         }),
+        (any::<u128>(), btree_set(any::<u32>().prop_map(PartitionIndex), 0..9), any::<bool>()).prop_map(
+            |(id, partitions, is_pinned)| MetadataRecord::LeadersPinned {
+                id: TopicId(id),
+                partitions: partitions.into_iter().collect(),
+                is_pinned,
+            }
+        ),
         any::<u64>().prop_map(|next| MetadataRecord::ProducerIds { next: ProducerId(next) }),
         any::<u32>().prop_map(|level| MetadataRecord::FeatureLevel { level }),
         (any::<u64>(), btree_set(1..99_u64, 0..4)).prop_map(|(next, ends)| {

@@ -337,8 +337,8 @@ fn uneven(sight: &Sight) -> Option<String> {
     }
     let total: usize = led.values().sum();
     let (most, least) = (led.values().max()?, led.values().min()?);
-    let hint = "the first of a partition's replicas leads again once its broker has been well for a while; `raftline partition \
-                move TOPIC/PARTITION --replicas NODE,...` puts another one first";
+    let hint = "they are spread over brokers that have been well for a while, but for partitions whose replicas were named: \
+                `raftline partition move TOPIC/PARTITION --replicas NODE,... --unpinned` lifts that";
     if led.len() > 1 && total >= led.len() && *most == total {
         let node = led.iter().find(|(_, count)| *count == most).map_or(0, |(node, _)| *node);
         return Some(format!(

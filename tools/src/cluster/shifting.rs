@@ -7,9 +7,9 @@ use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::is_moving;
 use anyhow::{Context as _, bail};
-use raftline_client::Admin;
-use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo};
+use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo, Pinning};
 use raftline_client::proto::ids::{NodeId, PartitionIndex};
+use raftline_client::{Admin, MoveOptions};
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -140,7 +140,8 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
             let Some(next) = waiting.next() else { break };
             let Placed { topic, partition, replicas, .. } = next;
             let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
-            let asked = admin.move_partition(topic, PartitionIndex(*partition), &replicas).await;
+            let options = MoveOptions { witness: None, pinning: Pinning::Unchanged };
+            let asked = admin.move_with(topic, PartitionIndex(*partition), &replicas, options).await;
             asked.with_context(|| {
                 format!(
                     "{topic}/{partition} stays where it is; {done} of {} are moved, and {} on their way: the same command goes on",

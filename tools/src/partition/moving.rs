@@ -5,9 +5,9 @@ use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
 use clap::Args;
-use raftline_client::Admin;
-use raftline_client::proto::api::PartitionInfo;
+use raftline_client::proto::api::{PartitionInfo, Pinning};
 use raftline_client::proto::ids::NodeId;
+use raftline_client::{Admin, MoveOptions};
 use serde_json::json;
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -24,6 +24,9 @@ pub struct MoveArgs {
     /// One more broker, which votes but keeps no records and never leads. It must never have had them, and never can.
     #[arg(long, value_name = "NODE", conflicts_with = "cancel")]
     witness: Option<u32>,
+    /// Let the cluster choose which of them is preferred, to spread leaders. Without this the first one stays so.
+    #[arg(long, conflicts_with = "cancel")]
+    unpinned: bool,
     /// Take back the move that is under way.
     #[arg(long, conflicts_with = "replicas")]
     cancel: bool,
@@ -35,7 +38,10 @@ pub struct MoveArgs {
 pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyhow::Result<()> {
     let PartitionArg { topic, partition } = &args.partition;
     let replicas: Vec<NodeId> = args.replicas.iter().copied().map(NodeId).collect();
-    admin.move_witnessed(topic, *partition, &replicas, args.witness.map(NodeId)).await?;
+    let pinning = if args.unpinned { Pinning::Unpinned } else { Pinning::Pinned };
+    admin
+        .move_with(topic, *partition, &replicas, MoveOptions { witness: args.witness.map(NodeId), pinning })
+        .await?;
     let mut say_at = Instant::now();
     let mut info = lookup(admin, &args.partition).await?;
     let change = info.change;

@@ -181,12 +181,7 @@ mod tests {
             changes: None,
         };
         let (mut image, mut survey) = (MetadataImage::default(), Survey::default());
-        let topic = TopicImage {
-            id: TopicId(1),
-            name: "t".into(),
-            partitions: vec![partition],
-            configs: BTreeMap::new(),
-        };
+        let topic = TopicImage::new(TopicId(1), "t".into(), vec![partition], BTreeMap::new());
         image.topics.insert(topic.into());
         for node in answering {
             let terms = vec![(GroupId(0), Term(1)), (GroupId(1), Term(1))];

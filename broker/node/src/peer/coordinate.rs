@@ -9,7 +9,7 @@ use raftline_proto::peer as pb;
 use raftline_proto::peer::coordinate_reply::Outcome;
 use raftline_proto::peer::coordinate_request::Command;
 use raftline_shard::config::Joined;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, RebuildStep, ReplicaFate};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Pinning, RebuildStep, ReplicaFate};
 use std::collections::BTreeMap;
 
 /// A broker as it registers.
@@ -66,12 +66,13 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
         CoordinatorCommand::AddPartitions { name, total, assignment } => {
             Command::AddPartitions(pb::AddPartitions { name, total, assignment: replicas(assignment) })
         }
-        CoordinatorCommand::PlacePartition { name, index, replicas, witness } => {
+        CoordinatorCommand::PlacePartition { name, index, replicas, witness, pinning } => {
             Command::PlacePartition(pb::PlacePartition {
                 name,
                 partition: index.0,
                 replicas: numbers(replicas),
                 witness: witness.map(NodeId::get),
+                is_pinned: (pinning != Pinning::Unchanged).then_some(pinning == Pinning::Pinned),
             })
         }
         CoordinatorCommand::SettlePartition { id, index, voters, term, wish } => {
@@ -153,6 +154,11 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
         Command::PlacePartition(placed) => CoordinatorCommand::PlacePartition {
             name: placed.name,
             witness: placed.witness.map(NodeId),
+            pinning: match placed.is_pinned {
+                Some(true) => Pinning::Pinned,
+                Some(false) => Pinning::Unpinned,
+                None => Pinning::Unchanged,
+            },
             index: PartitionIndex(placed.partition),
             replicas: placed.replicas.into_iter().map(NodeId).collect(),
         },
@@ -342,6 +348,7 @@ mod tests {
             },
             CoordinatorCommand::AddPartitions { name: name(), total: 9, assignment },
             CoordinatorCommand::PlacePartition {
+                pinning: Pinning::Unpinned,
                 name: name(),
                 index: PartitionIndex(4),
                 replicas: vec![NodeId(2), NodeId(1)],

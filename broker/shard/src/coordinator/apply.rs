@@ -65,12 +65,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 return Err("the topic exists already");
             }
             take_groups(image, partitions)?;
-            let topic = TopicImage {
-                id: *id,
-                name: name.clone(),
-                partitions: partitions.clone(),
-                configs: configs.clone(),
-            };
+            let topic = TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone());
             image.topics.insert(Arc::new(topic));
         }
         MetadataRecord::TopicDeleted { id } => {
@@ -96,6 +91,15 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             let mut placed = TopicImage::clone(topic);
             place_partition(&mut placed, *index, partition)?;
             image.topics.insert(Arc::new(placed));
+        }
+        MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
+            let mut topic =
+                TopicImage::clone(image.topics.get(*id).ok_or("the topic to pin does not exist")?);
+            match is_pinned {
+                true => topic.pinned.extend(partitions),
+                false => topic.pinned.retain(|index| partitions.binary_search(index).is_err()),
+            }
+            image.topics.insert(Arc::new(topic));
         }
         MetadataRecord::FeatureLevel { level } => {
             if *level <= image.feature_level {

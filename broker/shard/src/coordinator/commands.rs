@@ -2,14 +2,13 @@
 //! that is committed.
 
 use super::brokers::{Quorum, more_voters, replace_voter, step_aside, voting};
-use super::levels;
+use super::placement::Fitness;
 use super::plan::{Plan, Situation, plan};
-use super::recovery;
-use super::{Coordinator, answer, at_round};
+use super::{Coordinator, answer, at_round, balancing, levels, recovery};
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
 use crate::image::MetadataImage;
-use crate::limits::{PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX};
+use crate::limits::{PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX, PREFERRED_LOOKS_PER_WAIT};
 use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, RequestId};
 use alloc::vec;
 use alloc::vec::Vec;
@@ -150,6 +149,30 @@ impl Coordinator {
         if let Some(record) = more_voters(situation).or_else(|| replace_voter(situation, *overdue?.0)) {
             // If it is refused as busy, it is tried again at the end of the next turn.
             let _proposed = self.propose_records(vec![record], context);
+        }
+    }
+
+    /// Spreads preferred leaders, a while after the metadata have changed, and then some at a time.
+    pub fn balance<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let (Some(image), Some(after)) = (&self.planned, context.config().timings.preferred_after) else {
+            return;
+        };
+        let now = context.now().monotonic;
+        if core::mem::replace(&mut self.balanced, image.applied) != image.applied {
+            self.balance_due.get_or_insert(now + after);
+        }
+        if self.balance_due.take_if(|due| *due <= now).is_none() {
+            return;
+        }
+        let situation = situation(image, context);
+        let records = balancing::spread(image, |node| situation.fitness(node) == Fitness::Well);
+        if !records.is_empty() {
+            self.balance_due = Some(now + after / PREFERRED_LOOKS_PER_WAIT);
+            // If it is refused as busy, it is tried again then.
+            let _proposed = self.propose_records(records, context);
+        } else if !balancing::spread(image, |node| situation.fitness(node) != Fitness::Cordoned).is_empty() {
+            // A broker is to have more once it is well.
+            self.balance_due = Some(now + after);
         }
     }
 

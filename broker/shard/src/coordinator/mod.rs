@@ -5,6 +5,7 @@
 //! other.
 
 pub mod apply;
+pub mod balancing;
 pub mod broker_configs;
 pub mod brokers;
 mod commands;
@@ -44,6 +45,10 @@ pub(crate) struct Coordinator {
     snapshots: Snapshots,
     /// When each voter that is down is to be replaced, while this replica leads; `None` if that time has come.
     absent: BTreeMap<NodeId, Option<Monotonic>>,
+    /// When to look how preferred leaders are spread, while this replica leads; `None` until the image changes.
+    balance_due: Option<Monotonic>,
+    /// The last entry of the image that has led to a look.
+    balanced: Index,
     /// Commands that wait for their commit.
     pub parked: Parking<CoordinatorReply>,
     /// What is decided and changes nothing: answers that wait for a round which confirms this leader ([`at_round`]).
@@ -103,6 +108,7 @@ impl Coordinator {
     pub fn stop_leading<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         self.planned = None;
         self.absent.clear();
+        (self.balance_due, self.balanced) = (None, Index::ZERO);
         self.refuse_from(Index::ZERO, &CoordinatorError::OutcomeUnknown, effects);
         for parked in self.unsure.take_from(Index::ZERO) {
             effects.push(answer(parked.request, Err(CoordinatorError::NotLeader { leader: None })));
@@ -123,6 +129,7 @@ impl Coordinator {
             .into_iter()
             .chain(self.unsure.first_deadline())
             .chain(self.absent.values().flatten().copied())
+            .chain(self.balance_due)
             .min()
     }
 

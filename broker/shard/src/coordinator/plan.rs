@@ -4,27 +4,20 @@
 use super::broker_configs::{self, is_cordoned};
 use super::brokers::{self, Quorum};
 use super::configs::{check_config, check_config_level, check_config_name, check_together};
-use super::internal;
-use super::levels;
-use super::losses;
-use super::moves;
 use super::names::check_topic_name;
 use super::placement::{Fitness, assign, place};
-use super::recovery;
-use super::schemas;
+use super::{balancing, internal, levels, losses, moves, recovery, schemas};
 use crate::config::TopicDefaults;
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
-use crate::types::Condition;
-use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
+use crate::types::{Condition, CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
-use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
-use alloc::vec;
 use alloc::vec::Vec;
-use raftline_proto::ids::{NodeId, ProducerId, TopicId};
+use alloc::{format, vec};
+use raftline_proto::ids::{NodeId, PartitionIndex, ProducerId, TopicId};
 use raftline_proto::limits;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
@@ -43,7 +36,7 @@ pub struct Situation<'a> {
 }
 
 impl Situation<'_> {
-    fn fitness(&self, node: NodeId) -> Fitness {
+    pub(super) fn fitness(&self, node: NodeId) -> Fitness {
         let is_well = |condition: &Condition| !condition.full && !condition.metadata_closed;
         match (self.alive.contains(&node), self.conditions.get(&node)) {
             _ if is_cordoned(self.image, node) => Fitness::Cordoned,
@@ -87,8 +80,12 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         CoordinatorCommand::AddPartitions { name, total, assignment } => {
             add_partitions(situation, name, *total, assignment)
         }
-        CoordinatorCommand::PlacePartition { name, index, replicas, witness } => {
-            moves::place(situation, name, *index, replicas, *witness)
+        CoordinatorCommand::PlacePartition { name, index, replicas, witness, pinning } => {
+            let (mut records, reply) = moves::place(situation, name, *index, replicas, *witness)?;
+            // To call a move off chooses nobody.
+            let chosen = (!replicas.is_empty()).then_some(*index);
+            records.extend(balancing::pin(image, find_topic(image, name)?.id, chosen.into_iter(), *pinning));
+            Ok((records, reply))
         }
         CoordinatorCommand::ReportReplica(report) => losses::rebuild(image, *report),
         CoordinatorCommand::SettlePartition { id, index, voters, term, wish } => {
@@ -165,7 +162,11 @@ fn create_topic(
     }
     let record =
         MetadataRecord::TopicCreated { id, name: name.to_owned(), partitions, configs: configs.clone() };
-    Ok((vec![record], CoordinatorReply::TopicCreated { id, partitions: count }))
+    let pinned = balancing::pin(image, id, (0..).map(PartitionIndex).take(assignment.len()), Pinning::Pinned);
+    Ok((
+        [record].into_iter().chain(pinned).collect(),
+        CoordinatorReply::TopicCreated { id, partitions: count },
+    ))
 }
 
 fn alter_topic(image: &MetadataImage, name: &str, changes: &BTreeMap<String, Option<String>>) -> Plan {
@@ -220,7 +221,10 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
         Some(_) => assigned,
     };
     check_held(situation, &partitions)?;
-    Ok((vec![MetadataRecord::PartitionsAdded { id: topic.id, partitions }], CoordinatorReply::Done))
+    let added = MetadataRecord::PartitionsAdded { id: topic.id, partitions };
+    let chosen = (now..).map(PartitionIndex).take(assignment.len());
+    let pinned = balancing::pin(image, topic.id, chosen, Pinning::Pinned);
+    Ok(([added].into_iter().chain(pinned).collect(), CoordinatorReply::Done))
 }
 
 pub(super) fn find_topic<'a>(

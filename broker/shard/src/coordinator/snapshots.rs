@@ -154,6 +154,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::TopicDeleted { .. }
         | MetadataRecord::TopicConfigured { .. }
         | MetadataRecord::PartitionPlaced { .. }
+        | MetadataRecord::LeadersPinned { .. }
         | MetadataRecord::FeatureLevel { .. }
         | MetadataRecord::Groups { .. }
         | MetadataRecord::ProducerIds { .. }
@@ -238,7 +239,12 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
         index,
         partition: partition.clone(),
     });
-    core::iter::once(created).chain(placed)
+    let pinned = (!topic.pinned.is_empty()).then(|| MetadataRecord::LeadersPinned {
+        id: topic.id,
+        partitions: topic.pinned.iter().copied().collect(),
+        is_pinned: true,
+    });
+    core::iter::once(created).chain(placed).chain(pinned)
 }
 
 /// What there is of schemas, each before the versions that are of it.
@@ -276,6 +282,9 @@ fn record_bytes(record: &MetadataRecord) -> usize {
     if let MetadataRecord::Schema { schema, .. } = record {
         return 64 + schema.text.len() + schema.details.len();
     }
+    if let MetadataRecord::LeadersPinned { partitions, .. } = record {
+        return 32 + 4 * partitions.len();
+    }
     let MetadataRecord::TopicCreated { name, partitions, configs, .. } = record else { return 0 };
     let replicas: usize = partitions.iter().map(|partition| 9 + 4 * partition.replicas.len()).sum();
     let configs: usize = configs.iter().map(|(name, value)| 4 + name.len() + value.len()).sum();
@@ -312,17 +321,16 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
                 apply(&mut image, record)?;
             }
             MetadataRecord::TopicCreated { id, name, partitions, configs } => {
-                topics.push(Arc::new(TopicImage {
-                    id: *id,
-                    name: name.clone(),
-                    partitions: partitions.clone(),
-                    configs: configs.clone(),
-                }))
+                topics.push(Arc::new(TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone())))
             }
             MetadataRecord::PartitionPlaced { id, index, partition } => {
                 // It follows its topic.
                 let topic = topics.last_mut().filter(|topic| topic.id == *id);
                 place_partition(Arc::make_mut(topic.ok_or("a partition has no topic")?), *index, partition)?;
+            }
+            MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
+                let topic = topics.last_mut().filter(|topic| topic.id == *id && *is_pinned);
+                Arc::make_mut(topic.ok_or("a partition has no topic")?).pinned.extend(partitions);
             }
             MetadataRecord::Groups { next, deleted } => {
                 image.next_group = *next;
@@ -349,9 +357,8 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
 mod tests {
     use super::*;
     use alloc::collections::BTreeMap;
-    use alloc::format;
     use alloc::string::String;
-    use alloc::vec;
+    use alloc::{format, vec};
     use raftline_proto::ids::{
         ClusterId, GroupId, Incarnation, NodeId, PartitionIndex, ProducerId, Term, TopicId,
     };

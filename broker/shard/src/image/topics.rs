@@ -188,7 +188,7 @@ mod tests {
         };
         let partitions = replicas.iter().map(partition).collect();
         let (name, configs) = (format!("topic-{id}"), BTreeMap::new());
-        Arc::new(TopicImage { id: TopicId(id), name, partitions, configs })
+        Arc::new(TopicImage::new(TopicId(id), name, partitions, configs))
     }
 
     fn ids(ids: &[u128]) -> BTreeSet<TopicId> {

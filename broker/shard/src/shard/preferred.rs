@@ -8,7 +8,7 @@
 //! 3. Some partitions at a time: each change of leaders is one that clients have to find.
 //! 4. A hand-over that came to nothing is tried again after a while, which doubles, up to a bound.
 
-use crate::limits::PREFERRED_AT_ONCE;
+use crate::limits::{PREFERRED_AT_ONCE, PREFERRED_LOOKS_PER_WAIT};
 use crate::shard::Shard;
 use crate::types::Effect;
 use alloc::collections::BTreeMap;
@@ -65,7 +65,7 @@ impl Shard {
         let stand_ins = self.groups.iter().filter_map(|(id, replica)| Some((*id, replica.stands_in_for()?)));
         let stand_ins: BTreeMap<GroupId, NodeId> = stand_ins.collect();
         self.stand_ins.tried.retain(|id, _| stand_ins.contains_key(id));
-        let again = now.monotonic + after / LOOKS_PER_WAIT;
+        let again = now.monotonic + after / PREFERRED_LOOKS_PER_WAIT;
         let mut begun = 0;
         for (id, preferred) in stand_ins {
             // Whose node is not well is looked at when it is.
@@ -92,7 +92,3 @@ impl Shard {
 
 /// A hand-over is tried again after so many such waits at the latest.
 const WAITS_MAX: u32 = 8;
-
-/// How often those that cannot be handed over yet, or that are too many, are looked at again while one waits for a node to have been
-/// well for long enough.
-const LOOKS_PER_WAIT: u32 = 10;

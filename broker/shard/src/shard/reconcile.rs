@@ -259,12 +259,7 @@ mod tests {
                 replicas: vec![NodeId(2)],
                 changes: Some(Box::new(changes(former))),
             };
-            let topic = TopicImage {
-                id: TopicId(1),
-                name: "t".into(),
-                partitions: vec![partition],
-                configs: BTreeMap::new(),
-            };
+            let topic = TopicImage::new(TopicId(1), "t".into(), vec![partition], BTreeMap::new());
             let mut image = MetadataImage { applied: Index(5), ..MetadataImage::default() };
             image.topics.insert(Arc::new(topic));
             let mut effects: Vec<Effect<()>> = Vec::new();

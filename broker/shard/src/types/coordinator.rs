@@ -75,6 +75,7 @@ pub enum CoordinatorCommand {
         replicas: Vec<NodeId>,
         /// One of them that is to keep no records.
         witness: Option<NodeId>,
+        pinning: Pinning,
     },
     /// Who leads a partition reports that its replicas are where they were wanted.
     SettlePartition {
@@ -132,6 +133,17 @@ pub struct RebuildStep {
     /// The last wish for the replicas that the broker knows. A report under any other than the present one changes nothing.
     pub wish: u64,
     pub fate: ReplicaFate,
+}
+
+/// Whether the coordinator may give a partition another preferred leader, to spread leaders over the brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pinning {
+    /// It may not: an operator has chosen the first replica.
+    Pinned,
+    /// It may.
+    Unpinned,
+    /// As before.
+    Unchanged,
 }
 
 /// Why a broker has no replica that takes part.

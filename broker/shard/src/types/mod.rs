@@ -18,7 +18,7 @@ pub use client::{
 };
 pub use condition::Condition;
 pub use coordinator::{
-    ConfigFault, CoordinatorCommand, CoordinatorError, CoordinatorReply, RebuildStep, ReplicaFate,
+    ConfigFault, CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning, RebuildStep, ReplicaFate,
     SchemaChange, Shown,
 };
 pub use effect::Effect;

@@ -3,7 +3,7 @@
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
 use raftline_proto::limits::BROKERS_MAX;
-use raftline_shard::types::{CoordinatorCommand, Event, LivenessChange};
+use raftline_shard::types::{CoordinatorCommand, Event, LivenessChange, Pinning};
 use std::time::Duration;
 
 const N4: NodeId = NodeId(4);
@@ -24,6 +24,7 @@ impl World {
             index,
             replicas: replicas.to_vec(),
             witness: None,
+            pinning: Pinning::Pinned,
         })
         .expect("taken");
         self.until("the replicas where they are wanted", |world| {

@@ -2,8 +2,8 @@
 
 use crate::world::{End, N1, N2, N3, World};
 use core::time::Duration;
-use raftline_proto::ids::{GroupId, Incarnation, NodeId};
-use raftline_shard::types::{Condition, CoordinatorCommand, Event, FailureCause, LivenessChange};
+use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
+use raftline_shard::types::{Condition, CoordinatorCommand, Event, FailureCause, LivenessChange, Pinning};
 use std::collections::BTreeMap;
 
 /// How long a node has to be well before it leads again.
@@ -41,6 +41,65 @@ fn leaders_are_spread_again_after_a_rolling_restart() {
     assert_ne!(led(&mut world, &groups), [10, 10, 10], "the last one leads nothing yet");
     world.run_for(AFTER + Duration::from_secs(10));
     assert_eq!(led(&mut world, &groups), [10, 10, 10]);
+    world.assert_no_alarms();
+}
+
+/// The same topic, made while node 3 is down: that is the last of each partition's replicas.
+fn lopsided() -> (World, Vec<GroupId>) {
+    let mut world = World::registered();
+    world.end(N3, End::Killed);
+    world.run_for(Duration::from_secs(5));
+    world.create_topic("wide", 90);
+    let groups: Vec<GroupId> = (0..90).map(|partition| world.group("wide", partition)).collect();
+    world.run_for(AFTER * 3);
+    assert_eq!(led(&mut world, &groups), [45, 45, 0]);
+    (world, groups)
+}
+
+#[test]
+fn a_broker_that_was_down_when_a_topic_was_made_gets_its_share_of_leaders() {
+    let (mut world, groups) = lopsided();
+    world.start(N3);
+    let (mut leaders, mut changes) = (groups.iter().map(|group| world.leader(*group)).collect::<Vec<_>>(), 0);
+    for _ in 0..120 {
+        world.run_for(Duration::from_secs(1));
+        let now: Vec<NodeId> = groups.iter().map(|group| world.leader(*group)).collect();
+        changes += now.iter().zip(&leaders).filter(|(now, before)| now != before).count();
+        leaders = now;
+    }
+    assert_eq!(led(&mut world, &groups), [30, 30, 30]);
+    assert_eq!(changes, 30, "no leader changes but those that are needed");
+    world.assert_no_alarms();
+}
+
+#[test]
+fn leaders_that_an_operator_has_chosen_stay_until_they_are_unpinned() {
+    let mut world = World::registered();
+    let mut command = world.topic("chosen", None, &[]);
+    if let CoordinatorCommand::CreateTopic { assignment, .. } = &mut command {
+        *assignment = vec![vec![N1, N2, N3]; 6];
+    }
+    world.command(command).expect("created");
+    let groups: Vec<GroupId> = (0..6).map(|partition| world.group("chosen", partition)).collect();
+    // Whoever leads the coordinator group next knows it from a snapshot.
+    for _ in 0..3 {
+        world.until("a snapshot", |world| world.command(CoordinatorCommand::SnapshotMetadata).ok());
+    }
+    for node in [N1, N2, N3] {
+        world.end(node, End::Killed);
+        world.start(node);
+        world.run_for(Duration::from_secs(5));
+    }
+    world.run_for(AFTER * 4);
+    assert_eq!(led(&mut world, &groups), [6, 0, 0]);
+    for index in (0..6).map(PartitionIndex) {
+        let (name, replicas, pinning) = ("chosen".into(), vec![N1, N2, N3], Pinning::Unpinned);
+        world
+            .command(CoordinatorCommand::PlacePartition { name, index, replicas, witness: None, pinning })
+            .expect("taken");
+    }
+    world.run_for(AFTER * 4);
+    assert_eq!(led(&mut world, &groups), [2, 2, 2]);
     world.assert_no_alarms();
 }
 

@@ -3,7 +3,7 @@
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning};
 use std::time::Duration;
 
 const TOPIC: &str = "orders";
@@ -29,6 +29,7 @@ impl World {
             index,
             replicas: replicas.to_vec(),
             witness: None,
+            pinning: Pinning::Pinned,
         })
     }
 

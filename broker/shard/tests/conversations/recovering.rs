@@ -2,7 +2,7 @@
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Pinning};
 use std::time::Duration;
 
 const N4: NodeId = NodeId(4);
@@ -14,6 +14,7 @@ fn place(replicas: &[NodeId]) -> CoordinatorCommand {
         index: PartitionIndex(0),
         replicas: replicas.to_vec(),
         witness: None,
+        pinning: Pinning::Pinned,
     }
 }
 

@@ -3,7 +3,7 @@
 use crate::node::Node;
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Event};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Event, Pinning};
 
 const N4: NodeId = NodeId(4);
 
@@ -111,6 +111,7 @@ fn a_broker_without_replicas_goes_and_another_one_decides_in_its_place() {
         index: PartitionIndex(0),
         replicas: vec![N1, N3, N4],
         witness: None,
+        pinning: Pinning::Pinned,
     };
     world.command(command).expect("possible");
     world.until("its replicas elsewhere", |world| (world.replicas("orders")? == [N1, N3, N4]).then_some(()));

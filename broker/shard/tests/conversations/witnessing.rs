@@ -2,7 +2,7 @@
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
-use raftline_shard::types::CoordinatorCommand;
+use raftline_shard::types::{CoordinatorCommand, Pinning};
 use std::time::Duration;
 
 const WITNESS: NodeId = NodeId(4);
@@ -13,6 +13,7 @@ fn place(replicas: &[NodeId], witness: Option<NodeId>) -> CoordinatorCommand {
         index: PartitionIndex(0),
         replicas: replicas.to_vec(),
         witness,
+        pinning: Pinning::Pinned,
     }
 }
 

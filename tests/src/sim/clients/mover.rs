@@ -1,5 +1,6 @@
 //! An operator who wants partitions on other nodes, again and again, whether they have come to where he wanted them last or not.
 
+use raftline_shard::types::Pinning;
 use std::time::Duration;
 
 use raftline_broker::engine::payload::OutReply;
@@ -59,6 +60,7 @@ impl Mover {
             index,
             replicas,
             witness,
+            pinning: if around.rng.coin() { Pinning::Pinned } else { Pinning::Unpinned },
         };
         let to = around.node_or_any(self.leader);
         self.next_tag += 1;

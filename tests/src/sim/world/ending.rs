@@ -1,5 +1,7 @@
 //! The end of a run: faults stop, everything comes back, and the cluster has to become whole again and then quiet.
 
+use raftline_shard::coordinator::balancing;
+use raftline_shard::coordinator::broker_configs::is_cordoned;
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::time::Duration;
@@ -224,6 +226,9 @@ impl World {
             return Some(format!("node {} still counts as slow, and hands over what it leads", node.id));
         }
         let image = self.users.image();
+        if let Some(record) = balancing::spread(image, |node| !is_cordoned(image, node)).first() {
+            return Some(format!("preferred leaders are not spread: {record:?}"));
+        }
         for partition in image.topics.iter().flat_map(|topic| &topic.partitions) {
             let preferred = partition.wanted().next()?;
             let replicas = self.replicas(partition.group);

@@ -1,6 +1,7 @@
 //! What the coordinator decides, in the words of the native API.
 
 use super::{Broker, errors};
+use raftline_proto::api;
 use raftline_proto::api::{
     AddPartitionsRequest, AdminReply, AlterTopicRequest, CordonBrokerRequest, CountVotersRequest,
     CreateTopicReply, CreateTopicRequest, DeleteTopicRequest, Error, ErrorCode, FinalizeUpgradeReply,
@@ -10,7 +11,7 @@ use raftline_proto::api::{
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Pinning};
 use std::collections::BTreeMap;
 
 pub(super) async fn create_topic(
@@ -59,6 +60,11 @@ pub(super) async fn move_partition(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let command = CoordinatorCommand::PlacePartition {
+        pinning: match request.pinning() {
+            api::Pinning::Pinned => Pinning::Pinned,
+            api::Pinning::Unpinned => Pinning::Unpinned,
+            api::Pinning::Unchanged => Pinning::Unchanged,
+        },
         name: request.topic,
         index: PartitionIndex(request.partition),
         replicas: request.replicas.into_iter().map(NodeId).collect(),

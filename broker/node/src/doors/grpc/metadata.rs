@@ -1,8 +1,7 @@
 //! Metadata: the image as this broker has it, and who leads as far as it knows.
 
-use super::Broker;
 use super::consistency::reach;
-use super::errors;
+use super::{Broker, errors};
 use crate::limits;
 use crate::services::gate::RequestContext;
 use crate::services::replicas::replicas;
@@ -10,7 +9,7 @@ use raftline_proto::api::{
     BrokerInfo, ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode, MetadataReply,
     MetadataRequest, PartitionInfo, TopicInfo,
 };
-use raftline_proto::ids::GroupId;
+use raftline_proto::ids::{GroupId, PartitionIndex};
 use raftline_proto::metadata::PLAINTEXT;
 use raftline_shard::coordinator::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
@@ -52,6 +51,8 @@ Status::unavailable("no majority confirms this broker's metadata: ask again, or 
     let image = broker.view.image();
     let alive = broker.view.alive();
     let own = broker.identity.node();
+    let voters =
+        image.coordinators.as_ref().map_or_else(|| broker.identity.members(), |now| now.voters.clone());
     let brokers = image.brokers.values().map(|record| BrokerInfo {
         node: record.node.0,
         grpc_address: record.grpc_address.clone(),
@@ -62,6 +63,7 @@ Status::unavailable("no majority confirms this broker's metadata: ask again, or 
         rack: record.rack.clone(),
         cordoned: is_cordoned(&image, record.node),
         leader_priority: Some(leader_priority(&image, record.node)),
+        voter: voters.contains(&record.node),
     });
     Ok(MetadataReply {
         applied,
@@ -112,6 +114,7 @@ fn topic_info(broker: &Broker, topic: &TopicImage) -> TopicInfo {
             in_sync: in_sync.into_iter().map(|node| node.0).collect(),
             change: record.changes.as_ref().map_or(0, |changes| changes.wish),
             witnesses: record.witnesses().iter().map(|node| node.0).collect(),
+            pinned: topic.pinned.contains(&PartitionIndex(partition)),
             adding: record.adding().map(|node| node.0).collect(),
             removing: record.removing().iter().map(|node| node.0).collect(),
         }

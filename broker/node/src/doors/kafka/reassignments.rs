@@ -19,7 +19,7 @@ use raftline_kafka::kafka_protocol::messages::{
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::TopicImage;
-use raftline_shard::types::CoordinatorCommand;
+use raftline_shard::types::{CoordinatorCommand, Pinning};
 use std::collections::HashSet;
 
 /// Answers AlterPartitionReassignments: each partition is decided for itself. That its replicas are to move is kept by the
@@ -83,6 +83,7 @@ async fn place(
         index: PartitionIndex(index),
         replicas,
         witness: None,
+        pinning: Pinning::Pinned,
     };
     let placed = listener.broker.cluster.execute(command, call.context.deadline).await;
     placed.map(drop).map_err(|found| errors::placement(found, true))
@@ -163,7 +164,7 @@ mod tests {
             changes: Some(Box::new(changes)),
         };
         let partitions = vec![there.clone(), moving];
-        let topic = TopicImage { id: TopicId(1), name: "t".into(), partitions, configs: BTreeMap::new() };
+        let topic = TopicImage::new(TopicId(1), "t".into(), partitions, BTreeMap::new());
         let all = under_way(&topic, |_| true).expect("one moves");
         assert_eq!((all.name.as_str(), all.partitions.len()), ("t", 1));
         let told = &all.partitions[0];

@@ -14,7 +14,7 @@ fn leader(leader: Option<NodeId>) -> GroupLeader {
 /// A view whose image has one topic of one partition, [`GROUP`].
 fn with_topic() -> (NodeView, Arc<TopicImage>) {
     let partitions = vec![PartitionRecord { group: GROUP, replicas: vec![NodeId(1)], changes: None }];
-    let topic = TopicImage { id: TopicId(1), name: "t".into(), partitions, configs: BTreeMap::new() };
+    let topic = TopicImage::new(TopicId(1), "t".into(), partitions, BTreeMap::new());
     let topic = Arc::new(topic);
     let view = NodeView::default();
     let mut image = MetadataImage::default();

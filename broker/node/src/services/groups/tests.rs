@@ -496,12 +496,7 @@ async fn whoever_asks_while_the_disk_hangs_is_told_to_come_again() {
 fn view() -> Arc<NodeView> {
     let partition = PartitionRecord { group: GROUP, replicas: vec![NodeId(1)], changes: None };
     let id = TopicId(1);
-    let topic = TopicImage {
-        id,
-        name: GROUPS.name.to_owned(),
-        partitions: vec![partition],
-        configs: BTreeMap::new(),
-    };
+    let topic = TopicImage::new(id, GROUPS.name.to_owned(), vec![partition], BTreeMap::new());
     let image = MetadataImage { topics: [Arc::new(topic)].into_iter().collect(), ..MetadataImage::default() };
     let view = Arc::new(NodeView::default());
     view.set_image(Arc::new(image));

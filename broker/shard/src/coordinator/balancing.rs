@@ -1,0 +1,115 @@
+//! Preferred leaders are spread over the brokers, of each topic and of all together (docs/decisions/0018). The coordinator puts another of
+//! a partition's replicas first; whoever leads it then hands over (`shard/preferred.rs`).
+//!
+//! It goes by the metadata, and not by who leads at the moment. Each change lowers the sum of the squares of all counts, so that none is
+//! ever taken back unless topics, brokers or an operator's word change.
+
+use super::broker_configs::{leader_priority, preferred_leader};
+use super::moves::placed;
+use crate::image::{MetadataImage, TopicImage};
+use crate::limits::{BALANCING_LEVEL, PREFERRED_AT_ONCE};
+use crate::types::Pinning;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
+
+/// The next changes that spread preferred leaders better, at most [`PREFERRED_AT_ONCE`]; none if there are none. Only brokers that
+/// `can_lead` get more.
+#[must_use]
+pub fn spread(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Vec<MetadataRecord> {
+    let mut records = Vec::new();
+    if image.feature_level < BALANCING_LEVEL {
+        return records;
+    }
+    let mut of_all = Preferred::count(image, image.topics.iter().flat_map(|topic| &topic.partitions));
+    for topic in image.topics.iter() {
+        let mut of_topic = Preferred::count(image, &topic.partitions);
+        for (index, partition) in open_to_choice(topic) {
+            let Some(from) = preferred_leader(image, partition) else { continue };
+            let load = |node: NodeId| of_all.on(node) + of_topic.on(node);
+            let others = alternatives(image, partition, from).filter(|node| can_lead(*node));
+            // Both counts of one broker fall by one, and both of the other rise.
+            let Some(to) = others.min_by_key(|node| load(*node)).filter(|to| load(from) > load(*to) + 2)
+            else {
+                continue;
+            };
+            of_all.shift(from, to);
+            of_topic.shift(from, to);
+            let mut order: Vec<NodeId> = partition.wanted().collect();
+            order.sort_by_key(|node| *node != to);
+            records.push(MetadataRecord::PartitionPlaced {
+                id: topic.id,
+                index,
+                partition: placed(partition, &order),
+            });
+            if records.len() == PREFERRED_AT_ONCE {
+                return records;
+            }
+        }
+    }
+    records
+}
+
+/// The record that pins these partitions of a topic, or unpins them; `None` if that is no news, or older brokers could not read it.
+pub(super) fn pin(
+    image: &MetadataImage,
+    id: TopicId,
+    partitions: impl Iterator<Item = PartitionIndex>,
+    pinning: Pinning,
+) -> Option<MetadataRecord> {
+    let is_pinned = match pinning {
+        Pinning::Pinned => true,
+        Pinning::Unpinned => false,
+        Pinning::Unchanged => return None,
+    };
+    let topic = image.topics.get(id);
+    let is_news =
+        |index: &PartitionIndex| topic.is_some_and(|topic| topic.pinned.contains(index)) != is_pinned;
+    let partitions: Vec<PartitionIndex> = partitions.filter(is_news).collect();
+    (image.feature_level >= BALANCING_LEVEL && !partitions.is_empty())
+        .then_some(MetadataRecord::LeadersPinned { id, partitions, is_pinned })
+}
+
+/// Those that are not pinned, and whose replicas are where they are to be.
+fn open_to_choice(topic: &TopicImage) -> impl Iterator<Item = (PartitionIndex, &PartitionRecord)> {
+    (0..).map(PartitionIndex).zip(&topic.partitions).filter(|(index, partition)| {
+        !topic.pinned.contains(index) && !partition.is_moving() && partition.awaited().next().is_none()
+    })
+}
+
+/// The replicas that would be preferred if they came first.
+fn alternatives<'a>(
+    image: &'a MetadataImage,
+    partition: &'a PartitionRecord,
+    preferred: NodeId,
+) -> impl Iterator<Item = NodeId> + 'a {
+    let priority = leader_priority(image, preferred);
+    let suits = move |node: &NodeId| {
+        !partition.witnesses().contains(node) && leader_priority(image, *node) == priority
+    };
+    partition.wanted().filter(suits)
+}
+
+/// Of how many partitions each broker is the preferred leader. Those with one replica leave nothing to choose, and are not counted.
+struct Preferred(BTreeMap<NodeId, usize>);
+
+impl Preferred {
+    fn count<'a>(image: &MetadataImage, partitions: impl IntoIterator<Item = &'a PartitionRecord>) -> Self {
+        let mut counts = BTreeMap::new();
+        let replicated = partitions.into_iter().filter(|partition| partition.replicas.len() > 1);
+        for node in replicated.filter_map(|partition| preferred_leader(image, partition)) {
+            *counts.entry(node).or_default() += 1;
+        }
+        Self(counts)
+    }
+
+    fn on(&self, node: NodeId) -> usize {
+        self.0.get(&node).copied().unwrap_or_default()
+    }
+
+    fn shift(&mut self, from: NodeId, to: NodeId) {
+        *self.0.entry(from).or_default() -= 1;
+        *self.0.entry(to).or_default() += 1;
+    }
+}
