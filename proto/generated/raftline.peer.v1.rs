@@ -195,6 +195,9 @@ pub struct ReportReplica {
     /// The group has settled without the replica, and the broker wants a new one. Else it is closed, with bytes of it lost.
     #[prost(bool, tag = "5")]
     pub is_gone: bool,
+    /// It is neither, but comes with an old log that its leader cannot bring up to date. Since feature level 8.
+    #[prost(bool, tag = "6")]
+    pub is_outdated: bool,
 }
 /// A broker that knows nothing of the cluster is about to register.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

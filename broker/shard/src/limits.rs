@@ -78,6 +78,9 @@ pub const RECOVERY_LEVEL: u32 = 7;
 /// From this level on the coordinator spreads preferred leaders, but for those that an operator has pinned.
 pub const BALANCING_LEVEL: u32 = 8;
 
+/// From this level on a move outlasts the loss of a replica that comes, or its replacement by a new one.
+pub const NEWCOMERS_LEVEL: u32 = 8;
+
 /// A recovery raises its group's term by so much. No elections make half as many terms, so a replica can tell a message of a later epoch.
 pub const RECOVERY_TERMS: u64 = 1 << 24;
 

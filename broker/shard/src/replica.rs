@@ -216,7 +216,10 @@ impl Replica {
 
     /// How many bytes of entries may leave for a follower now.
     fn grant<P>(&mut self, to: NodeId, from: Index, turn: &mut Turn<'_, P>) -> Option<u64> {
-        if self.group.ships(to, from, turn) {
+        let may_send = |partition: &mut Partition| {
+            partition.may_send(to, from, &mut Context::new(&mut self.group, turn))
+        };
+        if !self.kind.partition_mut().is_none_or(may_send) || self.group.ships(to, from, turn) {
             None
         } else if self.is_paced(to) {
             turn.pacer.grant(turn.now.monotonic)

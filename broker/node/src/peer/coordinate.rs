@@ -90,6 +90,7 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
             node: report.node.0,
             wish: report.wish,
             is_gone: report.fate == ReplicaFate::Gone,
+            is_outdated: report.fate == ReplicaFate::Outdated,
         }),
         CoordinatorCommand::RecoverPartition { name, index, survivor, term, wish } => {
             Command::RecoverPartition(pb::RecoverPartition {
@@ -174,7 +175,11 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
             index: PartitionIndex(report.partition),
             node: NodeId(report.node),
             wish: report.wish,
-            fate: if report.is_gone { ReplicaFate::Gone } else { ReplicaFate::Damaged },
+            fate: match (report.is_gone, report.is_outdated) {
+                (true, _) => ReplicaFate::Gone,
+                (false, true) => ReplicaFate::Outdated,
+                (false, false) => ReplicaFate::Damaged,
+            },
         }),
         Command::RecoverPartition(asked) => CoordinatorCommand::RecoverPartition {
             name: asked.name,

@@ -47,7 +47,8 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             if image.brokers.get(node).is_some_and(|known| known.incarnation == *incarnation) {
                 Arc::make_mut(&mut image.brokers).remove(node);
                 Arc::make_mut(&mut image.broker_configs).remove(node);
-                change_partitions(image, |partition| without(partition, *node));
+                let level = image.feature_level;
+                change_partitions(image, |partition| without(partition, *node, level));
             }
         }
         MetadataRecord::BrokerConfigured { node, configs } if configs.is_empty() => {

@@ -4,6 +4,7 @@
 use super::moves::{change, changes_of, find_partition, placed};
 use super::plan::Plan;
 use crate::image::{MetadataImage, TopicImage};
+use crate::limits::NEWCOMERS_LEVEL;
 use crate::types::{CoordinatorReply, RebuildStep, ReplicaFate};
 use alloc::boxed::Box;
 use alloc::format;
@@ -22,7 +23,10 @@ pub(super) fn rebuild(image: &MetadataImage, report: RebuildStep) -> Plan {
             return None;
         }
         let mut next = match fate {
-            ReplicaFate::Damaged => given_up(partition, node)?,
+            ReplicaFate::Damaged if needs(partition, node) => return None,
+            // It is open, and helps the group to go on without it.
+            ReplicaFate::Outdated if !partition.adding().any(|comes| comes == node) => return None,
+            ReplicaFate::Damaged | ReplicaFate::Outdated => given_up(partition, node)?,
             ReplicaFate::Gone => returned(partition, node)?,
         };
         next.changes.as_mut()?.wish += 1;
@@ -34,10 +38,11 @@ pub(super) fn rebuild(image: &MetadataImage, report: RebuildStep) -> Plan {
 /// The partition with a damaged replica on its way out. As in any move, its files stay until the others have settled without it.
 fn given_up(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
     let wanted: Vec<NodeId> = partition.wanted().collect();
-    if !wanted.contains(&node) || needs(partition, node) {
+    let others = wanted.iter().copied().filter(|other| *other != node);
+    let sound: Vec<NodeId> = others.chain(stand_in(partition, node)).collect();
+    if !wanted.contains(&node) || sound.is_empty() {
         return None;
     }
-    let sound: Vec<NodeId> = wanted.iter().copied().filter(|other| *other != node).collect();
     let mut next = placed(partition, &sound);
     let changes = next.changes.as_mut()?;
     if changes.returning.is_empty() {
@@ -46,8 +51,24 @@ fn given_up(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord
     Some(next)
 }
 
+/// If the replica on `node` is one that comes: one that was to go for it, and stays until it has come again. Else the move would end with
+/// a copy fewer than it began with.
+fn stand_in(partition: &PartitionRecord, node: NodeId) -> Option<NodeId> {
+    let changes = partition.changes.as_deref().filter(|_| partition.adding().any(|comes| comes == node))?;
+    let is_sound = |other: &NodeId| {
+        changes.before.contains(other)
+            && !changes.returning.contains(other)
+            && !changes.witnesses.contains(other)
+    };
+    changes.leaving.iter().copied().find(is_sound)
+}
+
 /// The partition without its replica on this broker, which is lost; `None` if it has none there.
-pub(super) fn without(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
+pub(super) fn without(
+    partition: &PartitionRecord,
+    node: NodeId,
+    feature_level: u32,
+) -> Option<PartitionRecord> {
     let replicas: Vec<NodeId> = partition.replicas.iter().copied().filter(|held| *held != node).collect();
     if replicas.len() == partition.replicas.len() {
         return None;
@@ -64,7 +85,8 @@ pub(super) fn without(partition: &PartitionRecord, node: NodeId) -> Option<Parti
     if changes.returning.is_empty() && partition.wanted().any(|wanted| wanted == node) {
         changes.returning = partition.wanted().collect();
     }
-    changes.leaving.retain(|leaves| *leaves != node);
+    let stays = stand_in(partition, node).filter(|_| feature_level >= NEWCOMERS_LEVEL);
+    changes.leaving.retain(|leaves| *leaves != node && Some(*leaves) != stays);
     if changes.leaving.len() == replicas.len() {
         // Nobody else has a copy yet.
         changes.leaving.clear();
@@ -83,8 +105,11 @@ fn returned(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord
     if !partition.takes_back(node) {
         return None;
     }
-    let mut wanted = changes_of(partition).returning;
-    wanted.retain(|other| *other == node || partition.replicas.contains(other));
+    let returning = changes_of(partition).returning;
+    let is_there = |other: &NodeId| *other == node || partition.replicas.contains(other);
+    let stand_ins = partition.replicas.iter().copied().filter(|other| !returning.contains(other));
+    let wanted: Vec<NodeId> =
+        returning.iter().copied().filter(is_there).chain(stand_ins).take(returning.len()).collect();
     Some(placed(partition, &wanted))
 }
 

@@ -325,6 +325,12 @@ impl Group {
         is_by_log || self.wanted.as_ref().is_some_and(|wanted| wanted.witnesses.contains(&node))
     }
 
+    /// Whether replicas are on their way, by the metadata, or by a log that knows of a later wish than these.
+    pub fn is_moving(&self) -> bool {
+        let known = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
+        self.wish.is_some() || matches!(&self.stage, Stage::Open(raft) if raft.membership().wish > known)
+    }
+
     /// Whether the group has a replica on `node`.
     pub fn has_member(&self, node: NodeId) -> bool {
         match &self.stage {

@@ -96,6 +96,11 @@ impl<'a> RaftStatus<'a> {
         self.followers().into_iter().filter(votes).collect()
     }
 
+    /// Whether the replica on `node` votes, by the membership in force.
+    pub fn is_voter(&self, node: NodeId) -> bool {
+        self.raft.membership().is_voter(node)
+    }
+
     /// Whether those that satisfy `holds` can commit by themselves.
     pub fn is_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.raft.membership().is_majority(holds)

@@ -83,6 +83,16 @@ impl Compaction {
         }
     }
 
+    /// What the last command that is committed here says.
+    pub fn rule(&self) -> CompactionRule {
+        self.ordered.unwrap_or_default().rule
+    }
+
+    /// Whether this replica's log is known to be rid of the tombstones that the last command lets go.
+    pub fn has_dropped_tombstones(&self) -> bool {
+        self.done.map_or(Offset::ZERO, |done| done.tombstones_before) >= self.rule().tombstones_before
+    }
+
     fn outstanding(&self) -> Option<CompactionRule> {
         self.ordered.map(|ordered| ordered.rule).filter(|rule| self.done != Some(*rule))
     }
@@ -214,7 +224,8 @@ impl Partition {
             return;
         }
         let here = Mark { index: tail.applied(), end_offset: tail.high_watermark(), at: now.monotonic };
-        let held = status.held_by_all();
+        // A replica that has left the group may be wanted again, with all that it holds.
+        let held = if context.group().is_moving() { Index::ZERO } else { status.held_by_all() };
         let Some((through, command)) = next_compaction(self, facts, (here, held), tail.start_offset(), now)
         else {
             self.compaction.again = next_look(self, facts, here.index, now).map(|at| at.max(soon));
@@ -270,7 +281,7 @@ fn next_compaction(
 /// When something that is not due now will be, without anything being written.
 fn next_look(partition: &Partition, facts: &CompactionFacts, here: Index, now: Now) -> Option<Monotonic> {
     let Partition { settings, compaction, .. } = partition;
-    let through = compaction.ordered.unwrap_or_default().rule.through;
+    let through = compaction.rule().through;
     let lag = millis(settings.compaction_lag_ms_min);
     let ripens = (!lag.is_zero() && here > through).then(|| compaction.ages.next(lag, through)).flatten();
     let overdue = facts.dirty_since.zip(settings.compaction_lag_ms_max).map(|(since, max)| {

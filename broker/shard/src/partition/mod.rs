@@ -8,6 +8,7 @@ pub(crate) mod fetch;
 pub(crate) mod in_sync;
 pub(crate) mod machine_snapshots;
 pub(crate) mod marks;
+pub(crate) mod newcomers;
 pub(crate) mod produce;
 pub(crate) mod producer_snapshots;
 pub(crate) mod producers;
@@ -20,6 +21,7 @@ use crate::group::context::Context;
 use crate::group::parking::Parking;
 use crate::group::tail::{TailBody, TailEntry};
 use crate::types::{DeleteError, DiskSpace, Effect, FetchError, ProduceError};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use catch_up::CatchUp;
 use compaction::Compaction;
@@ -27,6 +29,7 @@ use fetch::ParkedFetches;
 use in_sync::InSync;
 use machine_snapshots::MachineSnapshots;
 use marks::Marks;
+use newcomers::Newcomer;
 use produce::Receipt;
 use producers::Producers;
 use questions::Questions;
@@ -61,6 +64,7 @@ pub(crate) struct Partition {
     pub committed_bytes: u64,
     pub retention: RetentionState,
     pub compaction: Compaction,
+    pub newcomers: Box<[Newcomer]>,
     pub in_sync: InSync,
     pub catch_up: CatchUp,
     pub machine_snapshots: MachineSnapshots,
@@ -84,6 +88,7 @@ impl Partition {
             committed_bytes: 0,
             retention: RetentionState::default(),
             compaction: Compaction::default(),
+            newcomers: Box::default(),
             in_sync: InSync::default(),
             catch_up: CatchUp::default(),
             machine_snapshots: MachineSnapshots::default(),

@@ -219,7 +219,9 @@ impl Shard {
                     // 3. a start that knows of the first move alone would delete them.
                     effects.push(Effect::Followed { through: self.image.applied });
                 }
-                let kind = Kind::Partition(Box::new(Partition::new(topic.id, index, settings)));
+                let mut new = Partition::new(topic.id, index, settings);
+                new.place(partition, self.image.feature_level);
+                let kind = Kind::Partition(Box::new(new));
                 self.add(Group::of(partition, preferred, self.config.node, config), kind);
                 effects.push(Effect::Open { group: id, config });
                 continue;
@@ -229,6 +231,9 @@ impl Shard {
             }
             let group = &mut replica.group;
             if group.place(partition, preferred) {
+                if let Some(placed) = replica.kind.partition_mut() {
+                    placed.place(partition, self.image.feature_level);
+                }
                 self.dirty.insert(id);
             }
             if group.log_config != config {

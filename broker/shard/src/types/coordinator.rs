@@ -151,6 +151,8 @@ pub enum Pinning {
 pub enum ReplicaFate {
     /// It is closed, since bytes of it are lost: the group is to go on without it.
     Damaged,
+    /// Its leader says that it comes with an old log, which may hold values whose tombstones are gone. Since feature level 8.
+    Outdated,
     /// The group has settled without it, and the broker has let go of whatever it had: it is to get a new one.
     Gone,
 }

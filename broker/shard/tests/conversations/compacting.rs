@@ -6,8 +6,8 @@ use crate::node::{Answer, Node};
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::command::Command;
 use raftline_proto::entry::EntryBody;
-use raftline_proto::ids::{GroupId, NodeId, Offset};
-use raftline_shard::types::{CompactionRule, Event, Reply, SnapshotWrite};
+use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
+use raftline_shard::types::{CompactionRule, CoordinatorCommand, Event, Pinning, Reply, SnapshotWrite};
 use std::time::Duration;
 
 /// Large enough that twenty of them make a log worth compacting.
@@ -174,6 +174,61 @@ fn tombstones_go_when_they_are_old_and_everybody_has_them() {
     world.run_for(Duration::from_secs(900));
     assert_eq!(left(&mut world, group), [(40, "b=19".to_owned())]);
     world.assert_no_alarms();
+}
+
+/// Wants the partition on these nodes.
+fn place(world: &mut World, replicas: &[NodeId]) {
+    let (name, index, replicas) = ("state".into(), PartitionIndex(0), replicas.to_vec());
+    let pinning = Pinning::Pinned;
+    let command = CoordinatorCommand::PlacePartition { name, index, replicas, witness: None, pinning };
+    world.until("a decision", |world| world.command(command.clone()).ok());
+}
+
+/// Node 3 holds a value, and goes down. Then the value is deleted.
+fn deleted_without_node_3() -> (World, GroupId) {
+    let (mut world, group) = compacted_topic(&[]);
+    world.produce(group, "gone=1").expect("acknowledged");
+    world.converged(group);
+    world.end(N3, End::Killed);
+    world.run_for(A_LOOK);
+    world.produce(group, "gone=").expect("acknowledged");
+    update(&mut world, group);
+    (world, group)
+}
+
+/// Node 3 is wanted again before it has heard that it was not, and has to end with the same records as the others.
+fn ends_alike(world: &mut World, group: GroupId) {
+    place(world, &[N1, N2, N3]);
+    world.holds_reports = false;
+    // It reads no more than where the metadata have come to.
+    for _ in 0..3 {
+        world.command(CoordinatorCommand::SnapshotMetadata).expect("taken");
+    }
+    world.start(N3);
+    world.run_for(Duration::from_secs(900));
+    assert_eq!(left(world, group), [(20, "a=18".to_owned()), (21, "b=19".to_owned())]);
+    assert!(world.describe(N1, group).is_some_and(|replica| replica.membership.is_voter(N3)));
+    world.assert_no_alarms();
+}
+
+#[test]
+fn a_replica_that_has_missed_its_going_keeps_nothing_that_was_deleted_since() {
+    let (mut world, group) = deleted_without_node_3();
+    place(&mut world, &[N1, N2]);
+    world.run_for(Duration::from_secs(900));
+    assert_eq!(left(&mut world, group).len(), 2, "the tombstone is gone");
+    ends_alike(&mut world, group);
+}
+
+#[test]
+fn tombstones_stay_while_replicas_move() {
+    let (mut world, group) = deleted_without_node_3();
+    // The group goes on without node 3, and the coordinator does not hear of it.
+    world.holds_reports = true;
+    place(&mut world, &[N1, N2]);
+    world.run_for(Duration::from_secs(900));
+    assert!(left(&mut world, group).contains(&(1, "gone=".to_owned())));
+    ends_alike(&mut world, group);
 }
 
 #[test]

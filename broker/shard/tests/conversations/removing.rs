@@ -125,6 +125,22 @@ fn a_broker_without_replicas_goes_and_another_one_decides_in_its_place() {
 }
 
 #[test]
+fn a_move_whose_target_is_lost_keeps_the_copy_that_was_to_go() {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "before").expect("written");
+    world.come(N4, Incarnation(4));
+    world.end(N4, End::Killed);
+    world.place(&[N1, N2, N4]).expect("possible");
+    world.run_for(std::time::Duration::from_secs(5));
+    assert_eq!(world.remove(N4, true), Ok(CoordinatorReply::Done));
+    world.run_for(std::time::Duration::from_secs(60));
+    assert!([N1, N2, N3].iter().all(|node| world.nodes[node].disk.live.contains_key(&group)));
+    world.come(N4, Incarnation(44));
+    world.until("the move's end", |world| (world.replicas("orders")? == [N1, N2, N4]).then_some(()));
+    world.assert_no_alarms();
+}
+
+#[test]
 fn what_would_leave_nobody_to_decide_is_refused() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);

@@ -46,6 +46,8 @@ pub struct World {
     pub alarms: Vec<(GroupId, ShardAlarm)>,
     /// What the coordinator is to hear of, once there is one.
     reports: Vec<CoordinatorCommand>,
+    /// Whether those are held back.
+    pub holds_reports: bool,
     pub drained: usize,
     requests: u64,
     boots: u64,
@@ -81,6 +83,7 @@ impl World {
             answers: BTreeMap::new(),
             alarms: Vec::new(),
             reports: Vec::new(),
+            holds_reports: false,
             drained: 0,
             requests: 0,
             boots: 0,
@@ -242,7 +245,7 @@ impl World {
     }
 
     fn report(&mut self) {
-        if self.reports.is_empty() {
+        if self.reports.is_empty() || self.holds_reports {
             return;
         }
         if let Some(leader) = self.find_leader(GroupId::COORDINATOR) {
