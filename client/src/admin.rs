@@ -4,7 +4,7 @@
 mod groups;
 mod members;
 
-pub use members::MoveOptions;
+pub use members::{MoveOptions, Removal};
 mod offsets;
 mod overview;
 mod schemas;

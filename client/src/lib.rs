@@ -48,7 +48,9 @@ mod partitioner;
 mod producer;
 mod record;
 
-pub use admin::{Admin, GroupDescription, GroupPartition, MoveOptions, NewTopic, OffsetReset, SchemaName};
+pub use admin::{
+    Admin, GroupDescription, GroupPartition, MoveOptions, NewTopic, OffsetReset, Removal, SchemaName,
+};
 pub use client::Client;
 pub use config::{
     Assignor, AutoCommit, ClientConfig, Compression, ConsumerConfig, Durability, GroupConsumerConfig,

@@ -427,6 +427,9 @@ pub struct RemoveBrokerRequest {
     /// The disk that it has, as BrokerInfo tells it: what is heard late, or twice, concerns no other one.
     #[prost(string, tag = "3")]
     pub incarnation: ::prost::alloc::string::String,
+    /// With is_lost: partitions of which it has the only replica lose all their records. RecoverPartition has them begin again.
+    #[prost(bool, tag = "4")]
+    pub accepts_loss: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrioritizeBrokerRequest {

@@ -216,6 +216,9 @@ pub struct RemoveBroker {
     /// By this disk alone.
     #[prost(uint64, tag = "3")]
     pub incarnation: u64,
+    /// With is_lost: so are the records of which it has the only copy.
+    #[prost(bool, tag = "4")]
+    pub accepts_loss: bool,
 }
 /// So many brokers are to vote in the coordinator group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

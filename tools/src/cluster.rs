@@ -18,7 +18,7 @@ use clap::Subcommand;
 use health::Health;
 use raftline_client::proto::api::{Dropped, MetadataReply, NodeStatusReply, ReplicaStatus};
 use raftline_client::proto::ids::NodeId;
-use raftline_client::{Admin, AdminError};
+use raftline_client::{Admin, AdminError, Removal};
 use serde_json::{Value, json};
 use shifting::Shift;
 use std::collections::BTreeMap;
@@ -98,6 +98,9 @@ pub enum ClusterCommand {
         /// Do not wait until it has all its replicas again.
         #[arg(long)]
         no_wait: bool,
+        /// NOT SAFE: go on though it had the only copy of partitions. They are named, and you are asked.
+        #[arg(long)]
+        accept_loss: bool,
     },
     /// NOT SAFE: go on with one broker's copy of the metadata, where most brokers are gone for good.
     Recover(recovering::RecoverArgs),
@@ -175,7 +178,10 @@ pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<Exi
         ClusterCommand::Uncordon { node } => removing::set_cordoned(common, node, false).await,
         ClusterCommand::Priority { node, priority } => removing::set_priority(common, node, priority).await,
         ClusterCommand::Remove { node } => removing::remove(common, node).await,
-        ClusterCommand::Replace { node, no_wait } => removing::replace(common, node, no_wait).await,
+        ClusterCommand::Replace { node, no_wait, accept_loss } => {
+            let removal = if accept_loss { Removal::LostWithRecords } else { Removal::Lost };
+            removing::replace(common, node, removal, no_wait).await
+        }
         ClusterCommand::Snapshot => snapshot(common).await,
         ClusterCommand::Voters { count } => removing::count_voters(common, count).await,
         ClusterCommand::Recover(args) => recovering::metadata(common, args).await,

@@ -39,6 +39,29 @@ fn a_lost_data_directory_is_replaced_by_one_command() {
 }
 
 #[test]
+fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
+    let mut three = Three::start(1);
+    three.write("t", "1\n");
+    three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);
+    three.until_healthy();
+    three.kill(3);
+    std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
+    let refused = until_said("only copy of single/", || three.text(&["cluster", "replace", "3"]));
+    assert!(refused.contains("cluster replace 3 --accept-loss"), "{refused}");
+    let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
+    until_said("was not typed", || three.typing(&accept, "yes"));
+    let given_up = three.typing(&accept, "accept data loss");
+    assert!(
+        given_up.contains("ALL records are lost of single/") && given_up.contains("given up"),
+        "{given_up}"
+    );
+    three.start_one(3, &[]);
+    until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "--all"], "accept data loss"));
+    three.until_healthy();
+    assert_eq!(three.numbers(), [1]);
+}
+
+#[test]
 fn a_broker_goes_for_good_once_others_have_its_replicas() {
     let mut three = Three::start(2);
     let stuck = three.text(&["cluster", "remove", "2"]);

@@ -13,7 +13,7 @@ use raftline_proto::api::{FetchRequest, MetadataRequest, PartitionInfo, RemoveBr
 async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), String> {
     let found = client.metadata(MetadataRequest::default()).await.unwrap().into_inner().brokers;
     let incarnation = found.iter().find(|broker| broker.node == node).unwrap().incarnation.clone();
-    let request = RemoveBrokerRequest { node, is_lost, incarnation };
+    let request = RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss: false };
     let reply = client.remove_broker(request).await.unwrap().into_inner();
     reply.error.map_or(Ok(()), |error| Err(error.message))
 }

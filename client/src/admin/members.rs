@@ -16,6 +16,17 @@ pub struct MoveOptions {
     pub pinning: api::Pinning,
 }
 
+/// Why a broker is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// It has no replicas, and is not needed. Its process ends.
+    Drained,
+    /// It is down, and its disk is lost. Its replicas are made anew once it comes back with an empty data directory.
+    Lost,
+    /// The same, and partitions of which it has the only replica **lose all their records**.
+    LostWithRecords,
+}
+
 impl Admin {
     /// Moves a partition's replicas to these brokers, the preferred leader first; to none: back to where they were before the move that is under
     /// way. Done as soon as that is decided, and long before they are there: [`Admin::overview`] tells who comes and who goes.
@@ -59,14 +70,14 @@ impl Admin {
         Ok(())
     }
 
-    /// Takes a broker, as [`Admin::overview`] tells it, out of the cluster for good: one without replicas, which ends then; or, if its disk is lost (`is_lost`), one that is
-    /// down. Its replicas are given up in that case, and made anew once it comes back with an empty data directory.
+    /// Takes a broker, as [`Admin::overview`] tells it, out of the cluster for good.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] says why it cannot go yet, and what to do.
-    pub async fn remove_broker(&self, broker: &api::BrokerInfo, is_lost: bool) -> Result<(), AdminError> {
+    pub async fn remove_broker(&self, broker: &api::BrokerInfo, removal: Removal) -> Result<(), AdminError> {
         let (node, incarnation) = (broker.node, broker.incarnation.clone());
-        let request = api::RemoveBrokerRequest { node, is_lost, incarnation };
+        let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
+        let request = api::RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss };
         self.ask(&format!("remove node {node}"), Whom::Coordinator, |mut stub| {
             let request = request.clone();
             async move { stub.remove_broker(request).await }

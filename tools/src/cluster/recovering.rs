@@ -225,7 +225,8 @@ async fn look_now(common: &Common) -> anyhow::Result<Sight> {
     Ok(sight)
 }
 
-async fn confirm(plan: &str) -> anyhow::Result<()> {
+/// Tells what will be lost, and has the operator type that he accepts it.
+pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     writeln!(
         io::stderr(),
         "{plan}Keep the lost brokers from starting: by themselves they would take records, and lose them.\n\

@@ -1,10 +1,12 @@
 //! Brokers that go for good, and those whose data directory is lost.
 
 use super::formed;
+use super::recovering::confirm;
 use super::shifting::{drain, find_broker};
 use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{OutputFormat, print, print_json};
+use raftline_client::Removal;
 use raftline_client::proto::api::{MetadataReply, PartitionInfo};
 use raftline_client::proto::ids::NodeId;
 use serde_json::{Value, json};
@@ -47,7 +49,7 @@ pub async fn remove(common: &Common, node: u32) -> anyhow::Result<()> {
     formed(&metadata)?;
     let broker = find_broker(&metadata, node)?;
     let moved = drain(&admin, &metadata, node).await?;
-    admin.remove_broker(broker, false).await?;
+    admin.remove_broker(broker, Removal::Drained).await?;
     let said = format!(
         "node {node} is no part of the cluster any more: its process ends, and its data directory is not needed (partitions moved \
          before: {moved})"
@@ -59,21 +61,33 @@ pub async fn remove(common: &Common, node: u32) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// What the cluster says.
-pub async fn replace(common: &Common, node: u32, no_wait: bool) -> anyhow::Result<()> {
+pub async fn replace(common: &Common, node: u32, removal: Removal, no_wait: bool) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let metadata = admin.overview(Vec::new()).await?;
     formed(&metadata)?;
+    let alone = only_copies(&metadata, node);
     match find_broker(&metadata, node) {
         // It was given up before, and is back: what is left is to wait.
         Ok(broker) if broker.alive && partitions(&metadata).any(|found| found.adding.contains(&node)) => {}
-        Ok(broker) => admin.remove_broker(broker, true).await?,
+        Ok(broker) => {
+            if removal == Removal::LostWithRecords && !broker.alive && !alone.is_empty() {
+                confirm(&format!("ALL records are lost of {}\n", alone.join(", "))).await?;
+            }
+            admin.remove_broker(broker, removal).await?;
+        }
         // The same before it is back.
         Err(_) if partitions(&metadata).any(|found| found.replicas.contains(&node)) => {}
         Err(unknown) => return Err(unknown),
     }
+    let rest = match alone.len() {
+        0 => String::new(),
+        count => format!(
+            ". Partitions that had no other copy: {count}; `raftline partition recover --all` has them begin again, empty"
+        ),
+    };
     if no_wait {
         let said = format!(
-            "node {node}'s data directory is given up: start node {node} with an empty one, {JOIN}, and its replicas are made anew"
+            "node {node}'s data directory is given up: start node {node} with an empty one, {JOIN}, and its replicas are made anew{rest}"
         );
         return tell(common, &json!({ "node": node, "done": false }), &said);
     }
@@ -100,7 +114,11 @@ pub async fn replace(common: &Common, node: u32, no_wait: bool) -> anyhow::Resul
         }
         tokio::time::sleep(POLL).await;
     }
-    tell(common, &json!({ "node": node, "done": true }), &format!("node {node} has all its replicas again"))
+    tell(
+        common,
+        &json!({ "node": node, "done": true }),
+        &format!("node {node} has all its replicas again{rest}"),
+    )
 }
 
 /// Has so many brokers decide about the metadata.
@@ -122,10 +140,20 @@ fn partitions(metadata: &MetadataReply) -> impl Iterator<Item = &PartitionInfo> 
     metadata.topics.iter().flat_map(|topic| &topic.partitions)
 }
 
-/// Whether the node is to have a replica that is in sync and votes, and has none yet.
+/// The partitions that have no replica but on this node.
+fn only_copies(metadata: &MetadataReply, node: u32) -> Vec<String> {
+    let mut names = Vec::new();
+    for topic in &metadata.topics {
+        let alone = topic.partitions.iter().filter(|found| found.replicas == [node]);
+        names.extend(alone.map(|found| format!("{}/{}", topic.name, found.partition)));
+    }
+    names
+}
+
+/// Whether the node is to get a replica from others that is in sync and votes, and has none yet.
 fn lacks(partition: &PartitionInfo, node: u32) -> bool {
     let counts = partition.in_sync.contains(&node) && !partition.adding.contains(&node);
-    partition.replicas.contains(&node) && !counts
+    partition.replicas.contains(&node) && partition.replicas.len() > 1 && !counts
 }
 
 pub(super) fn tell(common: &Common, document: &Value, text: &str) -> anyhow::Result<()> {

@@ -9,7 +9,9 @@ use raftline_proto::peer as pb;
 use raftline_proto::peer::coordinate_reply::Outcome;
 use raftline_proto::peer::coordinate_request::Command;
 use raftline_shard::config::Joined;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Pinning, RebuildStep, ReplicaFate};
+use raftline_shard::types::{
+    CoordinatorCommand, CoordinatorReply, Pinning, RebuildStep, Removal, ReplicaFate,
+};
 use std::collections::BTreeMap;
 
 /// A broker as it registers.
@@ -37,8 +39,14 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
     let command = match command {
         CoordinatorCommand::RegisterBroker(broker) => Command::RegisterBroker(registration(broker)),
         CoordinatorCommand::AdmitBroker { node } => Command::AdmitBroker(pb::AdmitBroker { node: node.0 }),
-        CoordinatorCommand::RemoveBroker { node, incarnation, is_lost } => {
-            Command::RemoveBroker(pb::RemoveBroker { node: node.0, incarnation: incarnation.0, is_lost })
+        CoordinatorCommand::RemoveBroker { node, incarnation, removal } => {
+            let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
+            Command::RemoveBroker(pb::RemoveBroker {
+                node: node.0,
+                incarnation: incarnation.0,
+                is_lost,
+                accepts_loss,
+            })
         }
         CoordinatorCommand::AlterBroker { node, configs } => {
             let (set, reset) = set_and_reset(configs);
@@ -123,9 +131,13 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
     Some(match asked.command? {
         Command::RegisterBroker(broker) => CoordinatorCommand::RegisterBroker(registered(broker)),
         Command::AdmitBroker(admit) => CoordinatorCommand::AdmitBroker { node: NodeId(admit.node) },
-        Command::RemoveBroker(pb::RemoveBroker { node, incarnation, is_lost }) => {
+        Command::RemoveBroker(pb::RemoveBroker { node, incarnation, is_lost, accepts_loss }) => {
             let (node, incarnation) = (NodeId(node), Incarnation(incarnation));
-            CoordinatorCommand::RemoveBroker { node, incarnation, is_lost }
+            CoordinatorCommand::RemoveBroker {
+                node,
+                incarnation,
+                removal: Removal::from_flags(is_lost, accepts_loss),
+            }
         }
         Command::AlterBroker(pb::AlterBroker { node, set, reset }) => {
             CoordinatorCommand::AlterBroker { node: NodeId(node), configs: changes(set, reset) }
@@ -334,7 +346,11 @@ mod tests {
                 assignment: assignment.clone(),
             },
             CoordinatorCommand::AdmitBroker { node: NodeId(4) },
-            CoordinatorCommand::RemoveBroker { node: NodeId(4), incarnation: Incarnation(7), is_lost: true },
+            CoordinatorCommand::RemoveBroker {
+                node: NodeId(4),
+                incarnation: Incarnation(7),
+                removal: Removal::LostWithRecords,
+            },
             CoordinatorCommand::ReportReplica(RebuildStep {
                 id: TopicId(5),
                 index: PartitionIndex(1),

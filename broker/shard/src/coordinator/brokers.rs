@@ -8,11 +8,10 @@ use super::plan::{Plan, Situation, at_most};
 use crate::config::Joined;
 use crate::image::CoordinatorVoters;
 use crate::limits::{COORDINATOR_VOTERS, MOVES_LEVEL};
-use crate::types::{CoordinatorError, CoordinatorReply};
-use alloc::format;
+use crate::types::{CoordinatorError, CoordinatorReply, Removal};
 use alloc::string::{String, ToString};
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 use raftline_proto::ids::{Incarnation, Membership, NodeId, Term};
 use raftline_proto::limits;
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
@@ -86,8 +85,9 @@ fn check_forgotten(
 pub(super) fn remove(
     situation: Situation<'_>,
     (node, incarnation): (NodeId, Incarnation),
-    is_lost: bool,
+    removal: Removal,
 ) -> Plan {
+    let is_lost = removal != Removal::Drained;
     let Situation { image, alive, quorum, .. } = situation;
     let refuse = |why: String| Err(CoordinatorError::InvalidRemoval { node, why });
     if image.feature_level < MOVES_LEVEL {
@@ -132,12 +132,8 @@ pub(super) fn remove(
                     .to_string(),
             );
         }
-        let stuck = losses::stuck_without(image, node);
-        if !stuck.is_empty() {
-            return refuse(format!(
-                "less than a majority of their replicas would be left to {}: start it with its data directory, or see `raftline partition recover`",
-                stuck.join(", ")
-            ));
+        if let Some(why) = losses::why_needed(image, node, removal) {
+            return refuse(why);
         }
     } else {
         let after = match &change {
@@ -163,7 +159,7 @@ pub(super) fn remove(
 /// What has to come before a broker that votes can be removed: others vote, and it is cordoned, so that it is not taken in again. A removed
 /// broker is shut out at once, and the group may need its vote to go on without it.
 pub(super) fn step_aside(situation: Situation<'_>, disk: (NodeId, Incarnation)) -> Vec<MetadataRecord> {
-    if remove(situation, disk, false) != Err(CoordinatorError::Busy) {
+    if remove(situation, disk, Removal::Drained) != Err(CoordinatorError::Busy) {
         return Vec::new();
     }
     let (node, _) = disk;

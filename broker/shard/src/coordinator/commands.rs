@@ -9,7 +9,7 @@ use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
 use crate::image::MetadataImage;
 use crate::limits::{PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX, PREFERRED_LOOKS_PER_WAIT};
-use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, RequestId};
+use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Removal, RequestId};
 use alloc::vec;
 use alloc::vec::Vec;
 use raftline_proto::entry::EntryBody;
@@ -126,7 +126,10 @@ impl Coordinator {
     }
 
     fn prepare_removal<P>(&mut self, command: &CoordinatorCommand, context: &mut Context<'_, '_, P>) {
-        let CoordinatorCommand::RemoveBroker { node, incarnation, is_lost: false } = *command else { return };
+        let CoordinatorCommand::RemoveBroker { node, incarnation, removal: Removal::Drained } = *command
+        else {
+            return;
+        };
         let Some(image) = self.planned() else { return };
         let records = step_aside(situation(image, context), (node, incarnation));
         if !records.is_empty() {

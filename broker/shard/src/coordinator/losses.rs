@@ -5,13 +5,13 @@ use super::moves::{change, changes_of, find_partition, placed};
 use super::plan::Plan;
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::NEWCOMERS_LEVEL;
-use crate::types::{CoordinatorReply, RebuildStep, ReplicaFate};
+use crate::types::{CoordinatorReply, RebuildStep, Removal, ReplicaFate};
 use alloc::boxed::Box;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use raftline_proto::ids::{NodeId, PartitionIndex};
+use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::PartitionRecord;
 
 /// Takes the next step of rebuilding a replica, unless the report is out of date or the group cannot do without the replica.
@@ -75,8 +75,7 @@ pub(super) fn without(
     }
     let mut changes = changes_of(partition);
     if replicas.is_empty() {
-        // Only a recovery of the metadata strikes the last one off. The broker's next replica waits for a recovery of its own: else it would
-        // give out the lost offsets again, and nobody would have agreed to that.
+        // The broker's next replica waits for a recovery: that begins a new epoch, in which the lost offsets are given out again.
         if let Err(place) = changes.former.binary_search(&node) {
             changes.former.insert(place, node);
         }
@@ -142,14 +141,29 @@ fn needs(partition: &PartitionRecord, node: NodeId) -> bool {
         })
 }
 
-/// Partitions whose groups could decide nothing any more without this broker: a few of their names.
-pub(super) fn stuck_without(image: &MetadataImage, node: NodeId) -> Vec<String> {
-    let of_topic = |topic: &Arc<TopicImage>| {
-        let partitions = (0..).map(PartitionIndex).zip(&topic.partitions);
-        let stuck = partitions.filter(|(_, partition)| needs(partition, node));
-        stuck.map(|(index, _)| format!("{}/{index}", topic.name)).collect::<Vec<_>>()
-    };
-    image.topics.iter().flat_map(of_topic).take(NAMED_MAX).collect()
+/// Why the broker's disk cannot be given up, and what to do: partitions could decide nothing any more, or would lose all their records.
+pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) -> Option<String> {
+    let stuck = named(image, |partition| partition.replicas != [node] && needs(partition, node));
+    if !stuck.is_empty() {
+        return Some(format!(
+            "less than a majority of their replicas would be left to {stuck}: start it with its data directory, or see `raftline partition recover`"
+        ));
+    }
+    let alone = named(image, |partition| partition.replicas == [node]);
+    (!alone.is_empty() && removal != Removal::LostWithRecords).then(|| {
+        format!(
+            "it has the only copy of {alone}: start it with its data directory, or give these records up with `raftline cluster replace {node} \
+             --accept-loss`"
+        )
+    })
+}
+
+/// The names of a few of the partitions that are so.
+fn named(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bool) -> String {
+    let partitions =
+        image.topics.iter().flat_map(|topic| topic.partitions.iter().enumerate().map(move |it| (topic, it)));
+    let found = partitions.filter(|(_, (_, partition))| is_so(partition)).take(NAMED_MAX);
+    found.map(|(topic, (index, _))| format!("{}/{index}", topic.name)).collect::<Vec<_>>().join(", ")
 }
 
 /// So many partitions are named in a refusal.

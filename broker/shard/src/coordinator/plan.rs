@@ -59,8 +59,8 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
     match command {
         CoordinatorCommand::RegisterBroker(broker) => brokers::register(situation, broker),
         CoordinatorCommand::AdmitBroker { node } => brokers::admit(situation, *node),
-        CoordinatorCommand::RemoveBroker { node, incarnation, is_lost } => {
-            brokers::remove(situation, (*node, *incarnation), *is_lost)
+        CoordinatorCommand::RemoveBroker { node, incarnation, removal } => {
+            brokers::remove(situation, (*node, *incarnation), *removal)
         }
         CoordinatorCommand::AlterBroker { node, configs } => broker_configs::alter(image, *node, configs),
         CoordinatorCommand::CountVoters { wanted } => brokers::count_voters(situation, *wanted),

@@ -20,8 +20,7 @@ pub enum CoordinatorCommand {
         node: NodeId,
         /// By this disk alone: it may be back with another one when this is heard a second time.
         incarnation: Incarnation,
-        /// Its disk is: the replicas on it are given up, and it may come back with another one. Else it must have none.
-        is_lost: bool,
+        removal: Removal,
     },
     /// A broker that knows nothing of the cluster yet is about to register.
     AdmitBroker { node: NodeId },
@@ -133,6 +132,29 @@ pub struct RebuildStep {
     /// The last wish for the replicas that the broker knows. A report under any other than the present one changes nothing.
     pub wish: u64,
     pub fate: ReplicaFate,
+}
+
+/// Why a broker is removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Removal {
+    /// It is not needed. It must have no replicas.
+    Drained,
+    /// Its disk is lost: the replicas on it are given up, and it may come back with another one.
+    Lost,
+    /// The same, and the records are given up, too, of which it had the only copy.
+    LostWithRecords,
+}
+
+impl Removal {
+    /// As both protocols say it.
+    #[must_use]
+    pub const fn from_flags(is_lost: bool, accepts_loss: bool) -> Self {
+        match (is_lost, accepts_loss) {
+            (false, _) => Self::Drained,
+            (true, false) => Self::Lost,
+            (true, true) => Self::LostWithRecords,
+        }
+    }
 }
 
 /// Whether the coordinator may give a partition another preferred leader, to spread leaders over the brokers.

@@ -18,8 +18,8 @@ pub use client::{
 };
 pub use condition::Condition;
 pub use coordinator::{
-    ConfigFault, CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning, RebuildStep, ReplicaFate,
-    SchemaChange, Shown,
+    ConfigFault, CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning, RebuildStep, Removal,
+    ReplicaFate, SchemaChange, Shown,
 };
 pub use effect::Effect;
 pub use event::{Event, FailureCause};

@@ -3,15 +3,17 @@
 use crate::node::Node;
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Event, Pinning};
+use raftline_shard::types::{
+    CoordinatorCommand, CoordinatorError, CoordinatorReply, Event, Pinning, Removal,
+};
 
 const N4: NodeId = NodeId(4);
 
 impl World {
-    fn remove(&mut self, node: NodeId, is_lost: bool) -> Result<CoordinatorReply, CoordinatorError> {
+    fn remove(&mut self, node: NodeId, removal: Removal) -> Result<CoordinatorReply, CoordinatorError> {
         let incarnation = Incarnation(u64::from(node.get()));
         self.until("a decision", |world| {
-            match world.command(CoordinatorCommand::RemoveBroker { node, incarnation, is_lost }) {
+            match world.command(CoordinatorCommand::RemoveBroker { node, incarnation, removal }) {
                 Err(CoordinatorError::Busy | CoordinatorError::NotLeader { .. }) => None,
                 decided => Some(decided),
             }
@@ -55,11 +57,11 @@ impl World {
 fn a_broker_whose_disk_is_lost_comes_back_with_an_empty_one() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "before").expect("written");
-    let refused = world.remove(N3, true).expect_err("it is there");
+    let refused = world.remove(N3, Removal::Lost).expect_err("it is there");
     assert!(refused.to_string().contains("it answers"), "{refused}");
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
-    world.until("that it is down", |world| world.remove(N3, true).ok());
+    world.until("that it is down", |world| world.remove(N3, Removal::Lost).ok());
     let too_early = world.command(CoordinatorCommand::AdmitBroker { node: N3 });
     assert_eq!(too_early, Err(CoordinatorError::Busy), "its group counts on the old disk");
     world.until("the others alone", |world| {
@@ -72,7 +74,7 @@ fn a_broker_whose_disk_is_lost_comes_back_with_an_empty_one() {
     world.come(N3, Incarnation(33));
     world.until("all its replicas", |world| (world.replicas("orders")? == lost).then_some(()));
     // What is heard twice does not concern the new one.
-    assert_eq!(world.remove(N3, true), Ok(CoordinatorReply::Done));
+    assert_eq!(world.remove(N3, Removal::Lost), Ok(CoordinatorReply::Done));
     world.until("its vote", |world| (world.coordinators() == [N1, N2, N3]).then_some(()));
     // What it has again counts: with one of the others it is a majority.
     world.end(N1, End::PowerCut);
@@ -87,7 +89,7 @@ fn an_empty_disk_that_has_the_metadata_before_it_is_registered_gets_its_replicas
     let (mut world, _) = World::with_topic();
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
-    world.until("that it is down", |world| world.remove(N3, true).ok());
+    world.until("that it is down", |world| world.remove(N3, Removal::Lost).ok());
     world.start_empty(N3);
     // A leader that has just started sends its log to the brokers of an old image.
     let leader = world.leader(GroupId::COORDINATOR);
@@ -104,7 +106,7 @@ fn an_empty_disk_that_has_the_metadata_before_it_is_registered_gets_its_replicas
 fn a_broker_without_replicas_goes_and_another_one_decides_in_its_place() {
     let (mut world, group) = World::with_topic();
     world.come(N4, Incarnation(4));
-    let refused = world.remove(N2, false).expect_err("it has replicas");
+    let refused = world.remove(N2, Removal::Drained).expect_err("it has replicas");
     assert!(refused.to_string().contains("drain 2"), "{refused}");
     let command = CoordinatorCommand::PlacePartition {
         name: "orders".into(),
@@ -115,7 +117,7 @@ fn a_broker_without_replicas_goes_and_another_one_decides_in_its_place() {
     };
     world.command(command).expect("possible");
     world.until("its replicas elsewhere", |world| (world.replicas("orders")? == [N1, N3, N4]).then_some(()));
-    assert_eq!(world.remove(N2, false), Ok(CoordinatorReply::Done));
+    assert_eq!(world.remove(N2, Removal::Drained), Ok(CoordinatorReply::Done));
     world.end(N2, End::Killed);
     world.until("another one in its place", |world| (world.coordinators() == [N1, N3, N4]).then_some(()));
     world.end(N1, End::Killed);
@@ -132,7 +134,7 @@ fn a_move_whose_target_is_lost_keeps_the_copy_that_was_to_go() {
     world.end(N4, End::Killed);
     world.place(&[N1, N2, N4]).expect("possible");
     world.run_for(std::time::Duration::from_secs(5));
-    assert_eq!(world.remove(N4, true), Ok(CoordinatorReply::Done));
+    assert_eq!(world.remove(N4, Removal::Lost), Ok(CoordinatorReply::Done));
     world.run_for(std::time::Duration::from_secs(60));
     assert!([N1, N2, N3].iter().all(|node| world.nodes[node].disk.live.contains_key(&group)));
     world.come(N4, Incarnation(44));
@@ -150,9 +152,9 @@ fn what_would_leave_nobody_to_decide_is_refused() {
     }
     world.coordinate(leader, topic).expect("made");
     world.end(N3, End::Killed);
-    let refused = world.remove(N3, true).expect_err("one of two is no majority");
+    let refused = world.remove(N3, Removal::Lost).expect_err("one of two is no majority");
     assert!(refused.to_string().contains("two/0"), "{refused}");
-    let unknown = world.remove(NodeId(9), false).expect_err("there is none");
+    let unknown = world.remove(NodeId(9), Removal::Drained).expect_err("there is none");
     assert!(unknown.to_string().contains("cluster nodes"), "{unknown}");
     let even = world.command(CoordinatorCommand::CountVoters { wanted: 2 }).expect_err("even");
     assert!(even.to_string().contains("odd"), "{even}");
@@ -165,7 +167,7 @@ fn a_cluster_shrinks_to_any_one_of_its_brokers() {
     for [first, second, last] in [[N3, N2, N1], [N1, N2, N3], [N1, N3, N2]] {
         let mut world = World::registered();
         for node in [first, second] {
-            assert_eq!(world.remove(node, false), Ok(CoordinatorReply::Done));
+            assert_eq!(world.remove(node, Removal::Drained), Ok(CoordinatorReply::Done));
             // It is shut out at once.
             world.end(node, End::Killed);
         }
@@ -179,10 +181,10 @@ fn a_voter_goes_only_if_most_of_those_that_stay_are_up() {
     let mut world = World::registered();
     world.end(N3, End::Killed);
     world.run_for(std::time::Duration::from_secs(3));
-    let refused = world.remove(N2, false).expect_err("one of two would be up");
+    let refused = world.remove(N2, Removal::Drained).expect_err("one of two would be up");
     assert!(refused.to_string().contains("replace node 3"), "{refused}");
     world.come(N4, Incarnation(4));
-    world.until("that the newcomer is up", |world| world.remove(N2, false).ok());
+    world.until("that the newcomer is up", |world| world.remove(N2, Removal::Drained).ok());
     world.end(N2, End::Killed);
     assert_eq!(world.coordinators(), [N1, N3, N4]);
     assert_eq!(world.command(CoordinatorCommand::CountVoters { wanted: 3 }), Ok(CoordinatorReply::Done));

@@ -2,6 +2,7 @@
 //!
 //! One node at a time, and only where the others can go on: what nobody else holds is lost.
 
+use raftline_shard::types::Removal;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -49,7 +50,7 @@ impl World {
 
     fn removal(&self, node: NodeId) -> CoordinatorCommand {
         let incarnation = self.nodes[&node].incarnation;
-        CoordinatorCommand::RemoveBroker { node, incarnation, is_lost: true }
+        CoordinatorCommand::RemoveBroker { node, incarnation, removal: Removal::Lost }
     }
 
     /// Whether no group needs the node's vote, whatever it is on the way to.

@@ -11,7 +11,7 @@ use raftline_proto::api::{
 use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Pinning};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Pinning, Removal};
 use std::collections::BTreeMap;
 
 pub(super) async fn create_topic(
@@ -78,11 +78,11 @@ pub(super) async fn remove_broker(
     request: RemoveBrokerRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
-    let RemoveBrokerRequest { node, is_lost, incarnation } = request;
+    let RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss } = request;
     let command = disk(&incarnation).map(|incarnation| CoordinatorCommand::RemoveBroker {
         node: NodeId(node),
         incarnation,
-        is_lost,
+        removal: Removal::from_flags(is_lost, accepts_loss),
     });
     execute(broker, command, deadline).await
 }

@@ -6,7 +6,7 @@ use super::listener::{ListenerState, text};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use raftline_proto::ids::NodeId;
-use raftline_shard::types::CoordinatorCommand;
+use raftline_shard::types::{CoordinatorCommand, Removal};
 
 /// Answers UnregisterBroker. Unlike Kafka's, a broker that has replicas stays: they would be missing for good.
 pub(super) async fn unregister(
@@ -21,7 +21,7 @@ pub(super) async fn unregister(
         return answer(ErrorCode::BrokerIdNotRegistered.code(), Some(why));
     };
     let (node, incarnation) = (broker.node, broker.incarnation);
-    let command = CoordinatorCommand::RemoveBroker { node, incarnation, is_lost: false };
+    let command = CoordinatorCommand::RemoveBroker { node, incarnation, removal: Removal::Drained };
     match listener.broker.cluster.execute(command, None).await {
         Ok(_) => answer(OK, None),
         Err(refused) => {
