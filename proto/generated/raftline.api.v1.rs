@@ -286,6 +286,9 @@ pub struct PartitionInfo {
     /// An operator has chosen its preferred leader: the coordinator does not.
     #[prost(bool, tag = "11")]
     pub pinned: bool,
+    /// Where the replicas are to be in the end. One that is being rebuilt is among them, though it goes first. Older brokers tell none.
+    #[prost(uint32, repeated, tag = "12")]
+    pub destination: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitProducerRequest {}

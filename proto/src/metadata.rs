@@ -210,6 +210,13 @@ impl PartitionRecord {
         self.replicas.iter().copied().filter(move |node| !goes(node))
     }
 
+    /// Where its replicas are to be in the end: as [`Self::wanted`], once all are back that are lost or being rebuilt.
+    #[must_use]
+    pub fn destination(&self) -> Vec<NodeId> {
+        let rebuilt = self.changes.as_ref().filter(|changes| !changes.returning.is_empty());
+        rebuilt.map_or_else(|| self.wanted().collect(), |changes| changes.returning.clone())
+    }
+
     /// Brokers that have lost their replica, and get another one once they are back.
     pub fn awaited(&self) -> impl Iterator<Item = NodeId> + '_ {
         let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);

@@ -4,6 +4,7 @@ use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::cluster::{formed, shifting};
 use crate::output::{self, OutputFormat, print, print_json, table};
+use crate::partition::{destination, is_moving};
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use raftline_client::proto::api::{ConfigEntry, PartitionInfo, TopicInfo};
@@ -146,7 +147,7 @@ async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
         .iter()
         .map(|topic| {
             let replication =
-                topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(0);
+                topic.partitions.iter().map(|partition| destination(partition).len()).max().unwrap_or(0);
             let leaderless =
                 topic.partitions.iter().filter(|partition| partition.leader_node.is_none()).count();
             let led = topic.partitions.iter().filter(|partition| partition.leader_node.is_some());
@@ -160,6 +161,12 @@ async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
                     "{under_replicated} under-replicated{}",
                     remark(backlogs.of_partitions(&topic.partitions))
                 ));
+            }
+            let moving = topic.partitions.iter().filter(|partition| is_moving(partition)).count();
+            if moving > 0 {
+                // The backlog of all partitions is told once.
+                let backlog = backlogs.of_partitions(&topic.partitions).filter(|_| under_replicated == 0);
+                ills.push(format!("{moving} moving{}", remark(backlog)));
             }
             vec![
                 topic.name.clone(),

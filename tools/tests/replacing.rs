@@ -3,6 +3,7 @@
 mod common;
 
 use common::three::{Three, until_said};
+use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
 
 #[test]
@@ -78,6 +79,32 @@ fn a_broker_goes_for_good_once_others_have_its_replicas() {
     assert!(three.log(2).contains("node 2 was removed from the cluster"), "{}", three.log(2));
     three.until_healthy();
     assert!(three.text(&["cluster", "remove", "2"]).contains("its nodes are 1,3"));
+}
+
+#[test]
+fn a_drain_is_not_done_while_replicas_are_on_their_way() {
+    let mut three = Three::start(1);
+    three.write("t", "1\n");
+    three.join(4, 1);
+    until_said("node 4 gets", || three.text(&["cluster", "uncordon", "4"]));
+    three.until_healthy();
+    // It is taken for alive for a moment more, and copies nothing.
+    let pid = Pid::from_child(three.brokers[3].as_ref().expect("it runs"));
+    let moves = || {
+        kill_process(pid, Signal::CONT).expect("it runs");
+        three.until_healthy();
+        kill_process(pid, Signal::STOP).expect("it runs");
+        three.text(&["partition", "move", "t/0", "--replicas", "1,2,4", "--no-wait"])
+    };
+    until_said("move to 1,2,4", moves);
+    until_said("1 moving", || three.text(&["topic", "list"]));
+    let mut drain = three.spawn(&["cluster", "drain", "3"]);
+    let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
+    let first = progress.next().expect("a line").expect("text");
+    assert!(first.contains("t/0 waits for its copies on 1,2,4"), "{first}");
+    kill_process(pid, Signal::CONT).expect("it runs");
+    assert!(drain.wait().expect("ours").success());
+    assert_eq!(three.run(&["partition", "list"]).1[0]["replicas"], serde_json::json!([1, 2, 4]));
 }
 
 #[test]

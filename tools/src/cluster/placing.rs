@@ -1,7 +1,8 @@
 //! Which partitions move when brokers come, go, or are to hold more copies: as few as have to, so that all brokers hold alike,
 //! and each partition is in as many racks as it can be.
 
-use raftline_client::proto::api::MetadataReply;
+use crate::partition::destination;
+use raftline_client::proto::api::{MetadataReply, PartitionInfo, TopicInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition, and the brokers that are to have it, the preferred leader first.
@@ -12,6 +13,21 @@ pub struct Placed {
     pub replicas: Vec<u32>,
     /// Brokers that are or were its witnesses, and so can keep none of its records.
     pub witnesses: Vec<u32>,
+}
+
+impl Placed {
+    fn of(topic: &TopicInfo, found: &PartitionInfo) -> Self {
+        let (topic, witnesses) = (topic.name.clone(), found.witnesses.clone());
+        Self { topic, partition: found.partition, replicas: destination(found), witnesses }
+    }
+
+    /// The partitions that have a replica on this broker still, and are to have none.
+    pub fn leaving(metadata: &MetadataReply, node: u32) -> impl Iterator<Item = Self> {
+        metadata.topics.iter().flat_map(move |topic| {
+            let held = topic.partitions.iter().filter(move |found| found.replicas.contains(&node));
+            held.map(|found| Self::of(topic, found)).filter(move |placed| !placed.replicas.contains(&node))
+        })
+    }
 }
 
 /// What is where, and the brokers that can take replicas.
@@ -29,17 +45,10 @@ impl Layout {
     /// As the cluster tells it: partitions that move already count where they are wanted.
     #[must_use]
     pub fn of(metadata: &MetadataReply) -> Self {
-        let partitions = metadata.topics.iter().flat_map(|topic| {
-            topic.partitions.iter().map(|found| {
-                let wanted = found.replicas.iter().filter(|node| !found.removing.contains(node));
-                Placed {
-                    topic: topic.name.clone(),
-                    partition: found.partition,
-                    replicas: wanted.copied().collect(),
-                    witnesses: found.witnesses.clone(),
-                }
-            })
-        });
+        let partitions = metadata
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|found| Placed::of(topic, found)));
         let takers = metadata
             .brokers
             .iter()
@@ -192,6 +201,18 @@ mod tests {
 
     fn replicas(moves: Vec<Placed>) -> Vec<(u32, Vec<u32>)> {
         moves.into_iter().map(|placed| (placed.partition, placed.replicas)).collect()
+    }
+
+    #[test]
+    fn a_replica_that_is_being_rebuilt_is_not_dropped_by_the_drain_of_another() {
+        let (replicas, destination) = (vec![1, 3, 2], vec![1, 2, 3]);
+        let partitions = vec![PartitionInfo { replicas, removing: vec![2], destination, ..<_>::default() }];
+        let broker = |node| raftline_client::proto::api::BrokerInfo { node, alive: true, ..<_>::default() };
+        let (brokers, topics) =
+            ((1..=4).map(broker).collect(), vec![TopicInfo { partitions, ..<_>::default() }]);
+        let moves =
+            Layout::of(&MetadataReply { brokers, topics, ..<_>::default() }).without(3).expect("4 takes it");
+        assert_eq!(moves[0].replicas, [1, 2, 4]);
     }
 
     #[test]

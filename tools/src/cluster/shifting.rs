@@ -6,7 +6,7 @@ use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::is_moving;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo, Pinning};
 use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use raftline_client::{Admin, MoveOptions};
@@ -48,7 +48,13 @@ pub async fn run(common: &Common, shift: Shift, node: u32, no_wait: bool) -> any
         Shift::Drain => (drained(&layout, node)?, format!("node {node} has no replicas of partitions")),
         Shift::Cancel => return cancel(common, &admin, &metadata, node).await,
     };
-    let moved = carry_out(&admin, moves, no_wait).await?;
+    let mut moved = carry_out(&admin, moves, no_wait).await?;
+    if matches!(shift, Shift::Drain) {
+        moved.extend(Placed::leaving(&metadata, node));
+        if !no_wait {
+            until_empty(&admin, node).await?;
+        }
+    }
     tell(common, json!({ "node": node }), &moved, no_wait, &said)
 }
 
@@ -68,7 +74,35 @@ pub fn find_broker(metadata: &MetadataReply, node: u32) -> anyhow::Result<&Broke
 /// # Errors
 /// What the cluster says; or the partitions that nobody else can take.
 pub async fn drain(admin: &Admin, metadata: &MetadataReply, node: u32) -> anyhow::Result<usize> {
-    Ok(carry_out(admin, drained(&Layout::of(metadata), node)?, false).await?.len())
+    let moved = carry_out(admin, drained(&Layout::of(metadata), node)?, false).await?;
+    until_empty(admin, node).await?;
+    Ok(moved.len() + Placed::leaving(metadata, node).count())
+}
+
+/// Waits for replicas that were on their way from a broker already, or that stay because the one in their place was lost.
+async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
+    let mut said = Instant::now();
+    loop {
+        let metadata = admin.overview(Vec::new()).await?;
+        let mut leaving = Placed::leaving(&metadata, node);
+        let Some(Placed { topic, partition, replicas, .. }) = leaving.next() else {
+            let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+            ensure!(
+                !partitions.any(|found| found.replicas.contains(&node)),
+                "node {node} has got replicas meanwhile: run `raftline cluster cordon {node}`, and the same command again"
+            );
+            return Ok(());
+        };
+        if said.elapsed() >= SAY_EVERY {
+            said = Instant::now();
+            let (left, to) = (1 + leaving.count(), output::nodes(&replicas));
+            let _ = writeln!(
+                io::stderr(),
+                "replicas left on node {node}: {left}; {topic}/{partition} waits for its copies on {to}"
+            );
+        }
+        tokio::time::sleep(POLL).await;
+    }
 }
 
 fn drained(layout: &Layout, node: u32) -> anyhow::Result<Vec<Placed>> {

@@ -61,8 +61,7 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
         info = lookup(admin, &args.partition).await?;
     }
     let is_there = !is_moving(&info);
-    let wanted: Vec<u32> =
-        info.replicas.iter().copied().filter(|node| !info.removing.contains(node)).collect();
+    let wanted = destination(&info);
     match common.output {
         OutputFormat::Json => print_json(&json!({
             "topic": topic, "partition": partition.get(), "replicas": wanted, "adding": info.adding,
@@ -77,6 +76,14 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
         ))?,
     }
     Ok(())
+}
+
+/// Where the replicas are to be in the end.
+pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
+    match &partition.destination[..] {
+        [] => partition.replicas.iter().copied().filter(|node| !partition.removing.contains(node)).collect(),
+        told => told.to_vec(),
+    }
 }
 
 /// Whether replicas are on their way.

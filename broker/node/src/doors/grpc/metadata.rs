@@ -115,6 +115,7 @@ fn topic_info(broker: &Broker, topic: &TopicImage) -> TopicInfo {
             change: record.changes.as_ref().map_or(0, |changes| changes.wish),
             witnesses: record.witnesses().iter().map(|node| node.0).collect(),
             pinned: topic.pinned.contains(&PartitionIndex(partition)),
+            destination: record.destination().into_iter().map(|node| node.0).collect(),
             adding: record.adding().map(|node| node.0).collect(),
             removing: record.removing().iter().map(|node| node.0).collect(),
         }
