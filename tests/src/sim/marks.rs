@@ -113,6 +113,10 @@ pub enum Mark {
     Joined,
     /// A node came back with an empty disk, since its own was lost.
     DiskReplaced,
+    /// A running node was drained and removed.
+    BrokerRetired,
+    /// An operator had another number of nodes decide about the metadata.
+    VotersCounted,
     /// A rotten replica made way for a new one.
     RotReplaced,
     /// Directories for a new cluster were made of a backup.
@@ -144,7 +148,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 68] = [
+pub const ALL: [Mark; 70] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -199,6 +203,8 @@ pub const ALL: [Mark; 68] = [
     Mark::GroupCommitted,
     Mark::Joined,
     Mark::DiskReplaced,
+    Mark::BrokerRetired,
+    Mark::VotersCounted,
     Mark::RotReplaced,
     Mark::Restored,
     Mark::MetadataRecovered,

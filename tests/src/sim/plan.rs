@@ -126,6 +126,8 @@ pub enum Fault {
     LostBrokers,
     /// A process can open few files more for a while, or none.
     FewDescriptors,
+    /// A running node is drained and removed, and joins again with an empty disk.
+    Retirement,
 }
 
 /// Who uses the cluster.
@@ -528,14 +530,6 @@ impl Plan {
         }
         if rng.hit(Odds::percent(25)) {
             self.files_open_max = rng.index_through(24);
-        }
-    }
-
-    /// Where there are enough replicas, nodes come back with wrong disks in some runs.
-    fn draw_wrong_disks(&mut self, rng: &mut Random) {
-        if self.nodes > 1 && rng.hit(Odds::percent(20)) {
-            let mean = rng.span(self.safety / 25, self.safety / 8);
-            self.faults.push((Fault::WrongDisk, mean));
         }
     }
 

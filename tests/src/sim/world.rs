@@ -2,7 +2,7 @@
 //!
 //! In reading order: this file (what there is, what can happen), `turn` (a shard's turn and what comes out of it),
 //! `watch` and `report` (what the checkers are shown), `compacting`, `retaining`, `disks`, `rotting`, `swapping`,
-//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `replacing`, `readmitting`, `recovering`, `surviving`, `restoring`,
+//! `inquiries`, `coordinating`, `pulse`, `links`, `faults`, `replacing`, `retiring`, `readmitting`, `recovering`, `surviving`, `restoring`,
 //! `users`, `requests`, `growing`, `ending`.
 
 mod compacting;
@@ -22,6 +22,7 @@ mod report;
 mod requests;
 mod restoring;
 mod retaining;
+mod retiring;
 mod rotting;
 mod surviving;
 mod swapping;
@@ -74,6 +75,8 @@ pub struct World {
     power_lost: Option<Monotonic>,
     /// The node whose disk is lost, until it is back with another.
     replacing: Option<NodeId>,
+    /// The node that is being drained, until it is removed.
+    retiring: Option<NodeId>,
     /// The node whose state file is damaged, until it is readmitted.
     voteless: Option<NodeId>,
     recovering: Option<recovering::Recovering>,
@@ -177,6 +180,8 @@ pub(super) enum Step {
     RightDisk(NodeId),
     /// An operator looks how far the replacement of a lost disk is.
     Replace,
+    /// An operator looks how far the removal of a running node is.
+    Retire,
     /// An operator looks how far an unsafe recovery is.
     Recover,
     /// An operator takes the next step from one node to a whole cluster.
@@ -214,6 +219,7 @@ impl World {
             rotten: BTreeMap::new(),
             power_lost: None,
             replacing: None,
+            retiring: None,
             dialling: BTreeSet::new(),
             calm_since: None,
             rng,
@@ -294,6 +300,7 @@ impl World {
             Step::Growth => self.look_at_growth(),
             Step::RightDisk(node) => self.right_disk(node),
             Step::Replace => self.replace(),
+            Step::Retire => self.retire(),
             Step::Recover => self.recover(),
             Step::Regrow => self.regrow(),
             Step::Start(node) => self.start(node),

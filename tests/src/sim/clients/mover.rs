@@ -1,5 +1,7 @@
 //! An operator who wants partitions on other nodes, again and again, whether they have come to where he wanted them last or not.
+//! Where there are five nodes he also has three of them decide about the metadata, or all.
 
+use crate::sim::random::Odds;
 use raftline_shard::types::Pinning;
 use std::time::Duration;
 
@@ -41,6 +43,18 @@ impl Mover {
         if around.calm {
             return;
         }
+        let recounts = around.nodes.len() >= 5 && around.rng.hit(Odds::percent(20));
+        let voters = recounts
+            .then(|| CoordinatorCommand::CountVoters { wanted: if around.rng.coin() { 3 } else { 5 } });
+        let to = around.node_or_any(self.leader);
+        for command in voters.into_iter().chain([self.draw_move(around)]) {
+            self.next_tag += 1;
+            wishes.calls.push(Call { tag: self.next_tag, to, ask: Ask::Coordinate(command) });
+        }
+        wishes.wake_at(around.now + around.rng.around(self.pause));
+    }
+
+    fn draw_move(&self, around: &mut Around<'_>) -> CoordinatorCommand {
         let topic = around.rng.index_through(self.topics.len() - 1);
         let partitions = u64::from(self.topics[topic]);
         let index = PartitionIndex(u32::try_from(around.rng.between(0, partitions - 1)).expect("few"));
@@ -55,17 +69,13 @@ impl Mover {
         let with_records = if witness.is_some() { count.max(3) - 1 } else { count.max(self.replicas_min) };
         replicas.truncate(if count == 0 { 0 } else { with_records });
         replicas.extend(witness);
-        let command = CoordinatorCommand::PlacePartition {
+        CoordinatorCommand::PlacePartition {
             name: format!("topic-{}", topic + 1),
             index,
             replicas,
             witness,
             pinning: if around.rng.coin() { Pinning::Pinned } else { Pinning::Unpinned },
-        };
-        let to = around.node_or_any(self.leader);
-        self.next_tag += 1;
-        wishes.calls.push(Call { tag: self.next_tag, to, ask: Ask::Coordinate(command) });
-        wishes.wake_at(around.now + around.rng.around(self.pause));
+        }
     }
 
     pub(super) fn answered(&mut self, reply: Option<OutReply>, around: &Around<'_>, wishes: &mut Wishes) {

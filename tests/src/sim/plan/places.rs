@@ -36,6 +36,14 @@ impl Plan {
         }
     }
 
+    /// Where there are enough replicas, nodes come back with wrong disks in some runs.
+    pub(super) fn draw_wrong_disks(&mut self, rng: &mut Random) {
+        if self.nodes > 1 && rng.hit(Odds::percent(20)) {
+            let mean = rng.span(self.safety / 25, self.safety / 8);
+            self.faults.push((Fault::WrongDisk, mean));
+        }
+    }
+
     /// In some runs nodes lose their disks.
     pub(super) fn draw_lost_disks(&mut self, rng: &mut Random) {
         if self.nodes < 3 || self.is_watched || !rng.hit(Odds::percent(20)) {
@@ -44,6 +52,9 @@ impl Plan {
         // One that is damaged beside would be one too many.
         self.faults.retain(|(fault, _)| !matches!(fault, Fault::Rot | Fault::WrongDisk));
         self.faults.push((Fault::LostDisk, rng.span(self.safety / 15, self.safety / 4)));
+        if self.nodes > 3 && rng.hit(Odds::percent(75)) {
+            self.faults.push((Fault::Retirement, rng.span(self.safety / 10, self.safety / 3)));
+        }
     }
 
     /// In some runs without other damage, state files are damaged or partitions are recovered.
@@ -76,6 +87,10 @@ impl Plan {
         }
         let scale = self.timings.election_max;
         self.upkeep.moving = Some(rng.span(scale * 2, scale * 30));
+        if rng.hit(Odds::percent(25)) {
+            // Then there are some without a replica: for newcomers, witnesses, and more voters.
+            self.nodes = self.nodes.max(5);
+        }
         // Who is to hold what else is decided once there.
         self.faults.retain(|(fault, _)| *fault != Fault::WrongDisk);
     }

@@ -135,7 +135,7 @@ impl World {
         if let Some(node) = self.nodes.values().find(|node| node.process.is_none()) {
             return Some(format!("node {} is down", node.id));
         }
-        if let Some(node) = self.replacing {
+        if let Some(node) = self.replacing.or(self.retiring) {
             return Some(format!("node {node} has no new disk yet"));
         }
         let hangs = |unit: &crate::sim::node::Unit| {

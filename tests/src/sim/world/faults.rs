@@ -75,6 +75,7 @@ impl World {
             Fault::FewDescriptors => self.bound_descriptors(victim),
             Fault::WrongDisk => self.swap_disk_soon(victim),
             Fault::LostDisk => self.lose_disk(victim),
+            Fault::Retirement => self.begin_retiring(victim),
             Fault::LostVotes => self.lose_votes(victim),
             Fault::LostMajority => self.lose_majority(victim),
             Fault::LostBrokers => self.lose_brokers(victim),

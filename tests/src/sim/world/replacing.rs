@@ -32,7 +32,7 @@ impl World {
         let is_settled =
             self.power_lost.is_none_or(|at| at + self.plan.timings.election_max * 8 < self.heap.now());
         let all_run = self.nodes.values().all(|node| node.process.is_some());
-        if self.replacing.is_some()
+        if self.replacing.or(self.retiring).is_some()
             || !is_settled
             || !all_run
             || !self.has_majorities_without(victim)

@@ -9,8 +9,7 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
 use raftline_shard::types::{Effect, Event, FetchRequest, LogRead};
-use raftline_storage::Allocation;
-use raftline_storage::SimDisk;
+use raftline_storage::{Allocation, SimDisk};
 
 use super::port::{Out, Port};
 use super::retaining::Decision;
@@ -173,6 +172,9 @@ impl World {
                 }
                 if id.0 > self.plan.founders {
                     self.mark(Mark::Joined);
+                }
+                if image.coordinators.as_ref().is_some_and(|voters| voters.wanted > 0) {
+                    self.mark(Mark::VotersCounted);
                 }
                 self.judge.fact(&Fact::Published { life, image: &image });
                 self.know_image(life, &image);
