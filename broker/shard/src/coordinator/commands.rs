@@ -142,6 +142,9 @@ impl Coordinator {
     pub fn fill_quorum<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = &self.planned else { return };
         let (situation, now) = (situation(image, context), context.now().monotonic);
+        if recovery::is_under_way(situation) {
+            return self.absent.clear();
+        }
         if let Some(after) = context.config().timings.voter_replaced_after {
             let down = voting(situation).iter().filter(|node| !situation.alive.contains(node));
             let due =

@@ -11,7 +11,7 @@ use alloc::format;
 use alloc::string::String;
 use alloc::vec;
 use alloc::vec::Vec;
-use raftline_proto::ids::{Incarnation, NodeId, PartitionIndex, ProducerId, Term};
+use raftline_proto::ids::{Incarnation, Membership, NodeId, PartitionIndex, ProducerId, Term};
 use raftline_proto::limits::TERM_MAX;
 use raftline_proto::metadata::{MetadataRecord, UnsafeRecovery};
 
@@ -77,6 +77,19 @@ pub(super) fn check_lost(
     Ok(())
 }
 
+/// Whether the coordinator's leader has made itself the only voter, and has yet to strike the lost disks off. Who is to vote must not change
+/// meanwhile: it would look as if the group had come there by itself.
+pub(super) fn is_under_way(situation: Situation<'_>) -> bool {
+    let Situation { image, quorum, .. } = situation;
+    let is_alone = |members: &Membership| members.voters.len() == 1 && members.voters != voting(situation);
+    epoch_of(quorum.term) > image.recoveries && quorum.settled.is_some_and(is_alone)
+}
+
+/// How often the coordinator group was taken over before this term.
+const fn epoch_of(term: Term) -> u64 {
+    term.0 / RECOVERY_TERMS
+}
+
 /// What the coordinator's leader decides, once it has made itself the only voter.
 pub(super) fn coordinator(situation: Situation<'_>, lost: &[(NodeId, Incarnation)]) -> Plan {
     let Situation { image, quorum, .. } = situation;
@@ -97,7 +110,7 @@ pub(super) fn coordinator(situation: Situation<'_>, lost: &[(NodeId, Incarnation
             wanted: image.coordinators.as_ref().map_or(0, |now| now.wanted),
         },
         MetadataRecord::ProducerIds { next: unused_producer_id(image) },
-        MetadataRecord::CoordinatorRecovered { epoch: image.recoveries + 1 },
+        MetadataRecord::CoordinatorRecovered { epoch: epoch_of(quorum.term).max(image.recoveries + 1) },
     ]);
     Ok((records, CoordinatorReply::Done))
 }

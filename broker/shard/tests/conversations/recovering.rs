@@ -110,6 +110,22 @@ fn the_metadata_are_recovered_only_without_a_majority() {
 }
 
 #[test]
+fn the_metadata_are_recovered_after_their_voters_have_changed() {
+    let mut world = World::registered();
+    world.command(CoordinatorCommand::CountVoters { wanted: 3 }).expect("taken");
+    world.run_for(Duration::from_secs(1));
+    [N2, N3].into_iter().for_each(|node| world.end(node, End::Killed));
+    world.run_for(Duration::from_secs(5));
+    let lost = [N2, N3].map(|node| (node, Incarnation(node.0.into()))).to_vec();
+    let recover = CoordinatorCommand::RecoverCoordinator { lost };
+    assert_eq!(world.coordinate(N1, recover.clone()), Err(CoordinatorError::Busy));
+    world.run_for(Duration::from_secs(600));
+    world.coordinate(N1, recover).expect("it leads");
+    let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+    assert_eq!((image.recoveries, image.removed.len()), (1, 2));
+}
+
+#[test]
 fn a_replica_that_never_had_a_leader_is_recovered() {
     let mut world = World::registered();
     world.muted.insert(GroupId(1));

@@ -215,8 +215,11 @@ impl World {
                 .collect(),
             assignment: Vec::new(),
         });
+        // The voters of metadata that are to be recovered may be on record, or still those of the beginning.
+        let counted = (self.plan.has(Fault::LostBrokers) && self.plan.seed.is_multiple_of(2))
+            .then_some(CoordinatorCommand::CountVoters { wanted: 3 });
         let commands: Vec<CoordinatorCommand> =
-            registrations.into_iter().chain(creations).chain(internal).collect();
+            registrations.into_iter().chain(counted).chain(creations).chain(internal).collect();
         self.add_client(Client::Admin(Admin::new(commands)));
         self.add_client(Client::Admin(Admin::new([])));
         if let Some(what) = self.plan.upkeep.meddling {
