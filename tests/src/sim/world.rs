@@ -35,7 +35,7 @@ use std::time::Duration;
 
 use raftline_broker::engine::executor::{CompactionDone, CompactionJob, FileWork};
 use raftline_broker::engine::payload::PeerMessage;
-use raftline_proto::ids::{BootId, GroupId, NodeId};
+use raftline_proto::ids::{BootId, EntryId, GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_storage::{Allocation, SimDisk};
 
@@ -67,8 +67,8 @@ pub struct World {
     pub(super) counts: Counts,
     pub(super) views: Views,
     durable: DurableLogs,
-    /// The logs whose last entry went bad in a power cut.
-    torn: BTreeSet<(NodeId, GroupId)>,
+    /// The logs whose last entry went bad in a power cut, with that entry of the latest time.
+    torn: BTreeMap<(NodeId, GroupId), EntryId>,
     /// The node on which bytes of a group's log have gone bad. One for each group: its other replicas are sound.
     rotten: BTreeMap<GroupId, NodeId>,
     /// When a node lost power last.
@@ -215,7 +215,7 @@ impl World {
             counts: Counts::default(),
             views: Views::new(),
             durable: DurableLogs::default(),
-            torn: BTreeSet::new(),
+            torn: BTreeMap::new(),
             rotten: BTreeMap::new(),
             power_lost: None,
             replacing: None,

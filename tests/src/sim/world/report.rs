@@ -280,8 +280,11 @@ impl World {
             // What it acknowledged with the disk that it has lost counts until the group has settled without that: it gets no new replica before.
             let former = node.former_image.as_ref().filter(|_| log.last() == EntryId::ZERO);
             let right = right.or_else(|| former.map(|image| DurableLog::of(image, group)));
+            // It was durable when it was acknowledged, and went bad before the leader had counted the others.
+            let rotted = self.torn.get(&(voter, group)).copied();
             for (entry, held_by) in entries.iter().zip(&mut holders) {
                 if log.holds(entry)
+                    || rotted == Some(entry.id())
                     || is_witness && log.has(entry.id())
                     || right.as_ref().is_some_and(|log| log.holds(entry))
                 {

@@ -141,7 +141,7 @@ impl World {
                 let flipped = byte ^ 1 << self.rng.between(0, 7);
                 disk.damage(&tail.file, tail.last_byte, &[flipped]).expect("it is there");
                 self.trace(Place::at(victim, group), "tail rots", tail.last_byte, || tail.id.to_string());
-                self.torn.insert((victim, group));
+                self.torn.insert((victim, group), tail.id);
                 self.judge.fact(&Fact::TailRotted { node: victim, group, last: tail.id.index });
             }
         }
@@ -176,8 +176,8 @@ impl World {
 
     /// Whether a replica says what it has to say once the end of its log went bad.
     pub(super) fn is_of_torn_tail(&mut self, life: Life, group: GroupId, alarm: &ShardAlarm) -> bool {
-        let is_it =
-            matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. })) && self.torn.contains(&(life.node, group));
+        let is_it = matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. }))
+            && self.torn.contains_key(&(life.node, group));
         if is_it {
             self.mark(Mark::TornTailTold);
         }
