@@ -37,19 +37,19 @@ fn brokers_that_have_joined_start_again_by_themselves() {
 }
 
 #[test]
-fn a_broker_that_has_joined_comes_back_at_another_address() {
-    let mut cluster = Three::start(1);
-    cluster.write("t", "1\n");
-    cluster.join(4, 1);
-    until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "4,1,2"]));
-    cluster.kill(4);
-    cluster.addresses[3] = free_addresses(1).expect("a free port").remove(0);
-    cluster.join(4, 1);
+fn brokers_that_have_joined_come_back_at_other_addresses() {
+    let mut cluster = without_founders();
+    // Two of the three that vote: nothing can be registered before they are dialled.
+    for node in [4, 5] {
+        cluster.kill(node);
+        cluster.addresses[node - 1] = free_addresses(1).expect("a free port").remove(0);
+    }
+    [4, 5].into_iter().for_each(|node| cluster.join(node, 6));
     until_said(&cluster.addresses[3], || {
         cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
     });
     cluster.until_healthy();
-    cluster.kill(1);
+    cluster.kill(6);
     cluster.write("t", "2\n");
     assert_eq!(cluster.numbers(), [1, 2]);
 }
@@ -67,6 +67,25 @@ fn a_broker_without_its_votes_and_its_metadata_comes_back_by_itself() {
     cluster.kill(1);
     cluster.write("t", "3\n");
     assert_eq!(cluster.numbers(), [1, 2, 3]);
+}
+
+#[test]
+fn a_founder_without_its_votes_finds_the_others_by_join() {
+    let mut cluster = Three::start(1);
+    cluster.write("t", "1\n");
+    for node in [3, 2] {
+        cluster.kill(node);
+        std::fs::remove_file(cluster.data_dir(node).join("shard-0/state")).expect("removed");
+        cluster.join(node, 1);
+        cluster.until_healthy();
+        if cluster.brokers.len() == 3 {
+            // The next one remembers this broker, and no other.
+            cluster.join(4, 1);
+            until_said("node 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
+            cluster.until_healthy();
+        }
+    }
+    assert_eq!(cluster.numbers(), [1]);
 }
 
 #[test]

@@ -59,6 +59,8 @@ struct SharedPeers {
     refused: watch::Sender<Option<Unwanted>>,
     /// Rung when a node calls that is not known here: it may have joined since this one has read the metadata.
     stranger: Notify,
+    /// Rung when a peer is known by other means than the metadata.
+    met: Notify,
 }
 
 /// A peer refused this node for what it is.
@@ -99,13 +101,16 @@ impl Peers {
             let_in: AtomicBool::new(false),
             refused: watch::Sender::new(None),
             stranger: Notify::new(),
+            met: Notify::new(),
         };
         Self { shared: Arc::new(shared) }
     }
 
     /// There is a broker at this address, which nobody has configured here.
     pub(crate) fn meet(&self, node: NodeId, address: &str) {
-        self.shared.known.add(node, address);
+        if !self.shared.local.identity.is_gone(node) && self.shared.known.add(node, address) {
+            self.shared.met.notify_one();
+        }
     }
 
     /// A shard thread's way out.
@@ -210,11 +215,19 @@ impl SharedPeers {
     /// Keeps a connection to each peer. Returns only when the engine is gone.
     async fn follow(self: Arc<Self>, pulse: PulseLine, view: Arc<NodeView>, clock: Clock) {
         let mut dialling = JoinSet::new();
-        let dialler = |peer| Dialler::new(Arc::clone(&self), peer, pulse.clone(), clock);
-        for peer in self.known.all().keys() {
-            pulse.tell(PulseEvent::Joined { peer: *peer });
-            dialling.spawn(dialler(*peer).run());
-        }
+        let mut dialled = Arc::new(BTreeMap::new());
+        let mut dial_new = |dialling: &mut JoinSet<()>| {
+            let before = std::mem::replace(&mut dialled, self.known.all());
+            for (&peer, known) in dialled.iter() {
+                if before.get(&peer).is_none_or(|before| !Arc::ptr_eq(before, known)) {
+                    pulse.tell(PulseEvent::Joined { peer });
+                    dialling.spawn(
+                        Dialler::new(Arc::clone(&self), peer, pulse.clone(), clock).run(Arc::clone(known)),
+                    );
+                }
+            }
+        };
+        dial_new(&mut dialling);
         let mut changes = view.changes();
         let (mut followed, mut told) = (None::<Arc<MetadataImage>>, None);
         let mut asked = clock.monotonic();
@@ -230,14 +243,14 @@ impl SharedPeers {
                 for broker in image.brokers.values().filter(|it| !self.local.identity.is_gone(it.node)) {
                     if self.known.add(broker.node, &broker.grpc_address) {
                         tracing::info!(peer = %broker.node, address = broker.grpc_address, "another broker of the cluster");
-                        pulse.tell(PulseEvent::Joined { peer: broker.node });
-                        dialling.spawn(dialler(broker.node).run());
                     }
                 }
                 followed = Some(image);
             }
+            dial_new(&mut dialling);
             tokio::select! {
                 changed = changes.changed() => if changed.is_err() { return },
+                () = self.met.notified() => {}
                 Some(Err(ended)) = dialling.join_next() => std::panic::resume_unwind(ended.into_panic()),
                 () = self.stranger.notified() => if clock.monotonic() >= asked + limits::PEER_ASK_INTERVAL {
                     told = self.ask_who_there_is(&view.image()).await;

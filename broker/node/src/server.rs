@@ -282,7 +282,7 @@ async fn run(
         () = asked.in_order.cancelled() => Ok(()),
         message = peers.unwanted() => Err(ServeError::Unwanted(message)),
         message = registration::register(cluster, &addresses) => Err(ServeError::Unwanted(message)),
-        Err(error) = joining::tell_address(own.identity, peers, &addresses, engine.view()), if !config.join.is_empty() => Err(error),
+        Err(error) = joining::tell_address(config, own.identity, peers, &addresses, engine.view()), if !config.join.is_empty() => Err(error),
         error = learn_cluster(own.identity, engine.view()) => Err(error.into()),
         error = serving.failed() => Err(error),
     };

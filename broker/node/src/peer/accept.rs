@@ -21,7 +21,7 @@ use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{
     Batch, CoordinateReply, CoordinateRequest, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason,
 };
-use raftline_shard::types::{CoordinatorReply, Event, FailureCause};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Event, FailureCause};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -136,6 +136,13 @@ impl PeerService {
         let command = coordinate::command(request).ok_or_else(|| {
             refused("a broker of another version asks what this one does not know".to_owned())
         })?;
+        // It is dialled there at once: without it there may be no majority that could register it.
+        if let CoordinatorCommand::RegisterBroker(broker) = &command
+            && self.shared.local.identity.peer(broker.node) == Some(broker.incarnation)
+            && self.shared.known.get(broker.node).is_some()
+        {
+            self.shared.known.add(broker.node, &broker.grpc_address);
+        }
         self.coordinator.execute(command).await
     }
 }

@@ -95,8 +95,7 @@ impl Dialler {
     }
 
     /// Until the peer is none any more.
-    pub(super) async fn run(mut self) {
-        let Some(known) = self.shared.known.get(self.peer) else { return };
+    pub(super) async fn run(mut self, known: Arc<KnownPeer>) {
         if known.gone.run_until_cancelled(self.keep_connected(&known)).await.is_none() {
             self.tell(ReportedLink::ProcessGone);
         }

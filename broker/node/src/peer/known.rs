@@ -77,17 +77,22 @@ impl KnownPeers {
             }
             return false;
         }
-        let mut peers = Map::clone(&self.peers.load());
-        peers.insert(node, KnownPeer::new(address, false));
-        self.peers.store(Arc::new(peers));
-        true
+        let before = self.peers.rcu(|peers| {
+            let mut peers = Map::clone(peers);
+            peers.entry(node).or_insert_with(|| KnownPeer::new(address, false));
+            peers
+        });
+        !before.contains_key(&node)
     }
 
     /// A broker is no peer any more, or comes back with another disk.
     pub(super) fn remove(&self, node: NodeId) {
-        let mut peers = Map::clone(&self.peers.load());
-        if let Some(peer) = peers.remove(&node) {
-            self.peers.store(Arc::new(peers));
+        let before = self.peers.rcu(|peers| {
+            let mut peers = Map::clone(peers);
+            peers.remove(&node);
+            peers
+        });
+        if let Some(peer) = before.get(&node) {
             peer.gone.cancel();
         }
     }

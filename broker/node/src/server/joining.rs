@@ -32,6 +32,11 @@ pub(super) async fn learn_members(
 ) -> Result<bool, ServeError> {
     let is_part = identity.recall_members();
     let known = match config.join.is_empty() {
+        false if is_part && peers.states().is_empty() => {
+            // It has had them from --peer so far. Should it have lost its votes, it needs them now.
+            tokio::time::timeout(FORMER_WAIT, ask(config, identity, peers)).await.ok().transpose()?;
+            return Ok(peers.states().is_empty());
+        }
         _ if is_part => None,
         true => find_former_cluster(config, identity).await?,
         false => Some(ask(config, identity, peers).await?),
@@ -45,8 +50,8 @@ pub(super) async fn learn_members(
             identity.configure_members(config.peers.keys().copied().collect())?;
             Ok(false)
         }
-        // It is part of the cluster, which may need its vote to decide anything: it waits for nobody, if it knows where the others are.
-        None => Ok(peers.states().is_empty()),
+        // It is part of the cluster, which may need its vote to decide anything: it waits for nobody.
+        None => Ok(false),
     }
 }
 
@@ -89,7 +94,7 @@ pub(super) async fn register(
         ask(config, identity, peers).await?;
     }
     loop {
-        let leader = announce(identity, peers, addresses).await?;
+        let leader = announce(config, identity, peers, addresses).await?;
         match read_metadata(leader, view).await {
             Ok(()) => return Ok(()),
             Err(error) => tracing::debug!(%error, "what there is was not told"),
@@ -109,6 +114,7 @@ pub(super) async fn until_known(node: NodeId, view: &NodeView) {
 /// # Errors
 /// The cluster does not want it.
 pub(super) async fn tell_address(
+    config: &Config,
     identity: &Identity,
     peers: &Peers,
     addresses: &Addresses,
@@ -116,13 +122,14 @@ pub(super) async fn tell_address(
 ) -> Result<(), ServeError> {
     let is_here = |known: &BrokerRecord| known.grpc_address == addresses.grpc;
     if !view.image().brokers.get(&identity.node()).is_some_and(is_here) {
-        announce(identity, peers, addresses).await?;
+        announce(config, identity, peers, addresses).await?;
     }
     Ok(())
 }
 
 /// Asks one broker after the other to register this one, until one has: the coordinator's leader.
 async fn announce(
+    config: &Config,
     identity: &Identity,
     peers: &Peers,
     addresses: &Addresses,
@@ -133,13 +140,16 @@ async fn announce(
         let known = peers.states();
         // Whoever is said to lead comes first.
         let first = leader.take().and_then(|leader| known.get(&leader));
-        for (address, _) in first.into_iter().chain(known.values()) {
+        let others = first.into_iter().chain(known.values()).map(|(address, _)| address);
+        // They may be elsewhere, too.
+        for address in others.chain(&config.join) {
             let Ok(broker) = OtherBroker::connect(address, identity.cluster_name()).await else { continue };
             match broker.clone().coordinate(CoordinatorCommand::RegisterBroker(record.clone())).await {
                 Ok(Ok(_)) => return Ok(broker),
                 Ok(Err(refused)) if refused.may_pass() => {
                     leader = refused.leader;
-                    if leader.is_some_and(|leader| !known.contains_key(&leader))
+                    // The leader may be unknown here, or elsewhere by now.
+                    if leader.is_some()
                         && let Ok(members) = broker.describe_members(identity.node()).await
                     {
                         members
