@@ -47,6 +47,7 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     three.until_healthy();
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
+    until_said("no majority of the replicas of single/", || three.text(&["cluster", "drain", "3"]));
     let refused = until_said("only copy of single/", || three.text(&["cluster", "replace", "3"]));
     assert!(refused.contains("cluster replace 3 --accept-loss"), "{refused}");
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];

@@ -113,7 +113,8 @@ impl Layout {
     /// Moves that give a broker as many replicas as the others have on average, and as many to lead.
     #[must_use]
     pub fn with_share(mut self, node: u32) -> Vec<Placed> {
-        let brokers = self.takers.len().max(1);
+        // Those that take no more keep their share.
+        let brokers = self.held.len().max(1);
         let share = self.held.values().sum::<usize>() / brokers;
         let leads = |placed: &Placed| placed.replicas.first() == Some(&node);
         let mut lacks = (self.partitions.len() / brokers)
@@ -240,6 +241,7 @@ mod tests {
         assert_eq!(moves.len(), 6, "of 24 replicas: {moves:?}");
         assert!(moves.iter().all(|placed| placed.replicas.contains(&4)));
         assert_eq!(moves.iter().filter(|placed| placed.replicas[0] == 4).count(), 2, "of 8 to lead");
+        assert_eq!(layout(&all, &[1, 3, 4]).with_share(4).len(), 6, "though node 2 is cordoned");
         assert_eq!(layout(&[&[1], &[2]], &[1, 2, 3]).with_share(3), [], "there is nothing to share");
     }
 

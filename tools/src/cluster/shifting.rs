@@ -7,7 +7,7 @@ use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::is_moving;
 use anyhow::{Context as _, bail, ensure};
-use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo, Pinning};
+use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo, Pinning, TopicInfo};
 use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use raftline_client::{Admin, MoveOptions};
 use serde_json::{Value, json};
@@ -39,13 +39,12 @@ pub async fn run(common: &Common, shift: Shift, node: u32, no_wait: bool) -> any
     if !partitions.any(|found| found.replicas.contains(&node)) {
         find_broker(&metadata, node)?;
     }
-    let layout = Layout::of(&metadata);
     let (moves, said) = match shift {
         Shift::Add if !find_broker(&metadata, node)?.alive => {
             bail!("node {node} does not answer: start it first, with --join if it is new")
         }
-        Shift::Add => (layout.with_share(node), format!("node {node} has its share")),
-        Shift::Drain => (drained(&layout, node)?, format!("node {node} has no replicas of partitions")),
+        Shift::Add => (Layout::of(&metadata).with_share(node), format!("node {node} has its share")),
+        Shift::Drain => (drained(&metadata, node)?, format!("node {node} has no replicas of partitions")),
         Shift::Cancel => return cancel(common, &admin, &metadata, node).await,
     };
     let mut moved = carry_out(&admin, moves, no_wait).await?;
@@ -74,7 +73,7 @@ pub fn find_broker(metadata: &MetadataReply, node: u32) -> anyhow::Result<&Broke
 /// # Errors
 /// What the cluster says; or the partitions that nobody else can take.
 pub async fn drain(admin: &Admin, metadata: &MetadataReply, node: u32) -> anyhow::Result<usize> {
-    let moved = carry_out(admin, drained(&Layout::of(metadata), node)?, false).await?;
+    let moved = carry_out(admin, drained(metadata, node)?, false).await?;
     until_empty(admin, node).await?;
     Ok(moved.len() + Placed::leaving(metadata, node).count())
 }
@@ -105,16 +104,45 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
     }
 }
 
-fn drained(layout: &Layout, node: u32) -> anyhow::Result<Vec<Placed>> {
-    layout.clone().without(node).map_err(|stuck| {
-        let named = stuck.iter().take(NAMED).cloned().collect::<Vec<_>>().join(", ");
-        let more = stuck.len().saturating_sub(NAMED);
-        let more = if more == 0 { String::new() } else { format!(" and {more} more") };
+fn drained(metadata: &MetadataReply, node: u32) -> anyhow::Result<Vec<Placed>> {
+    let stuck = without_majority(metadata, node);
+    ensure!(
+        stuck.is_empty(),
+        "nothing is moved: no majority of the replicas of {} answers. Start their brokers. If node {node}'s disk is lost, see `raftline \
+         cluster replace {node}` and `raftline partition recover`",
+        some_of(&stuck)
+    );
+    Layout::of(metadata).without(node).map_err(|stuck| {
         anyhow::anyhow!(
-            "nothing is moved: no other broker that answers and is not cordoned can take the replicas of {named}{more}. Add a broker \
-             (raftlined --join), or have fewer copies (raftline topic alter TOPIC --replication N)"
+            "nothing is moved: no other broker that answers and is not cordoned can take the replicas of {}. Add a broker \
+             (raftlined --join), or have fewer copies (raftline topic alter TOPIC --replication N)",
+            some_of(&stuck)
         )
     })
+}
+
+/// The partitions that have a replica on this broker, and cannot decide to move.
+fn without_majority(metadata: &MetadataReply, node: u32) -> Vec<String> {
+    let answers = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
+    let is_stuck = |found: &&PartitionInfo| {
+        let voters = found.replicas.iter().filter(|node| !found.adding.contains(node));
+        let is_led = found.leader_node.as_ref().is_some_and(answers);
+        found.replicas.contains(&node)
+            && !is_led
+            && voters.clone().filter(|node| answers(node)).count() * 2 <= voters.count()
+    };
+    let of_topic = |topic: &TopicInfo| {
+        let stuck = topic.partitions.iter().filter(is_stuck);
+        stuck.map(|found| format!("{}/{}", topic.name, found.partition)).collect::<Vec<_>>()
+    };
+    metadata.topics.iter().flat_map(of_topic).collect()
+}
+
+fn some_of(names: &[String]) -> String {
+    match names.split_at_checked(NAMED) {
+        Some((first, more @ [_, ..])) => format!("{} and {} more", first.join(", "), more.len()),
+        _ => names.join(", "),
+    }
 }
 
 /// Has each partition of a topic copied to so many brokers.

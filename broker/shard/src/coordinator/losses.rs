@@ -143,6 +143,13 @@ fn needs(partition: &PartitionRecord, node: NodeId) -> bool {
 
 /// Why the broker's disk cannot be given up, and what to do: partitions could decide nothing any more, or would lose all their records.
 pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) -> Option<String> {
+    let coming =
+        named(image, |partition| partition.adding().any(|comes| comes == node) && needs(partition, node));
+    if !coming.is_empty() {
+        return Some(format!(
+            "it may vote in {coming} already, which were moving to it: run `raftline cluster cancel {node}` first"
+        ));
+    }
     let stuck = named(image, |partition| partition.replicas != [node] && needs(partition, node));
     if !stuck.is_empty() {
         return Some(format!(

@@ -143,6 +143,21 @@ fn a_move_whose_target_is_lost_keeps_the_copy_that_was_to_go() {
 }
 
 #[test]
+fn the_lost_target_of_an_only_copy_is_replaced_once_the_move_is_called_off() {
+    let (mut world, _) = World::with_topic();
+    world.place(&[N1]).expect("possible");
+    world.until("one copy", |world| (world.replicas("orders")? == [N1]).then_some(()));
+    world.end(N3, End::Killed);
+    world.run_for(std::time::Duration::from_secs(5));
+    world.place(&[N3]).expect("possible");
+    let refused = world.remove(N3, Removal::Lost).expect_err("it may be the only voter");
+    assert!(refused.to_string().contains("cluster cancel 3"), "{refused}");
+    world.place(&[]).expect("called off");
+    world.run_for(std::time::Duration::from_secs(5));
+    assert_eq!(world.remove(N3, Removal::Lost), Ok(CoordinatorReply::Done));
+}
+
+#[test]
 fn what_would_leave_nobody_to_decide_is_refused() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);
