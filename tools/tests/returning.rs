@@ -96,6 +96,7 @@ fn a_segment_of_another_group_is_put_aside() {
     let groups = cluster.data_dir(3).join("groups");
     let stray = std::fs::read(groups.join("2/0000000000000001.segment")).expect("readable");
     std::fs::write(groups.join("1/0000000000000007.segment"), &stray).expect("written");
+    std::fs::create_dir(cluster.data_dir(3).join("shard-1")).expect("made");
     cluster.start_one(3, &[]);
     cluster.until_healthy();
     assert_eq!(cluster.numbers(), [1, 2]);

@@ -109,7 +109,12 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
         return Ok(());
     }
     let number = |name: String| name.strip_prefix("shard-").and_then(|number| number.parse::<usize>().ok());
-    let numbers: Vec<usize> = list(disk, data_dir)?.into_iter().filter_map(number).collect();
+    // One more folder with nothing in it is no shard. Had it been one, the identity would miss its state file.
+    let is_shard = |shard: &usize| {
+        *shard < configured
+            || !list(disk, &data_dir.join(format!("shard-{shard}"))).is_ok_and(|names| names.is_empty())
+    };
+    let numbers: Vec<usize> = list(disk, data_dir)?.into_iter().filter_map(number).filter(is_shard).collect();
     let found = numbers.iter().max().map_or(0, |last| last + 1);
     for shard in 0..found.max(1) {
         let folder = data_dir.join(format!("shard-{shard}"));
