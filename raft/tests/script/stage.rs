@@ -2,7 +2,7 @@
 //!
 //! | command | what happens |
 //! | --- | --- |
-//! | `group 3 [learners 1] [prevote off] [eager 1] [window BYTES] [uncommitted N] [ack memory]` | replicas 1, 2, … start; all nodes are up |
+//! | `group 3 [learners 1] [prevote off] [eager 1] [window BYTES] [uncommitted N] [budget BYTES] [ack memory]` | replicas 1, 2, … start; all nodes are up |
 //! | `stranger 4` | a replica that thinks it is a voter too; the others know nothing of it |
 //! | `wait MS` | time passes; nobody is told |
 //! | `tick N` | time passes up to N's deadline, if it is later, and N is told |
@@ -171,6 +171,11 @@ impl Stage {
                 ["uncommitted", count, rest @ ..] => {
                     let count = usize::try_from(number(count)).unwrap();
                     settings.push(Box::new(move |config| config.uncommitted_entries_max = count));
+                    rest
+                }
+                ["budget", bytes, rest @ ..] => {
+                    let bytes = number(bytes);
+                    settings.push(Box::new(move |config| config.uncommitted_bytes_max = bytes));
                     rest
                 }
                 ["ack", "memory", rest @ ..] => {

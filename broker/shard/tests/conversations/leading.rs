@@ -187,6 +187,16 @@ fn priorities_say_who_leads_and_leave_no_group_without_a_leader() {
 }
 
 #[test]
+fn the_next_priority_leads_when_the_highest_is_taken_out_of_the_group() {
+    let (mut world, group) = World::with_topic();
+    assert_eq!(led_with(&mut world, &[group], [100, 10, 40]), [1, 0, 0]);
+    world.place(&[N2, N3]).expect("possible");
+    world.run_for(AFTER * 3);
+    assert_eq!(led(&mut world, &[group]), [0, 0, 1]);
+    world.assert_no_alarms();
+}
+
+#[test]
 fn a_node_with_a_slow_disk_lets_others_lead() {
     let (mut world, groups) = wide();
     let change = LivenessChange::Condition(Condition { slow: true, ..Condition::default() });
