@@ -199,9 +199,16 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
     }
     let (nodes, losses): (Vec<u32>, _) =
         (lost.iter().map(|broker| broker.node).collect(), Loss::all(&sight, None, None));
+    let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
+        0 => String::new(),
+        count => format!(
+            "Entries of the metadata that node {node} does not know to be committed: {count}. They are kept; partitions that they make \
+             or move are named afterwards, by `raftline partition recover --all`.\n"
+        ),
+    };
     let plan = format!(
         "The metadata go on with the copy on node {node}: topics, configs and schemas that it has not heard of are lost.\n\
-         The data directories of node {} are given up for good, with all their replicas. Partitions without a leader: {}\n{}",
+         The data directories of node {} are given up for good, with all their replicas. Partitions without a leader: {}\n{}{unsure}",
         output::nodes(&nodes),
         losses.len(),
         losses.iter().map(Loss::line).collect::<String>()
