@@ -82,12 +82,9 @@ impl World {
         let begun = self.heap.now();
         // A hand-over that came to nothing among the faults is not tried again at once.
         let limit = limit + self.plan.timings.preferred_after.unwrap_or_default() * 12;
-        // A replica with a torn tail waits so long for a node whose disk is lost, or that is kept down.
-        let limit = if (self.replacing.is_some() || self.recovering.is_some()) && self.power_lost.is_some() {
-            limit + TORN_WAIT
-        } else {
-            limit
-        };
+        // A replica with a torn tail waits so long for a node whose disk is lost, that is kept down, or that waits to be readmitted.
+        let is_one_away = self.replacing.or(self.voteless).is_some() || self.recovering.is_some();
+        let limit = if is_one_away && self.power_lost.is_some() { limit + TORN_WAIT } else { limit };
         let end = begun + limit;
         let mut complaint = self.complaint();
         while let Some(what) = complaint.take() {

@@ -4,7 +4,7 @@
 //! What is durable stays good, so that the checkers may go on to ask it what each node has. One replica of a group goes
 //! bad at a time: with more, acknowledged records may be gone, and no code can help.
 
-use raftline_proto::entry::{EntryHeader, HEADER_BYTES};
+use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Index, NodeId};
 use raftline_raft::types::Alarm;
 use raftline_shard::types::ShardAlarm;
@@ -135,7 +135,8 @@ impl World {
         for (group, voters) in groups {
             // Few have an end that may go.
             let tail = self.replaceable_tail(victim, group, &voters);
-            if let Some((disk, tail)) = tail.filter(|(_, tail)| !self.deletes(victim, group, tail.id)) {
+            let may_go = |id| !self.deletes(victim, group, id) && !self.loses_membership(victim, group, id);
+            if let Some((disk, tail)) = tail.filter(|(_, tail)| may_go(tail.id)) {
                 let at = usize::try_from(tail.last_byte).expect("a small file");
                 let byte = disk.read(&tail.file).expect("it was just read")[at];
                 let flipped = byte ^ 1 << self.rng.between(0, 7);
@@ -154,6 +155,15 @@ impl World {
         let contents = entries.iter().filter(|entry| entry.id() == id).map(|entry| entry.content);
         let mut records = contents.flat_map(|content| self.judge.checks.ledger().batch(content));
         records.any(|record| record.key.is_some() && record.value.is_none())
+    }
+
+    /// Whether the victim knows of a membership that it loses with that entry. It may have been the only voter before: that is no minority.
+    fn loses_membership(&self, victim: NodeId, group: GroupId, id: EntryId) -> bool {
+        let entries = self
+            .views
+            .get(&(victim, group))
+            .map_or(&[][..], |view| view.range(id.index, view.last().index.next()));
+        entries.iter().any(|entry| entry.header.kind == EntryKind::Membership)
     }
 
     /// The last entry on the victim's disk, if it is above the durable floor and all other voters have it.
