@@ -205,6 +205,7 @@ impl Kind {
         match self {
             Self::Partition(partition) => partition.compact_if_ready(context),
             Self::Coordinator(coordinator) => {
+                coordinator.propose_first_records(context);
                 coordinator.fill_quorum(context);
                 coordinator.balance(context);
                 coordinator.snapshot_if_due(context);

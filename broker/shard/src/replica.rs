@@ -81,7 +81,7 @@ impl Replica {
         payload: Option<P>,
         turn: &mut Turn<'_, P>,
     ) {
-        if self.group.is_from_later_epoch(message.term()) {
+        if self.group.is_from_later_epoch(message.term()) || self.group.has_given_up(from) {
             return;
         }
         let belongs = entries.iter().all(|entry| self.kind.accepts(&entry.body));

@@ -191,8 +191,7 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
     let lost: Vec<BrokerInfo> = sight.metadata.brokers.iter().filter(is_silent).cloned().collect();
     let survivors = Survivors::of(&sight, 0);
     let (node, replica) = survivors.choose(args.to.filter(|_| !survivors.is_led()), "the metadata")?;
-    // One that leads alone may have been stopped halfway through this.
-    if lost.is_empty() || survivors.is_led() && replica.voters.len() > 1 {
+    if lost.is_empty() || survivors.is_led() {
         bail!(
             "nothing is to be recovered while a majority answers: for a lost broker run `raftline cluster replace NODE`"
         );
@@ -203,7 +202,7 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
         0 => String::new(),
         count => format!(
             "Entries of the metadata that node {node} does not know to be committed: {count}. They are kept; partitions that they make \
-             or move are named afterwards, by `raftline partition recover --all`.\n"
+             or move are named afterwards, by `raftline partition recover --all`. A broker that they add is given up, too, unless it answers.\n"
         ),
     };
     let plan = format!(

@@ -90,7 +90,8 @@ impl Coordinator {
             return Err(CoordinatorError::NotLeader { leader: context.leader() });
         };
         let waiting = self.parked.len() + self.unsure.len();
-        if waiting >= PARKED_COMMANDS_MAX || context.tail().pending().len() >= PENDING_ENTRIES_MAX {
+        let is_full = waiting >= PARKED_COMMANDS_MAX || context.tail().pending().len() >= PENDING_ENTRIES_MAX;
+        if is_full || self.unrecorded_recovery(context).is_some() {
             return Err(CoordinatorError::Busy);
         }
         let (records, reply) = plan(situation(image, context), command)?;
@@ -120,8 +121,10 @@ impl Coordinator {
         }
         recovery::check_lost(situation(&self.image, context), lost)?;
         // Nobody is left to tell that the feature level in the log is committed.
-        let term = recovery::next_epoch(&self.with_pending(context.tail()), status.term())?;
-        context.recover(term, Membership::of_voters(vec![own]));
+        let image = self.with_pending(context.tail());
+        let term = recovery::next_epoch(&image, status.term())?;
+        let members = recovery::survivors(situation(&image, context), own, status.members());
+        context.recover(term, members);
         Ok(())
     }
 
@@ -142,9 +145,6 @@ impl Coordinator {
     pub fn fill_quorum<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = &self.planned else { return };
         let (situation, now) = (situation(image, context), context.now().monotonic);
-        if recovery::is_under_way(situation) {
-            return self.absent.clear();
-        }
         if let Some(after) = context.config().timings.voter_replaced_after {
             let down = voting(situation).iter().filter(|node| !situation.alive.contains(node));
             let due =
@@ -182,8 +182,13 @@ impl Coordinator {
         }
     }
 
-    /// The first leader of a new cluster gives it its id.
+    /// The first leader of a new cluster gives it its id, and one that has taken the group over gives the lost disks up.
     pub fn propose_first_records<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        if let Some((image, members)) = self.unrecorded_recovery(context) {
+            let records = recovery::conclusion(image, members);
+            // If it is refused as busy, it is tried again at the end of the next turn.
+            let _proposed = self.append(records, context);
+        }
         if self.planned().is_some_and(|image| image.cluster.is_none()) {
             let config = context.config();
             let (id, name) = (ClusterId(config.cluster_id_seed), config.cluster_name.clone());
@@ -194,7 +199,27 @@ impl Coordinator {
         }
     }
 
+    fn unrecorded_recovery<'a, P>(
+        &'a self,
+        context: &'a Context<'_, '_, P>,
+    ) -> Option<(&'a MetadataImage, &'a Membership)> {
+        let (image, members) = (self.planned()?, context.status()?.members());
+        recovery::is_under_way(image, members).then_some((image, members))
+    }
+
+    /// Nothing comes between a take-over and its record: the old majority could take it for its own.
     fn propose_records<P>(
+        &mut self,
+        records: Vec<MetadataRecord>,
+        context: &mut Context<'_, '_, P>,
+    ) -> Result<EntryId, CoordinatorError> {
+        match self.unrecorded_recovery(context) {
+            Some(_) => Err(CoordinatorError::Busy),
+            None => self.append(records, context),
+        }
+    }
+
+    fn append<P>(
         &mut self,
         records: Vec<MetadataRecord>,
         context: &mut Context<'_, '_, P>,

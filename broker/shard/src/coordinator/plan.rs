@@ -94,7 +94,7 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         CoordinatorCommand::RecoverPartition { name, index, survivor, term, wish } => {
             recovery::partition(situation, (name, *index), (*survivor, *term), *wish)
         }
-        CoordinatorCommand::RecoverCoordinator { lost } => recovery::coordinator(situation, lost),
+        CoordinatorCommand::RecoverCoordinator { lost } => recovery::coordinator(situation.image, lost),
         CoordinatorCommand::AllocateProducerIds => {
             let id = image.next_producer;
             let next = ProducerId(id.get() + PRODUCER_IDS_BLOCK);

@@ -1,6 +1,5 @@
 //! Going on without a majority, by an operator's word (docs/decisions/0026). What only the others have acknowledged is lost.
 
-use super::brokers::voting;
 use super::levels::raise_first;
 use super::moves::{change, changes_of, find_partition, placed};
 use super::plan::{Plan, Situation, find_topic};
@@ -77,42 +76,41 @@ pub(super) fn check_lost(
     Ok(())
 }
 
-/// Whether the coordinator's leader has made itself the only voter, and has yet to strike the lost disks off. Who is to vote must not change
-/// meanwhile: it would look as if the group had come there by itself.
-pub(super) fn is_under_way(situation: Situation<'_>) -> bool {
-    let Situation { image, quorum, .. } = situation;
-    let is_alone = |members: &Membership| members.voters.len() == 1 && members.voters != voting(situation);
-    epoch_of(quorum.term) > image.recoveries && quorum.settled.is_some_and(is_alone)
+/// The members with which the survivor takes the coordinator group over. They say all that the operator has decided, so that a restart can
+/// finish it: who is not among them is given up, and their wish is the recovery's number. `image` has all of the survivor's log.
+pub(super) fn survivors(situation: Situation<'_>, own: NodeId, before: &Membership) -> Membership {
+    let Situation { image, alive, .. } = situation;
+    let learners =
+        image.brokers.keys().copied().filter(|node| *node != own && alive.contains(node)).collect();
+    let wish = image.recoveries.max(before.wish) + 1;
+    Membership { learners, wish, ..Membership::of_voters(vec![own]) }
 }
 
-/// How often the coordinator group was taken over before this term.
-const fn epoch_of(term: Term) -> u64 {
-    term.0 / RECOVERY_TERMS
+/// Whether the group was taken over with these members, and the metadata do not say so yet.
+pub(super) const fn is_under_way(image: &MetadataImage, members: &Membership) -> bool {
+    members.wish > image.recoveries
 }
 
-/// What the coordinator's leader decides, once it has made itself the only voter.
-pub(super) fn coordinator(situation: Situation<'_>, lost: &[(NodeId, Incarnation)]) -> Plan {
-    let Situation { image, quorum, .. } = situation;
-    let disks = image.brokers.values().map(|broker| (broker.node, broker.incarnation));
-    let removed = |(node, incarnation)| MetadataRecord::BrokerRemoved { node, incarnation };
-    let mut records: Vec<MetadataRecord> = disks.filter(|disk| lost.contains(disk)).map(removed).collect();
-    if records.is_empty() {
-        return Ok((records, CoordinatorReply::Done));
-    }
-    let voters = quorum.settled.ok_or(CoordinatorError::Busy)?.voters.clone();
-    if voters.len() > 1 || voters == voting(situation) {
-        return Err(has_majority());
-    }
-    check_lost(situation, lost)?;
-    records.extend([
-        MetadataRecord::CoordinatorVoters {
-            voters,
-            wanted: image.coordinators.as_ref().map_or(0, |now| now.wanted),
-        },
+/// What the survivor writes before anything else.
+pub(super) fn conclusion(image: &MetadataImage, members: &Membership) -> Vec<MetadataRecord> {
+    let lost = image.brokers.values().filter(|broker| !members.contains(broker.node));
+    let removed = lost
+        .map(|broker| MetadataRecord::BrokerRemoved { node: broker.node, incarnation: broker.incarnation });
+    let wanted = image.coordinators.as_ref().map_or(0, |now| now.wanted);
+    let rest = [
+        MetadataRecord::CoordinatorVoters { voters: members.voters.clone(), wanted },
         MetadataRecord::ProducerIds { next: unused_producer_id(image) },
-        MetadataRecord::CoordinatorRecovered { epoch: epoch_of(quorum.term).max(image.recoveries + 1) },
-    ]);
-    Ok((records, CoordinatorReply::Done))
+        MetadataRecord::CoordinatorRecovered { epoch: members.wish },
+    ];
+    removed.chain(rest).collect()
+}
+
+/// What a leader says to the wish for a recovery: it is done, or was not needed.
+pub(super) fn coordinator(image: &MetadataImage, lost: &[(NodeId, Incarnation)]) -> Plan {
+    match image.brokers.values().any(|broker| lost.contains(&(broker.node, broker.incarnation))) {
+        true => Err(has_majority()),
+        false => Ok((Vec::new(), CoordinatorReply::Done)),
+    }
 }
 
 /// Above any that lost metadata may have given out: a new producer with an old one's id would have its batches taken for repeats.

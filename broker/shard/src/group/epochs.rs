@@ -3,7 +3,7 @@
 
 use super::{Group, Stage, Turn};
 use crate::limits::RECOVERY_TERMS;
-use raftline_proto::ids::{GroupId, Term};
+use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::metadata::UnsafeRecovery;
 
 impl Group {
@@ -33,5 +33,16 @@ impl Group {
         let Stage::Open(raft) = &self.stage else { return false };
         // The coordinator's fence is another: who had no part in its recovery is struck off.
         self.id != GroupId::COORDINATOR && term.0 >= raft.term().0 + RECOVERY_TERMS / 2
+    }
+
+    /// Whether this replica has taken the coordinator group over without that node. The old majority may be back before its disks are struck
+    /// off, and may have learnt the new term from a refusal.
+    pub fn has_given_up(&self, node: NodeId) -> bool {
+        let Stage::Open(raft) = &self.stage else { return false };
+        let members = raft.membership();
+        self.id == GroupId::COORDINATOR
+            && members.wish > 0
+            && members.electors().eq([self.node])
+            && !members.contains(node)
     }
 }

@@ -16,6 +16,7 @@ pub(crate) mod status;
 pub(crate) mod tail;
 
 use crate::config::ShardConfig;
+use crate::image::MetadataImage;
 use crate::limits::RECOVERY_TERMS;
 use crate::pacer::Pacer;
 use crate::peers::Peers;
@@ -309,10 +310,13 @@ impl Group {
     }
 
     /// Takes in which brokers there are, and who of them is to vote if that was ever said: the others follow. Says whether that is news.
-    pub fn copy_to(&mut self, brokers: impl Iterator<Item = NodeId>, voters: Option<&[NodeId]>) -> bool {
-        let voters = voters.map_or_else(|| self.bootstrap().voters, <[NodeId]>::to_vec);
-        let learners = brokers.filter(|node| !voters.contains(node)).collect();
-        let wanted = Some(Box::new(Membership { voters, learners, ..Membership::default() }));
+    /// Members from a recovery that `image` does not know yet have a later wish, and so they stay.
+    pub fn copy_to(&mut self, image: &MetadataImage) -> bool {
+        let voters =
+            image.coordinators.as_ref().map_or_else(|| self.bootstrap().voters, |now| now.voters.clone());
+        let learners = image.brokers.keys().copied().filter(|node| !voters.contains(node)).collect();
+        let wanted =
+            Some(Box::new(Membership { voters, learners, wish: image.recoveries, ..Membership::default() }));
         let is_news = self.wanted != wanted;
         self.wanted = wanted;
         is_news

@@ -116,6 +116,11 @@ impl<'a> RaftStatus<'a> {
         (&self.raft.membership().voters, self.raft.peers().all(|peer| peer.alive))
     }
 
+    /// The members in force, committed or not.
+    pub fn members(&self) -> &'a Membership {
+        self.raft.membership()
+    }
+
     /// The group's members, if this replica leads, they are committed, and nothing changes them.
     pub fn settled_members(&self) -> Option<&'a Membership> {
         self.raft.settled_membership()

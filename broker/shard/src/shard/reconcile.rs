@@ -119,10 +119,10 @@ impl Shard {
 
     /// Every broker has a copy of the metadata, so that it knows what to do whoever else is in reach.
     fn follow_brokers(&mut self, image: &MetadataImage) {
-        let (group, voters) = (GroupId::COORDINATOR, image.coordinators.as_ref());
+        let group = GroupId::COORDINATOR;
         if image.feature_level >= MOVES_LEVEL
             && let Some(replica) = self.groups.get_mut(&group)
-            && replica.group.copy_to(image.brokers.keys().copied(), voters.map(|now| &*now.voters))
+            && replica.group.copy_to(image)
         {
             self.dirty.insert(group);
         }

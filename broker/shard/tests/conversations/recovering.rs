@@ -2,7 +2,8 @@
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Pinning};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Event, Pinning};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const N4: NodeId = NodeId(4);
@@ -123,6 +124,39 @@ fn the_metadata_are_recovered_after_their_voters_have_changed() {
     world.coordinate(N1, recover).expect("it leads");
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
     assert_eq!((image.recoveries, image.removed.len()), (1, 2));
+}
+
+#[test]
+fn a_recovery_of_the_metadata_is_whole_or_none_wherever_it_is_interrupted() {
+    let mut outcomes = BTreeSet::new();
+    for (micros, how) in (0..1500).step_by(150).flat_map(|at| [(at, End::Killed), (at, End::PowerCut)]) {
+        let mut world = World::registered();
+        world.run_for(Duration::from_secs(3));
+        world.end(N1, End::Killed);
+        world.create_topic("theirs", 1);
+        [N2, N3].into_iter().for_each(|node| world.end(node, End::Killed));
+        world.node(N1).sync_us = 300;
+        world.start(N1);
+        world.run_for(Duration::from_secs(5));
+        let lost = [N2, N3].map(|node| (node, Incarnation(node.0.into()))).to_vec();
+        let (command, deadline) =
+            (CoordinatorCommand::RecoverCoordinator { lost }, world.deadline(Duration::from_secs(5)));
+        world.ask(N1, |request| Event::Coordinate { request, command, deadline });
+        world.run_for(Duration::from_micros(micros));
+        world.end(N1, how);
+
+        // Nobody asks again, and the old majority is back first.
+        [N2, N3].into_iter().for_each(|node| world.start(node));
+        world.run_for(Duration::from_secs(3));
+        world.start(N1);
+        world.run_for(Duration::from_secs(10));
+        let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+        let outcome = (image.recoveries, image.removed.len(), image.topics.iter().count());
+        assert!([(0, 0, 1), (1, 2, 0)].contains(&outcome), "{how:?} after {micros} µs: {outcome:?}");
+        assert_eq!(world.describe(N1, GroupId::COORDINATOR).expect("there").failure, None);
+        outcomes.insert(outcome);
+    }
+    assert_eq!(outcomes.len(), 2, "it was always interrupted too early, or too late");
 }
 
 #[test]
