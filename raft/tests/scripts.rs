@@ -13,6 +13,9 @@ mod stage;
 #[path = "script/text.rs"]
 mod text;
 
+use stage::Stage;
+use stage::faults::DiskFault;
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -26,7 +29,7 @@ fn scripts() -> Vec<PathBuf> {
 
 /// The script with what its commands lead to now.
 fn play(script: &str) -> String {
-    let mut stage = stage::Stage::default();
+    let mut stage = Stage::default();
     let mut played = String::new();
     let mut in_outcome = false;
     for line in script.lines() {
@@ -81,3 +84,42 @@ fn conversations() {
     }
     assert!(failures.is_empty(), "REWRITE=1 accepts what is found.\n\n{}", failures.join("\n"));
 }
+
+/// After each command of each script, on each replica, with each fault. What is said then differs, so only the invariants are looked at.
+#[test]
+fn every_conversation_is_safe_and_comes_right_under_every_disk_fault() {
+    let mut runs = BTreeMap::new();
+    for path in scripts() {
+        let script = fs::read_to_string(&path).unwrap();
+        let commands: Vec<&str> = script.lines().filter_map(|line| line.strip_prefix("> ")).collect();
+        let played = |count: usize| {
+            let mut stage = Stage::default();
+            commands[..count].iter().for_each(|command| drop(stage.command(command)));
+            stage
+        };
+        for at in 1..=commands.len() {
+            for (node, leads) in played(at).running() {
+                for fault in DiskFault::ALL {
+                    let run = std::panic::catch_unwind(|| {
+                        let mut stage = played(at);
+                        stage.strike(node, fault);
+                        for (nth, command) in commands[at..].iter().enumerate() {
+                            if nth == FAULT_COMMANDS {
+                                stage.relieve(node);
+                            }
+                            stage.command(command);
+                        }
+                        stage.assert_comes_right();
+                    });
+                    assert!(run.is_ok(), "{}: {fault:?} on node {node} after command {at}", path.display());
+                    *runs.entry((fault, leads)).or_insert(0) += 1;
+                }
+            }
+        }
+    }
+    println!("runs by fault, and whether it struck a leader: {runs:?}");
+    assert!(runs.len() == 2 * DiskFault::ALL.len() && runs.values().all(|count| *count > 500));
+}
+
+/// For so many commands a disk stays full or slow.
+const FAULT_COMMANDS: usize = 4;

@@ -7,7 +7,6 @@
 #[path = "../support/mod.rs"]
 mod support;
 
-mod checker;
 mod faults;
 mod mischief;
 mod moving;
@@ -41,7 +40,7 @@ impl Drop for Announce {
     }
 }
 
-fn run(seed: u64, faults: Faults, verbose: bool) -> checker::Marks {
+fn run(seed: u64, faults: Faults, verbose: bool) -> support::checker::Marks {
     let announce = Announce(seed);
     let mut world = World::new(seed, faults, verbose);
     // A faster pace makes more of the same time.
@@ -60,13 +59,13 @@ fn run(seed: u64, faults: Faults, verbose: bool) -> checker::Marks {
 }
 
 /// The seeds that were asked for, or so many; what they reached together.
-fn campaign(seeds: u64, faults: fn(u64) -> Faults) -> (u64, checker::Marks) {
+fn campaign(seeds: u64, faults: fn(u64) -> Faults) -> (u64, support::checker::Marks) {
     if let Some(seed) = from_environment("RAFT_MODEL_SEED") {
         return (1, run(seed, faults(seed), true));
     }
     let seeds = from_environment("RAFT_MODEL_SEEDS").unwrap_or(seeds);
     let first = from_environment("RAFT_MODEL_FIRST").unwrap_or(1);
-    let mut total = checker::Marks::default();
+    let mut total = support::checker::Marks::default();
     for seed in first..first + seeds {
         total.add(&run(seed, faults(seed), false));
     }

@@ -1,8 +1,8 @@
 //! A group of replicas with their disks, a network and a clock, all drawn from one seed.
 
-use crate::checker::Checker;
 use crate::faults::{Faults, Random};
 use crate::moving::Placement;
+use crate::support::checker::Checker;
 use crate::support::disk::Disk;
 use crate::support::replica::{Done, Event, Replica, Wire};
 use raftline_proto::ids::{Index, Membership, NodeId, Term};

@@ -21,6 +21,10 @@
 //! | `transfer N [B]`, `trim N INDEX`, `full N`, `room N`, `busy N` | as they say |
 //! | `status [N]`, `peers N`, `logs`, `queued` | views |
 
+#[path = "faults.rs"]
+pub mod faults;
+
+use crate::support::checker::Checker;
 use crate::support::disk::Disk;
 use crate::support::replica::{Done, Event, Replica, Wire};
 use crate::text;
@@ -39,6 +43,9 @@ pub struct Stage {
     links: BTreeMap<(NodeId, NodeId), VecDeque<Wire>>,
     value: u64,
     memory_acks: bool,
+    checker: Checker,
+    /// Whose disk finishes nothing.
+    slow: Option<NodeId>,
 }
 
 type Setting = Box<dyn Fn(&mut Config)>;
@@ -118,7 +125,10 @@ impl Stage {
             ["reset", node, peer] => self.handle(name(node), &Event::PeerReset(name(peer))),
             ["transfer", node] => self.handle(name(node), &Event::Transfer(None)),
             ["transfer", node, to] => self.handle(name(node), &Event::Transfer(Some(name(to)))),
-            ["trim", node, through] => self.handle(name(node), &Event::Trim(Index(number(through)))),
+            ["trim", node, through] => {
+                let commit = self.actor(name(node)).replica.raft.commit();
+                self.handle(name(node), &Event::Trim(commit.min(Index(number(through)))))
+            }
             ["full", node] => self.set_full(name(node), true),
             ["room", node] => self.set_full(name(node), false),
             ["busy", node] => {
@@ -267,10 +277,13 @@ impl Stage {
             return Vec::new();
         }
         let done = actor.replica.handle(now, event);
-        self.tell(node, done)
+        self.tell(node, done, if let Event::Wire(wire) = event { wire.entries.len() } else { 0 })
     }
 
-    fn tell(&mut self, node: NodeId, done: Done) -> Vec<String> {
+    /// `taken` entries came with what led to this.
+    fn tell(&mut self, node: NodeId, done: Done, taken: usize) -> Vec<String> {
+        let all: Vec<&Replica> = self.replicas.values().map(|actor| &actor.replica).collect();
+        self.checker.after(&self.replicas[&node].replica, &done, taken, &all);
         let mut lines: Vec<String> =
             done.outputs.iter().filter_map(|output| text::output(node, output)).collect();
         for wire in done.wires {
@@ -288,7 +301,7 @@ impl Stage {
             Ok(_) => Vec::new(),
             Err(error) => vec![format!("{node} refuses: {error:?}")],
         };
-        lines.extend(self.tell(node, done));
+        lines.extend(self.tell(node, done, 0));
         lines
     }
 
@@ -315,15 +328,22 @@ impl Stage {
         }
     }
 
+    fn has_disk(&self, node: NodeId) -> bool {
+        self.replicas[&node].running && self.slow != Some(node)
+    }
+
     fn save(&mut self, node: NodeId) -> Vec<String> {
         let mut lines = Vec::new();
-        while self.actor(node).running && !self.actor(node).replica.disk.saving.is_empty() {
+        while self.has_disk(node) && !self.actor(node).replica.disk.saving.is_empty() {
             lines.extend(self.handle(node, &Event::Saved));
         }
         lines
     }
 
     fn sync(&mut self, node: NodeId) -> Vec<String> {
+        if !self.has_disk(node) {
+            return Vec::new();
+        }
         let count = self.actor(node).replica.disk.unsynced();
         self.handle(node, &Event::Synced(count))
     }
@@ -344,14 +364,12 @@ impl Stage {
                 lines.extend(self.handle(wire.to, &Event::Wire(wire)));
             }
             for node in self.replicas.keys().copied().collect::<Vec<_>>() {
-                let actor = self.actor(node);
-                if actor.running && !actor.replica.disk.saving.is_empty() {
+                if self.has_disk(node) && !self.actor(node).replica.disk.saving.is_empty() {
                     quiet = false;
                     lines.push(format!("{node}: hard state saved"));
                     lines.extend(self.save(node));
                 }
-                let actor = self.actor(node);
-                if actor.running && actor.replica.disk.unsynced() > 0 {
+                if self.has_disk(node) && self.actor(node).replica.disk.unsynced() > 0 {
                     quiet = false;
                     lines.push(format!("{node}: log synced"));
                     lines.extend(self.sync(node));

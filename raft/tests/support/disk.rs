@@ -81,6 +81,8 @@ pub struct Disk {
     pub commit_hint: Index,
     /// Appends are refused.
     pub full: bool,
+    /// A start finds a part of a write behind the log's end.
+    pub torn: bool,
 }
 
 impl Disk {
@@ -170,7 +172,7 @@ impl Disk {
             start_membership: self.live.membership.clone(),
             term_starts,
             last: self.live.last(),
-            torn: false,
+            torn: self.torn,
             commit_hint: self.commit_hint,
             memberships,
         }

@@ -1,6 +1,7 @@
 //! A replica with a disk that tells live from durable, shared by the scripts, the figure-2 tests and the model.
 #![allow(dead_code, reason = "each test binary uses a part")]
 
+pub mod checker;
 pub mod disk;
 pub mod replica;
 
