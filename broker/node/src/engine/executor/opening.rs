@@ -283,6 +283,11 @@ fn cause_of(error: &OpenError, floor: Position) -> FailureCause {
     }
 }
 
+fn may_be_of_a_stray(error: &OpenError) -> bool {
+    matches!(error, OpenError::WrongGroup { .. })
+        || matches!(error, OpenError::Io { source, .. } if source.kind() == std::io::ErrorKind::IsADirectory)
+}
+
 /// A log to be opened. That reads its footers and its last segments, or makes its first file, so it is best done on another thread.
 pub struct OpenJob<D: Disk> {
     disk: D,
@@ -300,11 +305,11 @@ impl<D: Disk> OpenJob<D> {
         let Self { disk, dir, group, options, floor, committed } = self;
         let open = || Log::open(disk.clone(), &dir, group, options, floor);
         let mut result = open();
-        if matches!(result, Err(OpenError::WrongGroup { .. }))
+        if result.as_ref().is_err_and(may_be_of_a_stray)
             && let Ok(files) = put_strays_aside(&disk, &dir, group)
             && !files.is_empty()
         {
-            tracing::warn!(%group, ?files, "segments of other groups were among the log's: they are put aside");
+            tracing::warn!(%group, ?files, "not all among the log's segments was its own: that is put aside");
             result = open();
         }
         for _ in 0..MENDED_MAX {
