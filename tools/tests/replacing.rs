@@ -44,13 +44,17 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     let mut three = Three::start(1);
     three.write("t", "1\n");
     three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);
+    three.run(&["topic", "create", "double", "--partitions", "3", "--replication", "2"]);
     three.until_healthy();
     three.kill(3);
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
+    let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
+    let refused = until_said("would be left to double/", || three.typing(&accept, "accept data loss"));
+    assert!(!refused.contains("To go on, type"), "it asks in vain: {refused}");
+    until_said("deleted", || three.text(&["topic", "delete", "double"]));
     until_said("no majority of the replicas of single/", || three.text(&["cluster", "drain", "3"]));
     let refused = until_said("only copy of single/", || three.text(&["cluster", "replace", "3"]));
     assert!(refused.contains("cluster replace 3 --accept-loss"), "{refused}");
-    let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
     until_said("was not typed", || three.typing(&accept, "yes"));
     let given_up = three.typing(&accept, "accept data loss");
     assert!(

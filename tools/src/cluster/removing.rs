@@ -69,12 +69,16 @@ pub async fn replace(common: &Common, node: u32, removal: Removal, no_wait: bool
     match find_broker(&metadata, node) {
         // It was given up before, and is back: what is left is to wait.
         Ok(broker) if broker.alive && partitions(&metadata).any(|found| found.adding.contains(&node)) => {}
-        Ok(broker) => {
-            if removal == Removal::LostWithRecords && !broker.alive && !alone.is_empty() {
+        // The operator is asked only where his word is all that is missing.
+        Ok(broker) => match admin.remove_broker(broker, Removal::Lost).await {
+            Err(refused)
+                if removal == Removal::LostWithRecords && refused.to_string().contains("--accept-loss") =>
+            {
                 confirm(&format!("ALL records are lost of {}\n", alone.join(", "))).await?;
+                admin.remove_broker(broker, removal).await?;
             }
-            admin.remove_broker(broker, removal).await?;
-        }
+            answer => answer?,
+        },
         // The same before it is back.
         Err(_) if partitions(&metadata).any(|found| found.replicas.contains(&node)) => {}
         Err(unknown) => return Err(unknown),
