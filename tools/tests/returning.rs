@@ -55,6 +55,53 @@ fn brokers_that_have_joined_come_back_at_other_addresses() {
 }
 
 #[test]
+fn a_founder_comes_back_at_another_address_that_nobody_is_configured_with() {
+    let mut cluster = Three::start(1);
+    cluster.write("t", "1\n");
+    let (before, now) = (cluster.addresses[2].clone(), free_addresses(1).expect("a free port").remove(0));
+    cluster.kill(3);
+    cluster.addresses[2].clone_from(&now);
+    cluster.start_one(3, &[]);
+    until_said(&now, || {
+        cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
+    });
+    cluster.until_healthy();
+
+    // Node 1 starts with the flags that it had, and has no majority but with node 3.
+    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    cluster.addresses[2] = before;
+    cluster.start_one(1, &[]);
+    cluster.write("t", "2\n");
+    assert_eq!(cluster.numbers(), [1, 2]);
+}
+
+#[test]
+fn founders_that_have_all_moved_find_each_other_by_their_flags() {
+    let mut cluster = Three::start(1);
+    cluster.write("t", "1\n");
+    (1..=3).for_each(|node| cluster.kill(node));
+    cluster.addresses.rotate_left(1);
+    (1..=3).for_each(|node| cluster.start_one(node, &[]));
+    cluster.until_healthy();
+    assert_eq!(cluster.numbers(), [1]);
+}
+
+#[test]
+fn a_directory_in_the_place_of_a_segment_is_put_aside() {
+    let mut cluster = Three::start(1);
+    cluster.write("t", "1\n2\n");
+    cluster.kill(3);
+    let groups = cluster.data_dir(3).join("groups");
+    let segment = groups.join("1/0000000000000001.segment");
+    std::fs::remove_file(&segment).expect("removed");
+    std::fs::create_dir_all(segment.join("inside")).expect("made");
+    cluster.start_one(3, &[]);
+    cluster.until_healthy();
+    assert_eq!(cluster.numbers(), [1, 2]);
+    assert!(groups.join("1.0000000000000001.segment.stray/inside").is_dir());
+}
+
+#[test]
 fn a_broker_without_its_votes_and_its_metadata_comes_back_by_itself() {
     let mut cluster = Three::start(2);
     cluster.write("t", "1\n2\n");

@@ -394,7 +394,7 @@ impl Identity {
         Ok(true)
     }
 
-    /// Where brokers are that are not configured: for a start that cannot ask who there is.
+    /// Where brokers have registered, unless they are configured there: for a start that cannot ask who there is.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.facts.lock().addresses.clone()
     }

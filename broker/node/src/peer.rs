@@ -88,7 +88,6 @@ impl Peers {
     pub fn new(identity: Arc<Identity>, boot: BootId, addresses: &BTreeMap<NodeId, String>) -> Self {
         let known = KnownPeers::new(identity.node(), addresses);
         for (node, address) in identity.addresses() {
-            known.remove(node);
             known.add(node, &address);
         }
         for node in known.all().keys().filter(|node| identity.is_gone(**node)) {
@@ -304,8 +303,9 @@ impl SharedPeers {
                 }
             }
         }
-        let is_elsewhere = |node: NodeId| node != own.0 && !self.known.is_configured(node);
-        let addresses = image.brokers.values().filter(|broker| is_elsewhere(broker.node));
+        let others = image.brokers.values().filter(|broker| broker.node != own.0);
+        let addresses =
+            others.filter(|broker| !self.known.is_configured_at(broker.node, &broker.grpc_address));
         let addresses = addresses.map(|broker| (broker.node, broker.grpc_address.clone())).collect();
         let shared = Arc::clone(self);
         let kept = tokio::task::spawn_blocking(move || shared.local.identity.keep_addresses(addresses)).await;

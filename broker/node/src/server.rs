@@ -257,11 +257,18 @@ async fn run(
         kafka: told.kafka.iter().cloned().collect(),
         rack: config.rack.clone(),
     };
+    let arrival = joining::Arrival {
+        config,
+        identity: own.identity,
+        peers,
+        addresses: &addresses,
+        view: engine.view(),
+    };
     if own.joins {
         tokio::select! {
             biased;
             () = joining::until_known(config.node, engine.view()) => {}
-            registered = joining::register(config, own.identity, peers, &addresses, engine.view()) => registered?,
+            registered = arrival.register() => registered?,
             () = asked.in_order.cancelled() => return Ok(()),
         }
     }
@@ -282,7 +289,7 @@ async fn run(
         () = asked.in_order.cancelled() => Ok(()),
         message = peers.unwanted() => Err(ServeError::Unwanted(message)),
         message = registration::register(cluster, &addresses) => Err(ServeError::Unwanted(message)),
-        Err(error) = joining::tell_address(config, own.identity, peers, &addresses, engine.view()), if !config.join.is_empty() => Err(error),
+        Err(error) = arrival.tell_address() => Err(error),
         error = learn_cluster(own.identity, engine.view()) => Err(error.into()),
         error = serving.failed() => Err(error),
     };

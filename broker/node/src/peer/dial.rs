@@ -16,6 +16,7 @@ use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{Batch, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason};
 use raftline_proto::time::Monotonic;
 use std::error::Error;
+use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -65,17 +66,35 @@ enum Reach {
 #[derive(Debug)]
 enum Ended {
     /// Nobody was reached.
-    NotReached {
-        error: String,
-        /// The host answered that nothing listens there.
-        process_gone: bool,
-    },
+    NotReached { error: String, found: Found },
     /// The peer refuses this node.
     Refused(Refusal),
     /// This node refuses the peer.
     Unfit(String),
     /// It stood, and broke.
     Broke(String),
+}
+
+/// What there is at an address where no peer was reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Found {
+    /// No host answers.
+    Nothing,
+    /// The host answered that nothing listens there.
+    ClosedPort,
+    /// Something takes connections, and says nothing that makes sense.
+    Listener,
+}
+
+impl Ended {
+    /// Whether the peer has to be looked for elsewhere.
+    fn is_vacant(&self) -> bool {
+        match self {
+            Self::NotReached { found, .. } => *found != Found::Listener,
+            Self::Refused(refusal) => refusal.reason() == RefusalReason::NotTheReceiver,
+            Self::Unfit(_) | Self::Broke(_) => false,
+        }
+    }
 }
 
 impl Dialler {
@@ -108,9 +127,8 @@ impl Dialler {
                 () = tokio::time::sleep(backoff) => {}
                 () = known.bell.notified() => {}
             }
-            self.address = known.address();
             let began = self.clock.monotonic();
-            let ended = self.session().await;
+            let ended = self.session_where_it_is(known).await;
             let lived = self.clock.monotonic().since(began);
             self.report(&ended);
             // A connection that stood a while is tried again at once: the answer tells whether the process is gone.
@@ -119,6 +137,27 @@ impl Dialler {
                 _ => (backoff * 2).clamp(limits::PEER_BACKOFF_MIN, limits::PEER_BACKOFF_MAX),
             };
         }
+    }
+
+    /// A session at the address that did last, or else at the other one.
+    async fn session_where_it_is(&mut self, known: &KnownPeer) -> Ended {
+        self.address = known.address();
+        let first = self.session().await;
+        if !first.is_vacant() || !known.turn_to_other_address() {
+            return first;
+        }
+        if self.reach == Reach::Was {
+            // It was there: that is news which cannot wait for an address that may be mute.
+            self.report(&first);
+        }
+        let before = std::mem::replace(&mut self.address, known.address());
+        let second = self.session().await;
+        if !second.is_vacant() {
+            return second;
+        }
+        known.turn_to_other_address();
+        self.address = before;
+        first
     }
 
     /// Connects, introduces itself, and returns when it is over.
@@ -161,7 +200,7 @@ impl Dialler {
     }
 
     async fn connect(&self, class: ConnectionClass) -> Result<Channel, Ended> {
-        let not_reached = |error: String, process_gone| Ended::NotReached { error, process_gone };
+        let not_reached = |error: String, found| Ended::NotReached { error, found };
         // A ping waits behind all that is on its way. That a host has gone silent shows on the other connection, too, which ends
         // both.
         let ping_timeout = match class {
@@ -169,7 +208,7 @@ impl Dialler {
             ConnectionClass::Control => limits::PEER_PING_TIMEOUT,
         };
         let endpoint = Endpoint::from_shared(format!("http://{}", self.address))
-            .map_err(|error| not_reached(error.to_string(), false))?
+            .map_err(|error| not_reached(error.to_string(), Found::Nothing))?
             .connect_timeout(limits::PEER_HANDSHAKE_TIMEOUT)
             .tcp_nodelay(true)
             .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW_BYTES)
@@ -180,8 +219,8 @@ impl Dialler {
             .keep_alive_while_idle(true);
         match timeout(limits::PEER_HANDSHAKE_TIMEOUT, endpoint.connect()).await {
             Ok(Ok(channel)) => Ok(channel),
-            Ok(Err(error)) => Err(not_reached(chain(&error), is_connection_refused(&error))),
-            Err(_) => Err(not_reached("no answer in time".to_owned(), false)),
+            Ok(Err(error)) => Err(not_reached(chain(&error), found_by(&error))),
+            Err(_) => Err(not_reached("no answer in time".to_owned(), Found::Nothing)),
         }
     }
 
@@ -211,11 +250,11 @@ impl Dialler {
         let (verdicts, verdict) = match timeout(limits::PEER_HANDSHAKE_TIMEOUT, call).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => {
-                return Err(Ended::NotReached { error: words(&status), process_gone: false });
+                return Err(Ended::NotReached { error: words(&status), found: Found::Listener });
             }
             Err(_) => {
                 let error = "no answer to the handshake in time".to_owned();
-                return Err(Ended::NotReached { error, process_gone: false });
+                return Err(Ended::NotReached { error, found: Found::Listener });
             }
         };
         let welcome = match verdict.and_then(|verdict| verdict.verdict) {
@@ -223,7 +262,7 @@ impl Dialler {
             Some(Verdict::Refusal(refusal)) => return Err(Ended::Refused(refusal)),
             None => {
                 let error = "the handshake ended without a verdict".to_owned();
-                return Err(Ended::NotReached { error, process_gone: false });
+                return Err(Ended::NotReached { error, found: Found::Listener });
             }
         };
         let shared = Arc::clone(&self.shared);
@@ -238,8 +277,10 @@ impl Dialler {
     /// Tells the shards, the log and the status page.
     fn report(&mut self, ended: &Ended) {
         let (text, told) = match ended {
-            Ended::NotReached { error, process_gone: true } => (error.clone(), ReportedLink::ProcessGone),
-            Ended::NotReached { error, process_gone: false } => (error.clone(), ReportedLink::Broken),
+            Ended::NotReached { error, found: Found::ClosedPort } => {
+                (error.clone(), ReportedLink::ProcessGone)
+            }
+            Ended::NotReached { error, .. } => (error.clone(), ReportedLink::Broken),
             Ended::Refused(refusal) => (refusal.message.clone(), ReportedLink::Broken),
             Ended::Unfit(message) => (message.clone(), ReportedLink::Broken),
             Ended::Broke(error) => (error.clone(), ReportedLink::Broken),
@@ -414,16 +455,14 @@ fn caused(mut text: String, mut source: Option<&(dyn Error + 'static)>) -> Strin
     text
 }
 
-/// Whether the host answered that nothing listens at the address: the process is gone, not the network.
-fn is_connection_refused(error: &(dyn Error + 'static)) -> bool {
-    let mut source = Some(error);
-    while let Some(cause) = source {
-        if let Some(error) = cause.downcast_ref::<std::io::Error>() {
-            return error.kind() == std::io::ErrorKind::ConnectionRefused;
-        }
-        source = cause.source();
+/// What a connection that failed says of the address.
+fn found_by(error: &(dyn Error + 'static)) -> Found {
+    let mut causes = std::iter::successors(Some(error), |cause| (*cause).source());
+    match causes.find_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind) {
+        Some(io::ErrorKind::ConnectionRefused) => Found::ClosedPort,
+        Some(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) | None => Found::Listener,
+        Some(_) => Found::Nothing,
     }
-    false
 }
 
 /// A verdict is a few fields and one text.

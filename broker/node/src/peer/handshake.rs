@@ -170,7 +170,8 @@ impl Local {
             let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
             let text = format!(
                 "node {from} is not among this cluster's brokers ({}): correct --node-id, or have it join with --join instead \
-                 of --peer. If it has only just joined, this passes by itself",
+                 of --peer. If it has only just joined, this passes by itself; if the metadata were recovered without it, it has to join \
+                 again with an empty data directory",
                 members.join(", ")
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));

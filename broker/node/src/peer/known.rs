@@ -24,9 +24,7 @@ pub(super) struct KnownPeers {
 /// One, and what waits to leave for it.
 #[derive(Debug)]
 pub(super) struct KnownPeer {
-    /// Where it is dialled: as configured, or else as it has registered last.
-    address: Mutex<String>,
-    is_configured: bool,
+    places: Mutex<Places>,
     pub(super) queues: PeerQueues,
     pub(super) state: Mutex<PeerState>,
     /// Rung when it dials in: whoever waits to dial it again need not wait any longer.
@@ -35,11 +33,19 @@ pub(super) struct KnownPeer {
     pub(super) gone: CancellationToken,
 }
 
+/// Where a peer may be. Either address may be out of date: the configuration's if the peer has moved, the registered one if all have.
+#[derive(Debug)]
+struct Places {
+    configured: Option<String>,
+    registered: String,
+    /// Whether nobody was found at the configured one, when that was tried last.
+    is_elsewhere: bool,
+}
+
 impl KnownPeer {
-    fn new(address: &str, is_configured: bool) -> Arc<Self> {
+    fn new(address: &str, configured: Option<String>) -> Arc<Self> {
         Arc::new(Self {
-            address: Mutex::new(address.to_owned()),
-            is_configured,
+            places: Mutex::new(Places { configured, registered: address.to_owned(), is_elsewhere: false }),
             queues: PeerQueues::new(),
             state: Mutex::default(),
             bell: Notify::new(),
@@ -47,8 +53,18 @@ impl KnownPeer {
         })
     }
 
+    /// Where it is dialled.
     pub(super) fn address(&self) -> String {
-        self.address.lock().clone()
+        let places = self.places.lock();
+        places.configured.as_ref().filter(|_| !places.is_elsewhere).unwrap_or(&places.registered).clone()
+    }
+
+    /// It is not there: from now on it is dialled at its other address. Says whether it has one.
+    pub(super) fn turn_to_other_address(&self) -> bool {
+        let mut places = self.places.lock();
+        let has_other = places.configured.as_ref().is_some_and(|configured| *configured != places.registered);
+        places.is_elsewhere = has_other && !places.is_elsewhere;
+        has_other
     }
 }
 
@@ -56,13 +72,14 @@ impl KnownPeers {
     /// Those that are configured, at these addresses; this node's own is skipped.
     pub(super) fn new(own: NodeId, addresses: &BTreeMap<NodeId, String>) -> Arc<Self> {
         let others = addresses.iter().filter(|(node, _)| **node != own);
-        let peers: Map = others.map(|(node, address)| (*node, KnownPeer::new(address, true))).collect();
+        let peers: Map =
+            others.map(|(node, address)| (*node, KnownPeer::new(address, Some(address.clone())))).collect();
         Arc::new(Self { own, peers: ArcSwap::from_pointee(peers), removed: ArcSwap::default() })
     }
 
-    /// Whether it is dialled where the configuration says.
-    pub(super) fn is_configured(&self, node: NodeId) -> bool {
-        self.peers.load().get(&node).is_some_and(|peer| peer.is_configured)
+    /// Whether the configuration has it at this address.
+    pub(super) fn is_configured_at(&self, node: NodeId, address: &str) -> bool {
+        self.lend(node, |peer| peer.places.lock().configured.as_deref() == Some(address)).unwrap_or(false)
     }
 
     /// A broker has registered at this address. Says whether it was not known.
@@ -71,15 +88,14 @@ impl KnownPeers {
             return false;
         }
         if let Some(known) = self.get(node) {
-            if !known.is_configured && *known.address.lock() != address {
-                address.clone_into(&mut known.address.lock());
+            if std::mem::replace(&mut known.places.lock().registered, address.to_owned()) != address {
                 known.bell.notify_one();
             }
             return false;
         }
         let before = self.peers.rcu(|peers| {
             let mut peers = Map::clone(peers);
-            peers.entry(node).or_insert_with(|| KnownPeer::new(address, false));
+            peers.entry(node).or_insert_with(|| KnownPeer::new(address, None));
             peers
         });
         !before.contains_key(&node)
@@ -133,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_registers_is_known_and_who_is_configured_stays_where_it_is() {
+    fn who_registers_is_known_and_who_is_configured_is_looked_for_there_first() {
         let addresses = BTreeMap::from([(NodeId(1), "a:1".to_owned()), (NodeId(2), "b:1".to_owned())]);
         let known = KnownPeers::new(NodeId(1), &addresses);
         assert!(!known.add(NodeId(1), "x:1") && !known.add(NodeId(2), "x:1"));
@@ -142,6 +158,9 @@ mod tests {
         let at = |node| known.get(NodeId(node)).map(|peer| peer.address());
         assert_eq!((at(2).as_deref(), at(4).as_deref()), (Some("b:1"), Some("d:2")));
         let before = known.get(NodeId(2)).expect("known");
+        assert!(before.turn_to_other_address() && before.address() == "x:1");
+        assert!(before.turn_to_other_address() && before.address() == "b:1");
+        assert!(!known.get(NodeId(4)).expect("known").turn_to_other_address());
         known.remove(NodeId(2));
         assert!(before.gone.is_cancelled() && known.get(NodeId(2)).is_none());
         assert!(known.add(NodeId(2), "c:1"), "it may come back elsewhere");

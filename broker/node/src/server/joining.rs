@@ -5,8 +5,8 @@ use super::ServeError;
 use crate::config::Config;
 use crate::engine::view::NodeView;
 use crate::identity::Identity;
-use crate::peer::Peers;
 use crate::peer::forwarding::{Members, OtherBroker};
+use crate::peer::{PeerState, Peers};
 use crate::services::registration::Addresses;
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::BrokerRecord;
@@ -78,95 +78,104 @@ async fn find_former_cluster(config: &Config, identity: &Identity) -> Result<Opt
     Ok(None)
 }
 
-/// Has the cluster know this broker, and learns what its clients may ask for. Does not return before that.
-///
-/// # Errors
-/// The cluster does not want it.
-pub(super) async fn register(
-    config: &Config,
-    identity: &Identity,
-    peers: &Peers,
-    addresses: &Addresses,
-    view: &NodeView,
-) -> Result<(), ServeError> {
-    if peers.states().is_empty() {
-        // The directory is part of the cluster, but has lost where the others are.
-        ask(config, identity, peers).await?;
-    }
-    loop {
-        let leader = announce(config, identity, peers, addresses).await?;
-        match read_metadata(leader, view).await {
-            Ok(()) => return Ok(()),
-            Err(error) => tracing::debug!(%error, "what there is was not told"),
+/// This broker, as it tells the others where it is without waiting to be dialled.
+#[derive(Clone, Copy)]
+pub(super) struct Arrival<'a> {
+    pub(super) config: &'a Config,
+    pub(super) identity: &'a Identity,
+    pub(super) peers: &'a Peers,
+    pub(super) addresses: &'a Addresses,
+    pub(super) view: &'a NodeView,
+}
+
+impl Arrival<'_> {
+    /// Has the cluster know this broker, and learns what its clients may ask for. Does not return before that.
+    ///
+    /// # Errors
+    /// The cluster does not want it.
+    pub(super) async fn register(self) -> Result<(), ServeError> {
+        if self.peers.states().is_empty() {
+            // The directory is part of the cluster, but has lost where the others are.
+            ask(self.config, self.identity, self.peers).await?;
         }
-        tokio::time::sleep(AGAIN).await;
+        loop {
+            match read_metadata(self.announce(|_| true).await?, self.view).await {
+                Ok(()) => return Ok(()),
+                Err(error) => tracing::debug!(%error, "what there is was not told"),
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
+    }
+
+    /// Tells the cluster where this broker is, while its metadata have it elsewhere: nobody dials it then, so it does not hear who leads.
+    ///
+    /// # Errors
+    /// The cluster does not want it.
+    pub(super) async fn tell_address(self) -> Result<(), ServeError> {
+        if self.identity.formatted() && self.config.join.is_empty() {
+            // It begins the cluster, where the others were told to find it.
+            return Ok(());
+        }
+        let is_here = |known: &BrokerRecord| known.grpc_address == self.addresses.grpc;
+        // Without --join nobody is asked who has not let this one in: it might be taken into a cluster that it was not meant for.
+        let may_ask = |peer: &PeerState| peer.connected || !self.config.join.is_empty();
+        tokio::select! {
+            biased;
+            () = until_registered(self.identity.node(), self.view, is_here) => Ok(()),
+            announced = self.announce(may_ask) => announced.map(drop),
+        }
+    }
+
+    /// Asks one broker after the other to register this one, until one has: the coordinator's leader.
+    async fn announce(self, may_ask: impl Fn(&PeerState) -> bool) -> Result<OtherBroker, ServeError> {
+        let Self { config, identity, peers, addresses, .. } = self;
+        let record = addresses.record(identity);
+        let mut leader = None;
+        loop {
+            let known = peers.states();
+            // Whoever is said to lead comes first.
+            let first = leader.take().and_then(|leader| known.get(&leader));
+            let others = first.into_iter().chain(known.values());
+            let others = others.filter(|(_, state)| may_ask(state)).map(|(address, _)| address);
+            // They may be elsewhere, too.
+            for address in others.chain(&config.join) {
+                let Ok(broker) = OtherBroker::connect(address, identity.cluster_name()).await else {
+                    continue;
+                };
+                match broker.clone().coordinate(CoordinatorCommand::RegisterBroker(record.clone())).await {
+                    Ok(Ok(_)) => return Ok(broker),
+                    Ok(Err(refused)) if refused.may_pass() => {
+                        leader = refused.leader;
+                        // The leader may be unknown here, or elsewhere by now.
+                        if leader.is_some()
+                            && let Ok(members) = broker.describe_members(identity.node()).await
+                        {
+                            members
+                                .brokers
+                                .iter()
+                                .for_each(|broker| peers.meet(broker.node, &broker.grpc_address));
+                        }
+                        if leader.is_some() {
+                            break;
+                        }
+                    }
+                    Ok(Err(refused)) => return Err(ServeError::Unwanted(refused.text)),
+                    Err(error) => tracing::debug!(address, %error, "not registered yet"),
+                }
+            }
+            tokio::time::sleep(AGAIN).await;
+        }
     }
 }
 
 /// Waits until the metadata here name this broker.
 pub(super) async fn until_known(node: NodeId, view: &NodeView) {
+    until_registered(node, view, |_| true).await;
+}
+
+async fn until_registered(node: NodeId, view: &NodeView, is_so: impl Fn(&BrokerRecord) -> bool) {
     let mut changes = view.changes();
-    while !view.image().brokers.contains_key(&node) && changes.changed().await.is_ok() {}
-}
-
-/// Tells the cluster where this broker is, if its metadata have it elsewhere: nobody dials it then, so it does not hear who leads.
-///
-/// # Errors
-/// The cluster does not want it.
-pub(super) async fn tell_address(
-    config: &Config,
-    identity: &Identity,
-    peers: &Peers,
-    addresses: &Addresses,
-    view: &NodeView,
-) -> Result<(), ServeError> {
-    let is_here = |known: &BrokerRecord| known.grpc_address == addresses.grpc;
-    if !view.image().brokers.get(&identity.node()).is_some_and(is_here) {
-        announce(config, identity, peers, addresses).await?;
-    }
-    Ok(())
-}
-
-/// Asks one broker after the other to register this one, until one has: the coordinator's leader.
-async fn announce(
-    config: &Config,
-    identity: &Identity,
-    peers: &Peers,
-    addresses: &Addresses,
-) -> Result<OtherBroker, ServeError> {
-    let record = addresses.record(identity);
-    let mut leader = None;
-    loop {
-        let known = peers.states();
-        // Whoever is said to lead comes first.
-        let first = leader.take().and_then(|leader| known.get(&leader));
-        let others = first.into_iter().chain(known.values()).map(|(address, _)| address);
-        // They may be elsewhere, too.
-        for address in others.chain(&config.join) {
-            let Ok(broker) = OtherBroker::connect(address, identity.cluster_name()).await else { continue };
-            match broker.clone().coordinate(CoordinatorCommand::RegisterBroker(record.clone())).await {
-                Ok(Ok(_)) => return Ok(broker),
-                Ok(Err(refused)) if refused.may_pass() => {
-                    leader = refused.leader;
-                    // The leader may be unknown here, or elsewhere by now.
-                    if leader.is_some()
-                        && let Ok(members) = broker.describe_members(identity.node()).await
-                    {
-                        members
-                            .brokers
-                            .iter()
-                            .for_each(|broker| peers.meet(broker.node, &broker.grpc_address));
-                    }
-                    if leader.is_some() {
-                        break;
-                    }
-                }
-                Ok(Err(refused)) => return Err(ServeError::Unwanted(refused.text)),
-                Err(error) => tracing::debug!(address, %error, "not registered yet"),
-            }
-        }
-        tokio::time::sleep(AGAIN).await;
-    }
+    while !view.image().brokers.get(&node).is_some_and(&is_so) && changes.changed().await.is_ok() {}
 }
 
 /// Whoever comes as soon as this broker is known is told what there is, though its own log has yet to arrive.
