@@ -119,6 +119,8 @@ pub enum Mark {
     VotersCounted,
     /// A rotten replica made way for a new one.
     RotReplaced,
+    /// A replica was repaired while another one of its group was rotten.
+    RepairedBesideRot,
     /// Directories for a new cluster were made of a backup.
     Restored,
     /// One node went on alone, and the others came back empty.
@@ -148,7 +150,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 70] = [
+pub const ALL: [Mark; 71] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -206,6 +208,7 @@ pub const ALL: [Mark; 70] = [
     Mark::BrokerRetired,
     Mark::VotersCounted,
     Mark::RotReplaced,
+    Mark::RepairedBesideRot,
     Mark::Restored,
     Mark::MetadataRecovered,
     Mark::ReadmittedByFewer,

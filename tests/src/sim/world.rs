@@ -70,7 +70,7 @@ pub struct World {
     /// The logs whose last entry went bad in a power cut, with that entry of the latest time.
     torn: BTreeMap<(NodeId, GroupId), EntryId>,
     /// The node on which bytes of a group's log have gone bad. One for each group: its other replicas are sound.
-    rotten: BTreeMap<GroupId, NodeId>,
+    rotten: BTreeSet<(GroupId, NodeId)>,
     /// When a node lost power last.
     power_lost: Option<Monotonic>,
     /// The node whose disk is lost, until it is back with another.
@@ -216,7 +216,7 @@ impl World {
             views: Views::new(),
             durable: DurableLogs::default(),
             torn: BTreeMap::new(),
-            rotten: BTreeMap::new(),
+            rotten: BTreeSet::new(),
             power_lost: None,
             replacing: None,
             retiring: None,

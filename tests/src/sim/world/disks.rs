@@ -1,6 +1,7 @@
 //! The disks: what happens to them, and what a power cut would leave of them right now.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use raftline_proto::entry::{EntryHeader, HEADER_BYTES};
@@ -198,6 +199,31 @@ impl DurableLog {
         let file = group_dir(group).join(file_name(sequence));
         let begins = base_position + segment.last_at;
         compacted.is_none().then_some(Tail { id, file, last_byte: segment.end - 1, begins })
+    }
+
+    /// The file and the bytes of each entry that ends below `floor`.
+    #[must_use]
+    pub fn places_below(
+        &self,
+        disk: &SimDisk,
+        group: GroupId,
+        floor: Position,
+    ) -> BTreeMap<EntryId, (PathBuf, Range<u64>)> {
+        let mut places = BTreeMap::new();
+        for segment in self.segments.values() {
+            let file = group_dir(group).join(segment.header.file_name());
+            let Ok(bytes) = disk.read(&file) else { continue };
+            let header_at = |at: u64| EntryHeader::decode(bytes.get(usize::try_from(at).ok()?..)?).ok();
+            let Some(mut at) = (0..segment.end).find(|at| header_at(*at).is_some()) else { continue };
+            while let Some(header) = header_at(at) {
+                let end = at + header.entry_bytes();
+                if segment.header.position(end) <= floor && self.has(header.id) {
+                    places.insert(header.id, (file.clone(), at..end));
+                }
+                at = end;
+            }
+        }
+        places
     }
 
     /// The last entry.

@@ -1,11 +1,11 @@
 //! Bytes that go bad under a running process. Whoever finds them closes that one replica, which heals; nobody is ever given them, and
 //! no other group notices.
 //!
-//! What is durable stays good, so that the checkers may go on to ask it what each node has. One replica of a group goes
-//! bad at a time: with more, acknowledged records may be gone, and no code can help.
+//! What is durable stays good, so that the checkers may go on to ask it what each node has. As a rule one replica of a group goes
+//! bad at a time: with more, acknowledged records may be gone, and no code can help. Several do where each can have the others' entries.
 
 use raftline_proto::entry::{EntryHeader, EntryKind, HEADER_BYTES};
-use raftline_proto::ids::{EntryId, GroupId, Index, NodeId};
+use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Position};
 use raftline_raft::types::Alarm;
 use raftline_shard::types::ShardAlarm;
 use raftline_storage::segment::sequence_of;
@@ -22,7 +22,7 @@ use crate::sim::clients::Client;
 use crate::sim::facts::{Fact, Life};
 use crate::sim::marks::Mark;
 use crate::sim::node::{Node, WrongDisk};
-use crate::sim::plan::Fault;
+use crate::sim::plan::{Fault, Upkeep};
 use crate::sim::trace::Place;
 
 impl World {
@@ -34,6 +34,9 @@ impl World {
             self.is_whole(*group) && (*group != GroupId::COORDINATOR || self.can_lose_metadata())
         });
         let Some(group) = self.rng.pick(&groups).copied() else { return };
+        if self.rot_several(group) {
+            return;
+        }
         let Some(node) = self.nodes.get(&victim).filter(|node| node.wrong.is_none()) else { return };
         let (disk, life) = (node.disk.clone(), node.life());
         // What the checkers know of the log is read before.
@@ -65,8 +68,65 @@ impl World {
         };
         if disk.rot(&file, rot).is_ok_and(|done| done) {
             self.trace(Place::at(victim, group), "rots", at, || format!("{rot:?} of {}", file.display()));
-            self.rotten.insert(group, victim);
+            self.rotten.insert((group, victim));
         }
+    }
+
+    /// Sometimes a bit flips in a majority of a partition's replicas, or in all: in another entry on each, which all have. Says whether.
+    fn rot_several(&mut self, group: GroupId) -> bool {
+        let Some(replicas) = self.lasting_replicas(group) else { return false };
+        let shard = self.shard_of(group);
+        let mut settled = Vec::new();
+        for id in &replicas {
+            let Some(node) = self.nodes.get(id).filter(|node| node.wrong.is_none()) else { return false };
+            let Some(floor) = self.floor_of(&node.disk, group) else { return false };
+            settled.push(DurableLog::of(&node.disk.durable(), group).places_below(&node.disk, group, floor));
+        }
+        let commit = self.judge.checks.ledger().last(group);
+        let is_everywhere = |id: &EntryId| id.index <= commit && settled.iter().all(|it| it.contains_key(id));
+        let shared: Vec<EntryId> = settled[0].keys().copied().filter(is_everywhere).collect();
+        // A repair takes the sound entry behind a hole along, so that has to be sound elsewhere too.
+        let mut apart: Vec<EntryId> = shared.windows(3).step_by(3).map(|three| three[1]).collect();
+        if apart.len() < replicas.len() || !self.rng.coin() {
+            return false;
+        }
+        let spared = self.rng.between(0, replicas.len() as u64);
+        for ((id, places), _) in replicas.into_iter().zip(&settled).zip(0..).filter(|(_, nth)| *nth != spared)
+        {
+            let entry = *self.rng.pick(&apart).expect("as many as replicas");
+            apart.retain(|other| *other != entry);
+            if let Some(life) = self.nodes[&id].life() {
+                self.refresh(life, shard, group);
+            }
+            let (file, bytes) = &places[&entry];
+            let at = self.rng.between(bytes.start, bytes.end - 1);
+            let rot = Rot::Flip { at, bit: u32::try_from(self.rng.between(0, 7)).expect("a bit") };
+            if self.nodes[&id].disk.rot(file, rot).is_ok_and(|done| done) {
+                self.trace(Place::at(id, group), "rots", at, || format!("{rot:?} of {}", file.display()));
+                self.rotten.insert((group, id));
+            }
+        }
+        true
+    }
+
+    /// Where a partition is, if it stays there and keeps all its entries.
+    fn lasting_replicas(&self, group: GroupId) -> Option<Vec<NodeId>> {
+        let Upkeep { configs, erasures, meddling, moving, .. } = &self.plan.upkeep;
+        let lasts =
+            configs.iter().all(Vec::is_empty) && erasures.is_none() && meddling.is_none() && moving.is_none();
+        let mut partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let partition = partitions.find(|partition| partition.group == group)?;
+        (lasts && partition.replicas.len() > 1).then(|| partition.replicas.clone())
+    }
+
+    fn floor_of(&self, disk: &SimDisk, group: GroupId) -> Option<Position> {
+        let shard = u32::try_from(self.shard_of(group)).expect("few shards");
+        let dir = Node::data_dir().join(format!("shard-{shard}"));
+        Some(StateFile::inspect(disk, &dir, shard).ok()?.get(&group)?.floor)
+    }
+
+    fn has_rot(&self, group: GroupId) -> bool {
+        self.rotten.iter().any(|(rotten, _)| *rotten == group)
     }
 
     /// Whether no replica of the group is damaged, given up or about to be: then it can lose one.
@@ -76,7 +136,7 @@ impl World {
             partitions.any(|it| it.group == group && (it.is_moving() || it.awaited().next().is_some()));
         let has_reports = matches!(&self.users.clients()[REPORTER], Client::Admin(it) if !it.is_done());
         let lacks_files = self.nodes.values().any(|node| matches!(node.wrong, Some(WrongDisk::Lost(_))));
-        !(self.rotten.contains_key(&group) || is_rebuilt || has_reports || lacks_files)
+        !(self.has_rot(group) || is_rebuilt || has_reports || lacks_files)
     }
 
     /// Whether all nodes vote about the metadata.
@@ -92,7 +152,9 @@ impl World {
     pub(super) fn replica_repaired(&mut self, id: NodeId, group: GroupId) {
         self.trace(Place::at(id, group), "repaired", 0, String::new);
         self.durable.forget_log(id, group);
-        self.rotten.remove(&group);
+        if self.rotten.remove(&(group, id)) && self.has_rot(group) {
+            self.mark(Mark::RepairedBesideRot);
+        }
         self.mark(if group == GroupId::COORDINATOR { Mark::MetadataHealed } else { Mark::RangeRepaired });
         if let Some(process) = self.nodes.get_mut(&id).and_then(|node| node.process.as_mut()) {
             process.metadata_closed &= group != GroupId::COORDINATOR;
@@ -102,8 +164,7 @@ impl World {
     /// The files of a replica are gone, and their rot with them. Another log may be there soon, in files of the same names.
     pub(super) fn replica_deleted(&mut self, id: NodeId, group: GroupId) {
         self.durable.forget_log(id, group);
-        if self.rotten.get(&group) == Some(&id) {
-            self.rotten.remove(&group);
+        if self.rotten.remove(&(group, id)) {
             self.mark(Mark::RotReplaced);
         }
     }
@@ -175,9 +236,7 @@ impl World {
     ) -> Option<(SimDisk, Tail)> {
         let disk = self.nodes.get(&victim).filter(|node| node.wrong.is_none())?.disk.clone();
         let tail = DurableLog::of(&disk, group).tail(group)?;
-        let shard = u32::try_from(self.shard_of(group)).expect("few shards");
-        let dir = Node::data_dir().join(format!("shard-{shard}"));
-        let floor = StateFile::inspect(&disk, &dir, shard).ok()?.get(&group)?.floor;
+        let floor = self.floor_of(&disk, group)?;
         let others = voters.iter().filter(|voter| **voter != victim);
         let mut others = others.filter_map(|voter| self.nodes.get(voter));
         let all_have = others.all(|other| self.durable.log(other, group).has(tail.id));
@@ -236,7 +295,7 @@ impl World {
     /// A log cannot be read by the world. If it is rotten, its scrub comes by now: the checkers do not go on judging a
     /// replica that they cannot see.
     pub(super) fn unreadable(&mut self, life: Life, group: GroupId, reason: &str) {
-        if self.rotten.get(&group) == Some(&life.node) {
+        if self.rotten.contains(&(group, life.node)) {
             self.scrub_all(life.node);
         } else {
             self.judge.fact(&Fact::Failed { life, group, reason });
@@ -245,7 +304,7 @@ impl World {
 
     /// Whether a replica's failure is what rot must lead to.
     pub(super) fn closed_by_rot(&mut self, life: Life, group: GroupId) -> bool {
-        if self.rotten.get(&group) != Some(&life.node) {
+        if !self.rotten.contains(&(group, life.node)) {
             return false;
         }
         self.mark(Mark::RotFound);
@@ -256,7 +315,7 @@ impl World {
     pub(super) fn heal_rot(&mut self, id: NodeId) {
         let wrong = self.nodes.get(&id).and_then(|node| node.wrong.as_ref());
         if !matches!(wrong, Some(WrongDisk::SetBack { .. })) {
-            self.rotten.retain(|_, rotten| *rotten != id);
+            self.rotten.retain(|(_, rotten)| *rotten != id);
         }
     }
 }

@@ -161,7 +161,7 @@ impl World {
                 self.trace(Place::on(id), "image", image.applied.0, || format!("applied {}", image.applied));
                 for group in self.users.learn(&image) {
                     self.views.retain(|(_, other), _| *other != group);
-                    self.rotten.remove(&group);
+                    self.rotten.retain(|(other, _)| *other != group);
                     self.mark(Mark::TopicDeleted);
                 }
                 for other in (0..self.shards()).filter(|other| *other != shard) {
