@@ -60,7 +60,9 @@ pub use real::RealDisk;
 pub use recover::{Recovery, SegmentFacts};
 pub use scrub::{Scrub, Scrubbed, Suspect};
 pub use sim::SimDisk;
-pub use state::{FloorsFile, GroupState, Lazy, Replacement, StateError, StateFile, StateTicket};
+pub use state::{
+    FloorsFile, GROUPS_UNKNOWN, GroupState, Lazy, Replacement, StateError, StateFile, StateTicket,
+};
 pub use strays::put_strays_aside;
 pub use sync::{SyncPart, SyncPoint, SyncSet, SyncTicket};
 pub use trim::{LetGo, Outlived};

@@ -254,6 +254,44 @@ fn a_broker_without_its_votes_comes_back_while_another_is_down() {
 }
 
 #[test]
+fn votes_of_different_shards_that_are_lost_on_a_majority_stop_nothing() {
+    let shards = ["--shards", "2"];
+    let mut three = Three::start_all_with(4, &shards);
+    three.write("t", "1\n2\n3\n4\n");
+    [1, 2].into_iter().for_each(|node| three.kill(node));
+    flip(&three, 1, "shard-0/state", |_| Some(20));
+    let of_2 = |shard: u32| three.data_dir(2).join(format!("shard-{shard}/state"));
+    std::fs::copy(of_2(0), of_2(1)).expect("copied");
+    [1, 2].into_iter().for_each(|node| three.start_one(node, &shards));
+    three.until_healthy();
+    three.kill(3);
+    assert_eq!(three.run(&["topic", "create", "u", "--replication", "2"]).0, Some(0), "both vote again");
+    three.write("t", "5\n");
+    assert_eq!(three.numbers(), [1, 2, 3, 4, 5]);
+}
+
+#[test]
+fn a_replica_that_waits_for_a_term_holds_up_no_other_and_waits_on_after_a_restart() {
+    let mut three = Three::start(2);
+    three.join(4, 1);
+    until_said(" now", || three.text(&["partition", "move", "t/1", "--replicas", "1,4"]));
+    three.write("t", "1\n2\n");
+    [4, 1].into_iter().for_each(|node| three.kill(node));
+    flip(&three, 1, "shard-0/state", |_| Some(20));
+    for _ in 0..2 {
+        three.start_one(1, &[]);
+        three.until_named(&["node 1 has closed t/1: its votes were lost"], &["node 4", "t/1"]);
+        three.kill(1);
+    }
+    three.start_one(1, &[]);
+    until_said("its votes were lost", || three.text(&["cluster", "health"]));
+    three.join(4, 2);
+    three.until_healthy();
+    three.write("t", "3\n");
+    assert_eq!(three.numbers(), [1, 2, 3]);
+}
+
+#[test]
 fn replicas_that_are_all_damaged_at_different_places_repair_each_other() {
     let mut three = Three::start(1);
     (7_000_000..7_000_012).for_each(|number| three.write("t", &format!("{number}\n")));

@@ -125,17 +125,17 @@ pub async fn serve_behind(
     };
     let disk =
         RealDisk::new(&config.data_dir).map_err(|error| io("look at the data directory's disk", error))?;
-    tokio::select! {
-        readmitted = readmitting::readmit(&config, &identity, &peers, &disk) => readmitted?,
+    let pending = tokio::select! {
+        pending = readmitting::replace_states(&config, &identity, &peers, &disk) => pending?,
         () = asked.in_order.cancelled() => return Ok(()),
-    }
+    };
     // Whoever reads it finds this process's address or none.
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     remove_addresses(&config);
 
-    let own = Own { identity: &identity, boot, clock, joins };
+    let own = Own { identity: &identity, disk: &disk, boot, clock, joins, pending: &pending };
     let clock_note = ClockNote::read(&config.data_dir);
-    let mut engine = start_engine(&config, own, &clock_note, &peers, disk)?;
+    let mut engine = start_engine(&config, own, &clock_note, &peers)?;
     // Before anybody hears of this node.
     let noted = identity.note_shards(engine.generations().to_vec(), engine.recorded());
     let is_right = noted.is_ok();
@@ -165,10 +165,9 @@ fn claim(config: &Config) -> Result<Identity, IdentityError> {
 
 fn start_engine(
     config: &Config,
-    Own { identity, boot, clock, .. }: Own<'_>,
+    Own { identity, disk, boot, clock, .. }: Own<'_>,
     clock_note: &ClockNote,
     peers: &Peers,
-    disk: RealDisk,
 ) -> Result<Engine, ServeError> {
     if disk.kernel_is_too_old() {
         tracing::info!(
@@ -177,7 +176,7 @@ fn start_engine(
         );
     }
     let options = EngineOptions {
-        disk,
+        disk: disk.clone(),
         data_dir: config.data_dir.clone(),
         clock,
         shards: shard_configs(config, identity, boot),
@@ -223,10 +222,13 @@ async fn leave(identity: &Arc<Identity>, is_right: bool) {
 #[derive(Clone, Copy)]
 struct Own<'a> {
     identity: &'a Arc<Identity>,
+    disk: &'a RealDisk,
     boot: BootId,
     clock: Clock,
     /// Whether the cluster began without this broker, or with another disk of it, and may not know this one yet.
     joins: bool,
+    /// What its shards have lost with their state files, and have yet to learn.
+    pending: &'a readmitting::Pending,
 }
 
 /// Serves until asked to stop, then hands over and closes what was opened here; the engine is the caller's to stop.
@@ -285,11 +287,19 @@ async fn run(
         ready(&told);
     });
 
+    let arriving = async {
+        let readmitting =
+            readmitting::readmit_the_rest(own.pending.clone(), arrival, engine.shards(), own.disk);
+        tokio::try_join!(arrival.tell_address(), async {
+            readmitting.await;
+            Ok(())
+        })
+    };
     let ended = tokio::select! {
         () = asked.in_order.cancelled() => Ok(()),
         message = peers.unwanted() => Err(ServeError::Unwanted(message)),
         message = registration::register(cluster, &addresses) => Err(ServeError::Unwanted(message)),
-        Err(error) = arrival.tell_address() => Err(error),
+        Err(error) = Box::pin(arriving) => Err(error),
         error = learn_cluster(own.identity, engine.view()) => Err(error.into()),
         error = serving.failed() => Err(error),
     };

@@ -313,7 +313,7 @@ fn read_records(
                         removed.insert(group);
                     }
                     StateChange::Mark => {}
-                    StateChange::Followed(through) => followed = followed.max(through),
+                    StateChange::Followed(through) => followed = super::followed_after(followed, through),
                 }
             }
             Err(reason) => {

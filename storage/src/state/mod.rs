@@ -17,7 +17,7 @@ pub use record::SlotError;
 use crate::disk::{Disk, DiskFile};
 use floors::Floors;
 use journal::{Journal, Written};
-use raftline_proto::ids::{GroupId, HardState, Index, Position};
+use raftline_proto::ids::{GroupId, HardState, Index, Position, Term};
 use record::StateChange;
 pub(crate) use rewrite::Rewrite;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,6 +34,20 @@ pub struct GroupState {
     pub commit_hint: Index,
     /// A log position known to be durable. May lag behind.
     pub floor: Position,
+}
+
+impl GroupState {
+    /// Of a replica whose votes are lost, until others have told their terms. No other state is joining in term 0.
+    pub const VOTES_UNKNOWN: HardState = HardState { term: Term::ZERO, voted_for: None, joining: true };
+}
+
+/// In place of [`StateFile::followed`]: not even the groups are known in which this shard has voted. The next entry that is followed
+/// replaces it.
+pub const GROUPS_UNKNOWN: Index = Index(u64::MAX);
+
+/// How far deletions are followed, once they are through that entry too.
+fn followed_after(before: Index, through: Index) -> Index {
+    if before == GROUPS_UNKNOWN { through } else { before.max(through) }
 }
 
 /// All that a state file is to say that was not read from one.
@@ -235,6 +249,10 @@ impl<D: Disk> StateFile<D> {
         for (group, floor) in found.floors {
             match groups.get_mut(&group) {
                 Some(state) => state.floor = floor,
+                None if followed == GROUPS_UNKNOWN => {
+                    let hard_state = GroupState::VOTES_UNKNOWN;
+                    groups.insert(group, GroupState { hard_state, floor, ..GroupState::default() });
+                }
                 None => drop(stale.insert(group)),
             }
         }
@@ -262,7 +280,19 @@ impl<D: Disk> StateFile<D> {
     /// # Errors
     /// See [`StateError`].
     pub fn inspect(disk: &D, dir: &Path, shard: u32) -> Result<BTreeMap<GroupId, GroupState>, StateError> {
-        journal::read(disk, dir, shard).map(|content| content.groups)
+        Self::inspect_all(disk, dir, shard).map(|(groups, _)| groups)
+    }
+
+    /// The same, with [`StateFile::followed`].
+    ///
+    /// # Errors
+    /// See [`StateError`].
+    pub fn inspect_all(
+        disk: &D,
+        dir: &Path,
+        shard: u32,
+    ) -> Result<(BTreeMap<GroupId, GroupState>, Index), StateError> {
+        journal::read(disk, dir, shard).map(|content| (content.groups, content.followed))
     }
 
     /// Which of the files that were ever opened in this directory it is, counted from 1.
@@ -382,11 +412,10 @@ impl<D: Disk> StateFile<D> {
         self.floors.outdate();
     }
 
-    fn follow(&mut self, through: Index) {
-        if through > self.followed {
-            self.followed = through;
-            self.followed_due = true;
-        }
+    /// No metadata before this entry of the coordinator's log count from now on. Written after the states that are due.
+    pub fn follow(&mut self, through: Index) {
+        let followed = followed_after(self.followed, through);
+        self.followed_due |= std::mem::replace(&mut self.followed, followed) != followed;
     }
 
     /// The coordinator's entry through which this shard has followed deletions. What the log says before that is no reason

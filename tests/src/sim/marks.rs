@@ -127,6 +127,8 @@ pub enum Mark {
     MetadataRecovered,
     /// A node was readmitted though a replica of a partition did not tell its term.
     ReadmittedByFewer,
+    /// Terms were told to a node that ran already.
+    ReadmittedLater,
     /// A partition went on without its majority, and an old replica made way for a new one.
     Recovered,
     /// A node came back without the votes of a shard.
@@ -150,7 +152,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 71] = [
+pub const ALL: [Mark; 72] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -212,6 +214,7 @@ pub const ALL: [Mark; 71] = [
     Mark::Restored,
     Mark::MetadataRecovered,
     Mark::ReadmittedByFewer,
+    Mark::ReadmittedLater,
     Mark::Recovered,
     Mark::Readmitted,
     Mark::MetadataShipped,

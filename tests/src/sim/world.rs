@@ -79,6 +79,8 @@ pub struct World {
     retiring: Option<NodeId>,
     /// The node whose state file is damaged, until it is readmitted.
     voteless: Option<NodeId>,
+    /// The node and the shard that may have replicas which wait for terms.
+    unknown: Option<(NodeId, u32)>,
     recovering: Option<recovering::Recovering>,
     survivor: Option<surviving::Survivor>,
     /// Pairs that are trying to connect.
@@ -186,6 +188,8 @@ pub(super) enum Step {
     Recover,
     /// An operator takes the next step from one node to a whole cluster.
     Regrow,
+    /// A node asks for terms that it lacks.
+    Readmit,
     /// A process starts.
     Start(NodeId),
 }
@@ -227,6 +231,7 @@ impl World {
             recovering: None,
             survivor: None,
             voteless: None,
+            unknown: None,
         };
         for id in ids {
             let at = Monotonic::ZERO + world.rng.span(Duration::ZERO, Duration::from_millis(50));
@@ -303,6 +308,7 @@ impl World {
             Step::Retire => self.retire(),
             Step::Recover => self.recover(),
             Step::Regrow => self.regrow(),
+            Step::Readmit => self.readmit_the_rest(),
             Step::Start(node) => self.start(node),
         }
     }

@@ -33,11 +33,16 @@ pub struct Three {
 impl Three {
     /// With a topic `t` of so many partitions, which are on all of them.
     pub fn start(partitions: usize) -> Self {
+        Self::start_all_with(partitions, &[])
+    }
+
+    /// The same, with more flags for each.
+    pub fn start_all_with(partitions: usize, more: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let addresses = free_addresses(3).expect("free ports");
         let mut three = Self { folder, addresses, brokers: vec![None, None, None] };
         for node in 1..=3 {
-            three.start_one(node, &[]);
+            three.start_one(node, more);
         }
         three.until_healthy();
         let partitions = partitions.to_string();

@@ -46,6 +46,7 @@ mod spare;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+mod voteless;
 
 use admitting::HeldBack;
 use compacting::Compactions;
@@ -60,6 +61,7 @@ pub use round::SyncRound;
 use serving::Replicate;
 use shipping::Arrivals;
 use spare::Spare;
+use voteless::Voteless;
 
 /// Performs one shard's effects. See the module's description.
 pub struct Executor<D: Disk> {
@@ -68,6 +70,7 @@ pub struct Executor<D: Disk> {
     state: StateFile<D>,
     groups: BTreeMap<GroupId, Box<Group<D>>>,
     damaged: BTreeMap<GroupId, DamagedLog<D>>,
+    voteless: Voteless,
     /// Groups whose logs are being opened elsewhere, with their latest settings.
     being_opened: BTreeMap<GroupId, LogConfig>,
     /// Groups whose logs are open, with the next entry to replay.
@@ -163,6 +166,7 @@ impl<D: Disk> Executor<D> {
         let state = StateFile::open(disk.clone(), &data_dir.join(format!("shard-{shard}")), shard)?;
         let spare = Spare::new(disk.clone(), data_dir.join(format!("shard-{shard}/state")));
         let mut executor = Self {
+            voteless: Voteless::of(&state),
             disk,
             groups_dir: data_dir.join("groups"),
             state,

@@ -3,6 +3,7 @@
 //! A task submits an event and goes on; a request carries a [`ReplySink`], through which its one answer comes back.
 //! A full inbox answers [`Busy`] at the door: nothing queues without bound behind it.
 
+use crate::engine::readmission::Readmitted;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -213,6 +214,11 @@ impl Shards {
         }
     }
 
+    /// Has a shard open replicas that had lost their votes.
+    pub(crate) fn readmit(&self, shard: u32, readmitted: Readmitted) {
+        self.notify(shard as usize, Completion::Readmitted(readmitted));
+    }
+
     pub(crate) fn notify(&self, shard: usize, completion: Completion) {
         self.senders[shard].notify(completion);
     }
@@ -296,7 +302,11 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::Trimmed { group, .. }
         | Event::Appraised { group, .. }
         | Event::TrimHeld { group, .. } => Route::Group(*group),
-        Event::Drain | Event::DiskSpace(_) | Event::Image(_) | Event::Liveness { .. } => Route::All,
+        Event::Drain
+        | Event::DiskSpace(_)
+        | Event::Image(_)
+        | Event::GroupsKnown { .. }
+        | Event::Liveness { .. } => Route::All,
         Event::Tick | Event::Coordinate { .. } | Event::Transfer { group: None, .. } => Route::First,
     }
 }

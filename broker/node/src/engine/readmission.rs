@@ -1,12 +1,18 @@
 //! The state file that takes the place of a damaged one (docs/decisions/0024).
 
-use raftline_proto::ids::{GroupId, HardState, Membership, NodeId, Position, Term};
+use raftline_proto::ids::{GroupId, HardState, Index, Membership, NodeId, Position, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;
-use raftline_storage::{Disk, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile};
-use std::collections::BTreeMap;
+use raftline_storage::{
+    Disk, DiskFile, GROUPS_UNKNOWN, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile,
+};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::path::Path;
+
+/// Why a replica is closed until it is readmitted.
+pub const VOTES_LOST: &str = "its votes were lost with a state file. It opens by itself once the brokers with the other replicas have told their terms: start those";
 
 /// What the other brokers have told of their open replicas, since the node stopped.
 #[derive(Debug, Default)]
@@ -26,8 +32,11 @@ pub struct ReplicaTerms {
 }
 
 impl ReplicaTerms {
-    /// Takes in an open replica of broker `own`.
+    /// Takes in a replica of broker `own`, unless that has forgotten its term too.
     pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
+        if replica.failure.as_deref() == Some(VOTES_LOST) {
+            return;
+        }
         self.terms.push((group, replica.term));
         let Membership { voters, outgoing, .. } = &replica.membership;
         if voters.len() == 2 && outgoing.is_empty() && voters.contains(&own) {
@@ -45,22 +54,21 @@ impl Survey {
         }
     }
 
-    /// A broker without whose term in that group `own` cannot be readmitted.
+    /// A broker without whose term the replica on `own` cannot be readmitted.
     /// The coordinator group needs its leader's term alone, since a majority has confirmed that.
     #[must_use]
-    pub fn awaited(&self, image: &MetadataImage, own: NodeId) -> Option<(NodeId, GroupId)> {
-        partitions(image).filter(|it| it.replicas.contains(&own)).find_map(|it| {
-            let spared = match it.replicas.len() {
-                _ if it.is_moving() || !it.witnesses().is_empty() => 0,
-                ..=2 => 0,
-                // Nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And one that
-                // was elected before, in a term that nobody has told, is the silent one itself.
-                3 | 4 => 1,
-                // A majority has told of every term that had a leader.
-                voters => voters - 1 - (voters / 2 + 1),
-            };
-            Some((self.silent(it, own).nth(spared)?, it.group))
-        })
+    pub fn awaited(&self, partition: &PartitionRecord, own: NodeId) -> Option<NodeId> {
+        let spared = match partition.replicas.len() {
+            _ if !partition.replicas.contains(&own) => return None,
+            _ if partition.is_moving() || !partition.witnesses().is_empty() => 0,
+            ..=2 => 0,
+            // Nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And one that
+            // was elected before, in a term that nobody has told, is the silent one itself.
+            3 | 4 => 1,
+            // A majority has told of every term that had a leader.
+            voters => voters - 1 - (voters / 2 + 1),
+        };
+        self.silent(partition, own).nth(spared)
     }
 
     /// Whether all other replicas of the partition have told their terms.
@@ -83,54 +91,120 @@ impl Survey {
     }
 }
 
-/// What a node that has lost its votes has found out.
-pub struct Readmission<'a> {
-    pub node: NodeId,
-    /// As a majority has confirmed it since the node stopped.
-    pub image: &'a MetadataImage,
-    /// Invariant: [`Survey::awaited`] names nobody.
-    pub survey: &'a Survey,
-    /// Of each shard's state file, as the directory's identity has them.
-    pub generations: &'a [u64],
-    /// How often the directory was started.
-    pub starts: u64,
+/// What replicas of a shard begin with. One for which too few have answered has [`GroupState::VOTES_UNKNOWN`].
+#[derive(Clone, Debug)]
+pub struct Readmitted {
+    pub groups: BTreeMap<GroupId, GroupState>,
+    /// The entry of the coordinator's log by which these are all.
+    pub followed: Index,
 }
 
-impl Readmission<'_> {
-    /// Writes a shard's state file anew, durably.
+impl Readmitted {
+    /// Before anybody has answered: the shard opens nothing. Not for the first one, which has the metadata.
+    #[must_use]
+    pub const fn nothing() -> Self {
+        Self { groups: BTreeMap::new(), followed: GROUPS_UNKNOWN }
+    }
+
+    /// Writes a shard's state file anew, durably. The directory's identity has its `generation`, and how many `starts` there were.
     ///
     /// # Errors
     /// As the disk says. It may be done again.
-    pub fn replace_state(&self, disk: &impl Disk, data_dir: &Path, shard: u32) -> Result<(), StateError> {
-        let Self { image, survey, generations, starts, .. } = *self;
-        let (dir, generation) = (data_dir.join(format!("shard-{shard}")), generations[shard as usize]);
-        let here = partitions(image).filter(|it| it.group.0 % generations.len() as u64 == u64::from(shard));
-        let mut groups: BTreeMap<GroupId, GroupState> =
-            here.filter_map(|it| Some((it.group, self.state_of(it, disk, data_dir)?))).collect();
-        if shard == 0 {
-            let hard_state = HardState {
-                term: survey.highest(GroupId::COORDINATOR).next(),
-                voted_for: None,
-                joining: true,
-            };
-            groups.insert(GroupId::COORDINATOR, GroupState { hard_state, ..GroupState::default() });
-        }
+    pub fn replace_state(
+        self,
+        disk: &impl Disk,
+        data_dir: &Path,
+        shard: u32,
+        (generation, starts): (u64, u64),
+    ) -> Result<(), StateError> {
+        // Logs may stay closed for long. Without their floors, a tail that a power cut tears meanwhile would look like damage.
+        let logs = data_dir.join("groups");
+        sync_logs(disk, &logs).map_err(|source| StateError::Io { file: logs, source })?;
+        let Self { groups, followed } = self;
         // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
         let recorded = starts.saturating_mul(1 << 40).min(u64::MAX >> 8);
-        let replacement = Replacement { groups, followed: image.applied, generation, recorded };
-        StateFile::replace(disk.clone(), &dir, shard, replacement)
+        let replacement = Replacement { groups, followed, generation, recorded };
+        StateFile::replace(disk.clone(), &data_dir.join(format!("shard-{shard}")), shard, replacement)
+    }
+}
+
+/// What a shard has yet to learn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Unknown {
+    /// In which groups it has voted.
+    Groups,
+    /// Its terms in these.
+    Terms(BTreeSet<GroupId>),
+}
+
+impl Unknown {
+    /// What is unknown by a shard's state file, while no engine runs; `None` if nothing is.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn on_disk(disk: &impl Disk, data_dir: &Path, shard: u32) -> Result<Option<Self>, StateError> {
+        let (groups, followed) =
+            StateFile::inspect_all(disk, &data_dir.join(format!("shard-{shard}")), shard)?;
+        Ok(Self::after(&Readmitted { groups, followed }))
     }
 
-    /// What the node's replica of a partition begins with, if it has one.
-    fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, data_dir: &Path) -> Option<GroupState> {
-        let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
-        let dir = data_dir.join("groups").join(group.to_string());
-        let is_held = partition.replicas.contains(&own);
-        // A replica that is to go may be wanted again before the node has deleted it.
-        let is_left_over = || changes.is_some_and(|it| it.former.contains(&own)) && disk.list(&dir).is_ok();
-        if !is_held && !is_left_over() {
-            return None;
+    /// What is unknown still.
+    #[must_use]
+    pub fn after(Readmitted { groups, followed }: &Readmitted) -> Option<Self> {
+        if *followed == GROUPS_UNKNOWN {
+            return Some(Self::Groups);
         }
+        let unknown = groups.iter().filter(|(_, state)| state.hard_state == GroupState::VOTES_UNKNOWN);
+        Some(unknown.map(|(group, _)| *group).collect::<BTreeSet<_>>())
+            .filter(|it| !it.is_empty())
+            .map(Self::Terms)
+    }
+}
+
+/// What a node that has lost its votes has found out.
+pub struct Readmission<'a> {
+    pub node: NodeId,
+    pub shards: u32,
+    /// As a majority has confirmed it since the node stopped.
+    pub image: &'a MetadataImage,
+    pub survey: &'a Survey,
+}
+
+impl Readmission<'_> {
+    /// What follows from it for a shard. Reads logs, which must not be open.
+    #[must_use]
+    pub fn of_shard(&self, shard: u32, unknown: &Unknown, disk: &impl Disk, data_dir: &Path) -> Readmitted {
+        let Self { node, image, survey, shards } = *self;
+        let dir_of = |group: GroupId| data_dir.join("groups").join(group.to_string());
+        let is_unknown = |it: &&PartitionRecord| match unknown {
+            Unknown::Terms(groups) => groups.contains(&it.group),
+            Unknown::Groups if it.group.0 % u64::from(shards) != u64::from(shard) => false,
+            // A replica that is to go may be wanted again before the node has deleted it.
+            Unknown::Groups => {
+                it.replicas.contains(&node)
+                    || it.changes.as_ref().is_some_and(|it| it.former.contains(&node))
+                        && disk.list(&dir_of(it.group)).is_ok()
+            }
+        };
+        let states = partitions(image)
+            .filter(is_unknown)
+            .map(|it| (it.group, self.state_of(it, disk, &dir_of(it.group))));
+        let mut groups: BTreeMap<GroupId, GroupState> = states.collect();
+        if shard == 0 && *unknown == Unknown::Groups {
+            let term = survey.highest(GroupId::COORDINATOR).next();
+            let hard_state = HardState { term, voted_for: None, joining: true };
+            groups.insert(GroupId::COORDINATOR, GroupState { hard_state, ..GroupState::default() });
+        }
+        Readmitted { groups, followed: image.applied }
+    }
+
+    /// What the node's replica of a partition begins with, whose log is in `dir`.
+    fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
+        let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
+        if self.survey.awaited(partition, own).is_some() {
+            return GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() };
+        }
+        let is_held = partition.replicas.contains(&own);
         // Nobody is elected without one of two. But the other one holds all that is committed, and votes for no shorter log.
         let is_one_of_two = partition.quorums().any(|voters| voters.len() <= 2 && voters.contains(&own))
             // Beside a witness a copy becomes a learner, of which the metadata say nothing.
@@ -141,16 +215,30 @@ impl Readmission<'_> {
             true => Position::ZERO,
             // An only copy that is gone stays closed: it would give out its offsets again.
             false => {
-                cautious_floor(disk, &dir, group).unwrap_or(Position((partition.replicas == [own]).into()))
+                cautious_floor(disk, dir, group).unwrap_or(Position((partition.replicas == [own]).into()))
             }
         };
         let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();
-        Some(GroupState {
+        GroupState {
             hard_state: HardState { term, voted_for: None, joining },
             floor,
             ..GroupState::default()
-        })
+        }
     }
+}
+
+fn sync_logs(disk: &impl Disk, logs: &Path) -> io::Result<()> {
+    disk.sync_filesystem().unwrap_or_else(|| {
+        for dir in disk.list(logs).unwrap_or_default().into_iter().map(|name| logs.join(name)) {
+            // What cannot be opened here is told of when its log is.
+            let names = disk.list(&dir).unwrap_or_default();
+            names
+                .iter()
+                .filter_map(|name| disk.open(&dir.join(name)).ok())
+                .try_for_each(|file| file.sync_data())?;
+        }
+        Ok(())
+    })
 }
 
 fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
@@ -170,8 +258,6 @@ fn cautious_floor(disk: &impl Disk, dir: &Path, group: GroupId) -> Option<Positi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftline_proto::ids::TopicId;
-    use raftline_shard::image::TopicImage;
 
     /// Whom node 1 waits for, with a partition on the first so many nodes.
     fn awaited(replicas: u32, answering: &[u32]) -> Option<u32> {
@@ -180,14 +266,12 @@ mod tests {
             replicas: (1..=replicas).map(NodeId).collect(),
             changes: None,
         };
-        let (mut image, mut survey) = (MetadataImage::default(), Survey::default());
-        let topic = TopicImage::new(TopicId(1), "t".into(), vec![partition], BTreeMap::new());
-        image.topics.insert(topic.into());
+        let mut survey = Survey::default();
         for node in answering {
             let terms = vec![(GroupId(0), Term(1)), (GroupId(1), Term(1))];
             survey.add(NodeId(*node), ReplicaTerms { terms, partners: Vec::new() });
         }
-        survey.awaited(&image, NodeId(1)).map(|(node, _)| node.0)
+        survey.awaited(&partition, NodeId(1)).map(|node| node.0)
     }
 
     #[test]

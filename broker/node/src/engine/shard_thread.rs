@@ -4,6 +4,7 @@
 //! → effects in order → one write a group, one sync round, one wake a socket → park until the inbox rings or the next
 //! deadline. If a turn gave answers, the next one follows without parking.
 
+use crate::engine::readmission::Readmitted;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -55,6 +56,8 @@ pub(crate) enum Completion {
     FilesDone(Box<FileWorkDone<RealDisk>>),
     /// A place that a log of this shard has to examine.
     Suspect(Suspect),
+    /// Other brokers have told their terms.
+    Readmitted(Readmitted),
     /// Sync, flush and end.
     Stop,
 }
@@ -198,6 +201,7 @@ impl<S: PeerSender> ShardThread<S> {
                 Completion::Suspect(suspect) => {
                     self.executor.examine(suspect, &mut self.world, &mut self.answers);
                 }
+                Completion::Readmitted(readmitted) => self.executor.readmit(readmitted),
                 Completion::Stop => self.stopping = true,
             }
         }
@@ -417,6 +421,11 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     fn group_repaired(&mut self, group: GroupId) {
         let partition = self.links.view.place_of(group);
         tracing::info!(partition, "replica repaired: what was damaged is replaced from the others");
+        self.links.view.set_repaired(group);
+    }
+
+    fn group_readmitted(&mut self, group: GroupId) {
+        tracing::info!(partition = self.links.view.place_of(group), "replica readmitted");
         self.links.view.set_repaired(group);
     }
 

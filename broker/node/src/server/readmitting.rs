@@ -2,15 +2,18 @@
 //!
 //! Whoever got a vote or an acknowledgement from it has that term on stable storage. So it asks the other brokers for their terms, and each of its
 //! replicas begins after the highest. It counts and votes again once it has caught up with a leader that has committed without it.
+//! A replica of which too few others answer stays closed until they do, and holds up nothing else.
 
 use super::ServeError;
+use super::joining::Arrival;
 use crate::config::Config;
 use crate::engine::EngineError;
-use crate::engine::readmission::{Readmission, ReplicaTerms, Survey};
+use crate::engine::handle::Shards;
+use crate::engine::readmission::{Readmission, Readmitted, ReplicaTerms, Survey, Unknown};
 use crate::identity::Identity;
 use crate::peer::Peers;
 use crate::peer::forwarding::OtherBroker;
-use raftline_proto::ids::{GroupId, Index, NodeId};
+use raftline_proto::ids::{Index, NodeId};
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::RECOVERY_LEVEL;
@@ -22,39 +25,104 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// Replaces the state files that are damaged. If the others are no majority, all stays as it is, and the engine refuses to start.
-pub(super) async fn readmit(
+/// What each shard has yet to learn.
+pub(super) type Pending = BTreeMap<u32, Unknown>;
+
+/// Replaces the state files that are damaged. That of the first shard has the vote about the metadata: if the others are no majority without
+/// it, all stays as it is, and the engine refuses to start.
+pub(super) async fn replace_states(
     config: &Config,
     identity: &Identity,
     peers: &Peers,
     disk: &RealDisk,
-) -> Result<(), ServeError> {
-    let generations = identity.shards();
-    if peers.states().is_empty() || identity.feature_level() < RECOVERY_LEVEL {
-        return Ok(());
+) -> Result<Pending, ServeError> {
+    let (generations, data_dir) = (identity.shards(), &config.data_dir);
+    let shards = u32::try_from(generations.len()).unwrap_or(u32::MAX);
+    let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
+    let mut pending = Pending::new();
+    for (shard, generation) in (0..).zip(generations) {
+        if let Some(file) = lost_file(disk, data_dir, shard).filter(|_| may_ask) {
+            tracing::warn!(file = %file.display(), "votes are damaged: look at the disk. The other brokers are asked for their terms");
+            let readmitted = if shard > 0 {
+                Readmitted::nothing()
+            } else if let Ok((image, survey)) = timeout(OTHERS_WAIT, ask_all(identity, peers, None)).await {
+                let readmission = Readmission { node: config.node, shards, image: &image, survey: &survey };
+                let readmitted = readmission.of_shard(shard, &Unknown::Groups, disk, data_dir);
+                say_how_far(shard, Unknown::after(&readmitted).as_ref());
+                readmitted
+            } else {
+                tracing::error!(
+                    "not readmitted: the other brokers are no majority. Start them, or see `raftline cluster recover`"
+                );
+                break;
+            };
+            readmitted
+                .replace_state(disk, data_dir, shard, (generation, identity.starts()))
+                .map_err(EngineError::from)?;
+        }
+        // What is wrong with the file, the engine says.
+        pending
+            .extend(Unknown::on_disk(disk, data_dir, shard).ok().flatten().map(|unknown| (shard, unknown)));
     }
-    for shard in (0..).take(generations.len()) {
-        let Some(file) = lost_file(disk, &config.data_dir, shard) else { continue };
-        tracing::warn!(file = %file.display(), "votes are damaged: look at the disk. The other brokers are asked for their terms");
-        let Some((image, survey)) = await_survey(identity, peers).await else { return Ok(()) };
-        let readmission = Readmission {
-            node: config.node,
-            image: &image,
-            survey: &survey,
-            generations: &generations,
-            starts: identity.starts(),
-        };
-        readmission.replace_state(disk, &config.data_dir, shard).map_err(EngineError::from)?;
-        tracing::info!(shard, "readmitted: each replica votes again when it has caught up");
+    Ok(pending)
+}
+
+/// Has each replica opened that waits for terms, as soon as enough are told, while the broker serves the others. Returns when none waits.
+pub(super) async fn readmit_the_rest(
+    mut pending: Pending,
+    arrival: Arrival<'_>,
+    to: &Shards,
+    disk: &RealDisk,
+) {
+    let Arrival { config, identity, peers, addresses, .. } = arrival;
+    let shards = u32::try_from(identity.shards().len()).unwrap_or(u32::MAX);
+    while !pending.is_empty() {
+        // This broker may lead the coordinator group itself.
+        let (image, survey) = ask_all(identity, peers, Some(&addresses.grpc)).await;
+        let (node, asked, disk, data_dir) =
+            (config.node, pending.clone(), disk.clone(), config.data_dir.clone());
+        let reading = tokio::task::spawn_blocking(move || {
+            let readmission = Readmission { node, shards, image: &image, survey: &survey };
+            let of_shard =
+                |(shard, unknown)| (shard, readmission.of_shard(shard, &unknown, &disk, &data_dir));
+            asked.into_iter().map(of_shard).collect::<Vec<_>>()
+        });
+        for (shard, readmitted) in reading.await.unwrap_or_default() {
+            let unknown = Unknown::after(&readmitted);
+            if pending.remove(&shard) != unknown {
+                say_how_far(shard, unknown.as_ref());
+                to.readmit(shard, readmitted);
+            }
+            pending.extend(unknown.map(|unknown| (shard, unknown)));
+        }
+        tokio::time::sleep(ASK_EVERY).await;
     }
-    Ok(())
+}
+
+fn say_how_far(shard: u32, unknown: Option<&Unknown>) {
+    match unknown {
+        Some(Unknown::Terms(groups)) => tracing::warn!(
+            shard,
+            replicas = groups.len(),
+            "readmitted, but for replicas of which too few others answer: `raftline cluster health` names them"
+        ),
+        Some(Unknown::Groups) => {}
+        None => tracing::info!(shard, "readmitted: each replica votes again when it has caught up"),
+    }
 }
 
 /// The file of a shard's promises that is damaged or missing. Not in a directory that was emptied: that may be the wrong one.
 fn lost_file(disk: &RealDisk, data_dir: &Path, shard: u32) -> Option<PathBuf> {
     let dir = data_dir.join(format!("shard-{shard}"));
     let name = match (StateFile::generation_of(disk, &dir, shard), StateFile::floors_file(disk, &dir)) {
-        (Err(StateError::Damaged { file, .. } | StateError::Shortened { file, .. }), _) => return Some(file),
+        (
+            Err(
+                StateError::Damaged { file, .. }
+                | StateError::Shortened { file, .. }
+                | StateError::WrongShard { file, .. },
+            ),
+            _,
+        ) => return Some(file),
         (Ok(None), _) => "state",
         (Ok(Some(_)), Ok(FloorsFile::Damaged | FloorsFile::Missing)) => "floors",
         _ => return None,
@@ -63,30 +131,11 @@ fn lost_file(disk: &RealDisk, data_dir: &Path, shard: u32) -> Option<PathBuf> {
     groups.iter().any(|name| name.parse::<u64>().is_ok()).then(|| dir.join(name))
 }
 
-/// Waits for as long as the others are a majority.
-async fn await_survey(identity: &Identity, peers: &Peers) -> Option<(MetadataImage, Survey)> {
-    loop {
-        let mut awaited = None;
-        if let Ok(found) = timeout(OTHERS_WAIT, ask_all(identity, peers, &mut awaited)).await {
-            return Some(found);
-        }
-        let Some((node, group)) = awaited else {
-            tracing::error!(
-                "not readmitted: the other brokers are no majority. Start them, or see `raftline cluster recover`"
-            );
-            return None;
-        };
-        tracing::warn!(%node, %group, "waiting for that broker's term in a group of both: start it. If it is damaged too, replace one of the two");
-    }
-}
-
-async fn ask_all(
-    identity: &Identity,
-    peers: &Peers,
-    awaited: &mut Option<(NodeId, GroupId)>,
-) -> (MetadataImage, Survey) {
+/// Waits until a majority confirms the metadata, and asks for all terms. With its `own` address this broker is asked too.
+async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (MetadataImage, Survey) {
+    let others = peers.states().into_iter().map(|(node, (address, _))| (node, address));
     let mut brokers: BTreeMap<NodeId, String> =
-        peers.states().into_iter().map(|(node, (address, _))| (node, address)).collect();
+        others.chain(own.map(|own| (identity.node(), own.clone()))).collect();
     loop {
         for (node, address) in brokers.clone() {
             let Ok(Some((image, is_confirmed))) = timeout(ANSWER_WAIT, metadata(identity, &address)).await
@@ -98,10 +147,7 @@ async fn ask_all(
                 brokers.entry(other.node).or_insert_with(|| other.grpc_address.clone());
             }
             if is_confirmed && let Some(survey) = survey(identity, &brokers, &image, node).await {
-                *awaited = survey.awaited(&image, identity.node());
-                if awaited.is_none() {
-                    return (image, survey);
-                }
+                return (image, survey);
             }
         }
         tokio::time::sleep(AGAIN).await;
@@ -146,3 +192,5 @@ const ANSWER_WAIT: Duration = Duration::from_secs(5);
 /// The others may be starting, too, or electing.
 const OTHERS_WAIT: Duration = Duration::from_secs(30);
 const AGAIN: Duration = Duration::from_millis(300);
+/// A survey reads the metadata, and asks every replica.
+const ASK_EVERY: Duration = Duration::from_secs(1);

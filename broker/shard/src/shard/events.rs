@@ -193,6 +193,12 @@ impl Shard {
             }
             Event::DiskSpace(disk) => self.disk_space(now, disk, effects),
             Event::Image(image) => self.follow_image(now, image, effects),
+            Event::GroupsKnown { followed } => {
+                self.followed = followed;
+                if let Some(image) = self.passed_over.take() {
+                    self.follow_image(now, image, effects);
+                }
+            }
             Event::Drain => self.begin_drain(now, effects),
         }
     }

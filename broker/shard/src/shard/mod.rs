@@ -51,6 +51,8 @@ pub struct Shard {
     /// The coordinator's entry through which earlier processes have followed deletions, and replicas that came back: no older image
     /// counts.
     pub(crate) followed: Index,
+    /// The last image that did not count for that reason.
+    pub(crate) passed_over: Option<Arc<MetadataImage>>,
     /// The image that this shard's groups follow.
     pub(crate) image: Arc<MetadataImage>,
     /// Groups that are still to look what of their logs may go, in this round of the slow timer.
@@ -84,6 +86,7 @@ impl Shard {
             peers: Peers::new(config.node),
             pacer: Pacer::default(),
             found: BTreeSet::new(),
+            passed_over: None,
             followed: config.joined.map_or(Index::ZERO, |joined| joined.applied),
             image: Arc::new(MetadataImage::default()),
             retaining: BTreeSet::new(),

@@ -46,7 +46,12 @@ impl Shard {
         // 1. the topic's deletion is committed, and its logs are removed here;
         // 2. after a power cut the coordinator's log ends before that, here and on another node;
         // 3. both open an empty log of the group, one is elected, and a third that still has the entries is told to cut them.
-        if image.applied <= self.image.applied || image.applied < self.followed {
+        if image.applied < self.followed {
+            self.passed_over = Some(image);
+            return;
+        }
+        self.passed_over = None;
+        if image.applied <= self.image.applied {
             return;
         }
         let before = core::mem::replace(&mut self.image, image.clone());

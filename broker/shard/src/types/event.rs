@@ -205,6 +205,8 @@ pub enum Event<P> {
     DiskSpace(DiskSpace),
     /// Shard 0 published a new image (sent to the other shards).
     Image(Arc<MetadataImage>),
+    /// The shard had lost its votes and did not know its groups. Now metadata count from this entry on.
+    GroupsKnown { followed: Index },
     /// The process is to stop: hand leaderships over, refuse new writes.
     Drain,
 }

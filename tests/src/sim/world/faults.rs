@@ -1,5 +1,6 @@
 //! Faults: what goes wrong, and how it ends.
 
+use raftline_broker::engine::readmission::VOTES_LOST;
 use std::time::Duration;
 
 use raftline_proto::ids::{GroupId, NodeId};
@@ -275,7 +276,8 @@ impl World {
                 }
             });
         }
-        if self.closed_by_loss(life, group) || self.closed_by_rot(life, group) {
+        let is_voteless = reason == VOTES_LOST && self.unknown.is_some_and(|(node, _)| node == life.node);
+        if is_voteless || self.closed_by_loss(life, group) || self.closed_by_rot(life, group) {
             return;
         }
         let excused = |node: &crate::sim::node::Node| node.sync_fails && reason.contains("sync");

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftline_broker::engine::readmission::{Readmission, ReplicaTerms, Survey};
+use raftline_broker::engine::readmission::{Readmission, Readmitted, ReplicaTerms, Survey, Unknown};
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_storage::Disk;
+use raftline_storage::{Disk, GroupState};
 
 use super::{Step, World};
 use crate::sim::facts::Fact;
@@ -22,6 +22,7 @@ impl World {
                 .is_ok_and(|found| !found.hard_state.joining)
         });
         if all_run
+            && self.unknown.is_none()
             && all_vote
             && self.nodes.values().all(|node| self.terms_of(node).is_some())
             && self.has_majorities_without(victim)
@@ -48,25 +49,55 @@ impl World {
         if self.rng.coin() {
             self.lose_logs(id, shard);
         }
-        let node = &self.nodes[&id];
-        let readmission = Readmission {
-            node: id,
-            image: self.users.image(),
-            survey: &survey,
-            generations: &node.papers.promised,
-            starts: node.papers.starts + 1,
+        let readmitted = match shard {
+            0 => self.readmitted(id, shard, &Unknown::Groups, &survey),
+            _ => Readmitted::nothing(),
         };
-        readmission.replace_state(&node.disk, &Node::data_dir(), shard).expect("the disk is well");
+        self.note_readmitted(id, shard, &readmitted, &survey);
+        let node = &self.nodes[&id];
+        let papers = (node.papers.promised[shard as usize], node.papers.starts + 1);
+        readmitted.replace_state(&node.disk, &Node::data_dir(), shard, papers).expect("the disk is well");
         self.voteless = None;
+        self.unknown = Some((id, shard));
+        self.heap.push(self.heap.now() + ASK_EVERY, Step::Readmit);
+        self.mark(Mark::Readmitted);
+        true
+    }
+
+    /// A running node asks for the terms that it lacks, until its disk says that it has all.
+    pub(super) fn readmit_the_rest(&mut self) {
+        let Some((id, shard)) = self.unknown else { return };
+        let node = &self.nodes[&id];
+        let (life, disk) = (node.life(), node.disk.durable());
+        let Ok(Some(unknown)) = Unknown::on_disk(&disk, &Node::data_dir(), shard) else {
+            return self.unknown = None;
+        };
+        self.heap.push(self.heap.now() + ASK_EVERY, Step::Readmit);
+        let out_of_reach = self.rng.pick(&self.ids()).copied();
+        let (Some(life), Some(survey)) = (life, self.survey(id, out_of_reach)) else { return };
+        let readmitted = self.readmitted(id, shard, &unknown, &survey);
+        self.note_readmitted(id, shard, &readmitted, &survey);
+        self.with_port(life, shard as usize, |unit, _, _| unit.executor.readmit(readmitted));
+        self.plan_turn(life, shard as usize);
+        self.mark(Mark::ReadmittedLater);
+    }
+
+    fn readmitted(&self, node: NodeId, shard: u32, unknown: &Unknown, survey: &Survey) -> Readmitted {
+        let readmission = Readmission { node, shards: self.plan.shards, image: self.users.image(), survey };
+        readmission.of_shard(shard, unknown, &self.nodes[&node].disk, &Node::data_dir())
+    }
+
+    fn note_readmitted(&mut self, id: NodeId, shard: u32, readmitted: &Readmitted, survey: &Survey) {
         for partition in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
-            if !survey.covers(partition, id) {
+            let Some(state) = readmitted.groups.get(&partition.group) else { continue };
+            if state.hard_state != GroupState::VOTES_UNKNOWN && !survey.covers(partition, id) {
                 self.judge.fact(&Fact::TermForgotten { node: id, group: partition.group });
                 self.judge.marks.hit(Mark::ReadmittedByFewer);
             }
         }
-        self.trace(Place::on(id), "readmitted", shard.into(), || format!("shard {shard}, after {survey:?}"));
-        self.mark(Mark::Readmitted);
-        true
+        self.trace(Place::on(id), "readmitted", shard.into(), || {
+            format!("shard {shard}: {readmitted:?} after {survey:?}")
+        });
     }
 
     /// The shard's floors are gone as well, and its logs of partitions that have two more copies.
@@ -86,7 +117,7 @@ impl World {
         }
     }
 
-    /// What the others tell, if that is enough and a majority of them follows the coordinator's leader.
+    /// What the others tell, if a majority of them follows the coordinator's leader.
     fn survey(&self, own: NodeId, out_of_reach: Option<NodeId>) -> Option<Survey> {
         let (mut survey, mut answering) = (Survey::default(), Vec::new());
         for node in self.nodes.values().filter(|node| node.id != own && Some(node.id) != out_of_reach) {
@@ -99,7 +130,7 @@ impl World {
             let view = &self.views[&(*node, GroupId::COORDINATOR)];
             view.leads && view.memberships[0].is_majority(|voter| answering.contains(&(voter, *term)))
         });
-        (is_confirmed && survey.awaited(self.users.image(), own).is_none()).then_some(survey)
+        is_confirmed.then_some(survey)
     }
 
     /// A node's terms, the coordinator group's first, if it has the latest metadata and its replicas open.
@@ -118,3 +149,6 @@ impl World {
         Some(told)
     }
 }
+
+/// Between two surveys of a node that runs.
+const ASK_EVERY: Duration = Duration::from_millis(200);

@@ -189,6 +189,7 @@ impl<D: Disk> Executor<D> {
     /// start in between would look for a log that had something durable, and find none.
     pub(super) fn delete(&mut self, group: GroupId, followed: Index) {
         self.state.remove(group, followed);
+        self.voteless.groups.remove(&group);
         if let Some(departure) = self.departures.get_mut(&group) {
             // It has come back, and goes again before it was there.
             departure.opens_again = None;

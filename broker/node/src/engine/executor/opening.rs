@@ -33,6 +33,9 @@ impl<D: Disk> Executor<D> {
             departure.opens_again = Some(config);
             return;
         }
+        if self.refuses_voteless(group, outside, answers) {
+            return;
+        }
         self.being_opened.insert(group, config);
         let job = OpenJob {
             disk: self.disk.clone(),

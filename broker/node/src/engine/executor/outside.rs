@@ -78,6 +78,9 @@ pub trait Outside<D: Disk> {
     /// A damaged log is about to be opened again.
     fn group_repaired(&mut self, _group: GroupId) {}
 
+    /// A replica that had lost its votes is about to be opened.
+    fn group_readmitted(&mut self, _group: GroupId) {}
+
     /// Shipped segments with the entries through this one have replaced a log.
     fn segments_installed(&mut self, _group: GroupId, _through: Index) {}
 

@@ -129,6 +129,7 @@ impl<D: Disk> Executor<D> {
                 }
             }
             self.nameless.extend(self.state.done(ticket));
+            self.release_readmitted(outside, answers);
             if self.state.is_due(Lazy::Flush) {
                 // No record says yet that these hard states are synced: if nothing else is flushed, one has to be
                 // written for that alone, or damage to the last of them would look like a torn tail.

@@ -1,5 +1,6 @@
 //! Effects that read a group's log: for followers, for consumers.
 
+use crate::engine::readmission::VOTES_LOST;
 use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::command::Command;
@@ -239,6 +240,9 @@ impl<D: Disk> Executor<D> {
             Reply::Described(Some(mut description)) => {
                 // The shard knows none of a log that is not open.
                 description.term = description.term.max(self.state.get(description.group).hard_state.term);
+                if self.voteless.groups.contains_key(&description.group) {
+                    description.failure = Some(VOTES_LOST.to_owned());
+                }
                 for follower in &mut description.followers {
                     follower.bytes_behind = self.log(description.group).map_or(0, |log| {
                         log.bytes_after(follower.matched).saturating_sub(follower.bytes_shipped)
