@@ -43,6 +43,7 @@ pub enum Api {
     UnregisterBroker,
     ConsumerGroupHeartbeat,
     ConsumerGroupDescribe,
+    DescribeTopicPartitions,
 }
 
 /// What is known of an API.
@@ -62,7 +63,7 @@ struct Row {
 }
 
 #[rustfmt::skip]
-const TABLE: [Row; 36] = [
+const TABLE: [Row; 37] = [
     row(Api::Produce,                  0,  (0, 3, 13), 13, Some(9)),
     row(Api::Fetch,                    1,  (4, 4, 18), 18, Some(12)),
     row(Api::ListOffsets,              2,  (1, 1, 10), 10, Some(6)),
@@ -99,6 +100,7 @@ const TABLE: [Row; 36] = [
     row(Api::UnregisterBroker,         64, (0, 0, 0),   0, Some(0)),
     row(Api::ConsumerGroupHeartbeat,   68, (0, 0, 1),   1, Some(0)),
     row(Api::ConsumerGroupDescribe,    69, (0, 0, 1),   1, Some(0)),
+    row(Api::DescribeTopicPartitions,  75, (0, 0, 0),   0, Some(0)),
 ];
 
 /// The versions are: advertised as the lowest, first served, last served.

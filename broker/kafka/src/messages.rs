@@ -81,7 +81,8 @@ macro_rules! messages {
                     | Self::DescribeCluster(_)
                     | Self::UnregisterBroker(_)
                     | Self::ConsumerGroupHeartbeat(_)
-                    | Self::ConsumerGroupDescribe(_) => return None,
+                    | Self::ConsumerGroupDescribe(_)
+                    | Self::DescribeTopicPartitions(_) => return None,
                 };
                 u64::try_from(millis).ok().filter(|millis| *millis > 0).map(Duration::from_millis)
             }
@@ -146,6 +147,8 @@ messages! {
         ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CONSUMER_GROUP_HEARTBEAT;
     ConsumerGroupDescribe:
         ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, CONSUMER_GROUP_DESCRIBE;
+    DescribeTopicPartitions:
+        DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DESCRIBE_TOPIC_PARTITIONS;
 }
 
 /// An answer of one API.

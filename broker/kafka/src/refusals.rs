@@ -38,6 +38,7 @@ pub fn refuse(
         Body::OffsetForLeaderEpoch(body) => call.encode(&offset_for_leader_epoch(body))?,
         Body::DeleteRecords(body) => call.encode(&delete_records(body))?,
         Body::Metadata(body) => call.encode(&metadata(body))?,
+        Body::DescribeTopicPartitions(body) => call.encode(&describe_topic_partitions(body))?,
         Body::CreateTopics(body) => call.encode(&create_topics(body))?,
         Body::DeleteTopics(body) => call.encode(&delete_topics(version, body))?,
         Body::CreatePartitions(body) => call.encode(&create_partitions(body))?,
@@ -167,6 +168,13 @@ fn metadata(body: m::MetadataRequest) -> m::MetadataResponse {
             .with_error_code(TOPIC)
     });
     m::MetadataResponse::default().with_controller_id(m::BrokerId(-1)).with_topics(topics)
+}
+
+fn describe_topic_partitions(body: m::DescribeTopicPartitionsRequest) -> m::DescribeTopicPartitionsResponse {
+    use m::describe_topic_partitions_response::DescribeTopicPartitionsResponseTopic as Topic;
+    let topics =
+        each(body.topics, |topic| Topic::default().with_name(Some(topic.name)).with_error_code(TOPIC));
+    m::DescribeTopicPartitionsResponse::default().with_topics(topics)
 }
 
 fn create_topics(body: m::CreateTopicsRequest) -> m::CreateTopicsResponse {

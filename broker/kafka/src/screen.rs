@@ -80,6 +80,7 @@ impl Walk<'_> {
     fn field(&mut self, field: &Field) -> Result<Option<(&'static Shape, usize)>, WireError> {
         let size = match field.kind() {
             Kind::Fixed(bytes) => return self.reader.bytes(bytes).map(|_| None).map_err(WireError::from),
+            Kind::Optional(shape) => return Ok((self.reader.bytes(1)? == [1]).then_some((shape, 1))),
             Kind::Text => wire::text_size(&mut self.reader, self.encoding)?,
             Kind::Bytes | Kind::Array(_) => wire::long_size(&mut self.reader, self.encoding)?,
         };
@@ -92,7 +93,7 @@ impl Walk<'_> {
         match field.kind() {
             Kind::Array(element) => return self.array(element, size),
             Kind::Text => self.text(size)?,
-            Kind::Bytes | Kind::Fixed(_) => drop(self.reader.bytes(size)?),
+            Kind::Bytes | Kind::Fixed(_) | Kind::Optional(_) => drop(self.reader.bytes(size)?),
         }
         Ok(None)
     }

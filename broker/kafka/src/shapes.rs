@@ -441,3 +441,18 @@ pub(crate) const CONSUMER_GROUP_DESCRIBE: Shape = Shape::of::<m::ConsumerGroupDe
     "ConsumerGroupDescribe",
     &[Field::texts("group_ids"), Field::i8("include_authorized_operations")],
 );
+
+pub(crate) const DESCRIBE_TOPIC_PARTITIONS: Shape = Shape::of::<m::DescribeTopicPartitionsRequest>(
+    "DescribeTopicPartitions",
+    &[
+        Field::array("topics", &DESCRIBE_TOPIC_PARTITIONS_TOPICS),
+        Field::i32("response_partition_limit"),
+        Field::optional("cursor", &DESCRIBE_TOPIC_PARTITIONS_CURSOR),
+    ],
+);
+const DESCRIBE_TOPIC_PARTITIONS_TOPICS: Shape =
+    Shape::of::<m::describe_topic_partitions_request::TopicRequest>("TopicRequest", &[Field::text("name")]);
+const DESCRIBE_TOPIC_PARTITIONS_CURSOR: Shape = Shape::of::<m::describe_topic_partitions_request::Cursor>(
+    "Cursor",
+    &[Field::text("topic_name"), Field::i32("partition_index")],
+);

@@ -55,6 +55,7 @@ fn clients_of_every_version_read_the_answers() {
         DescribeLogDirsResponse CreatePartitionsResponse DeleteGroupsResponse IncrementalAlterConfigsResponse
         ElectLeadersResponse AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse
         OffsetDeleteResponse DescribeClusterResponse UnregisterBrokerResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
+        DescribeTopicPartitionsResponse
     );
     let by_hand = |api: &Api| !matches!(api, Api::Produce | Api::Fetch);
     let versions = |api: Api| usize::try_from(api.last_version() - api.first_version() + 1).expect("some");

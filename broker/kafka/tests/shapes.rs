@@ -37,6 +37,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
         DescribeGroups ListGroups ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId
         OffsetForLeaderEpoch DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs CreatePartitions DeleteGroups
         ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete DescribeCluster UnregisterBroker ConsumerGroupHeartbeat ConsumerGroupDescribe
+        DescribeTopicPartitions
     );
     encoded.expect("what was decoded can be encoded");
     output.freeze()
@@ -134,6 +135,7 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
         ListPartitionReassignments: ListPartitionReassignmentsRequest
         OffsetDelete: OffsetDeleteRequest DescribeCluster: DescribeClusterRequest UnregisterBroker: UnregisterBrokerRequest
         ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest ConsumerGroupDescribe: ConsumerGroupDescribeRequest
+        DescribeTopicPartitions: DescribeTopicPartitionsRequest
     }
 }
 

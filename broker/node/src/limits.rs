@@ -104,6 +104,9 @@ pub const PEER_MESSAGE_OVERHEAD_BYTES: u64 = 128;
 /// How long connecting to a peer, or its answer to a hello, may take.
 pub const PEER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// Partitions in one answer to DescribeTopicPartitions: Kafka's `max.request.partition.size.limit`.
+pub const PARTITIONS_A_PAGE_MAX: usize = 2000;
+
 /// The brokers of a cluster are started one after another: for so long it is no news that a peer is not there yet.
 pub const PEER_START_GRACE: Duration = Duration::from_secs(5);
 

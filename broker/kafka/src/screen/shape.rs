@@ -36,6 +36,8 @@ pub enum Kind {
     Bytes,
     /// A 32-bit or varint count, then elements.
     Array(Element),
+    /// A byte, and a structure if that is 1.
+    Optional(&'static Shape),
 }
 
 /// What an array consists of.
@@ -89,7 +91,7 @@ impl Shape {
         let mut deepest = 0;
         let mut at = 0;
         while at < self.fields.len() {
-            if let Kind::Array(Element::Structure(shape)) = self.fields[at].kind
+            if let Kind::Array(Element::Structure(shape)) | Kind::Optional(shape) = self.fields[at].kind
                 && shape.nesting() > deepest
             {
                 deepest = shape.nesting();
@@ -162,6 +164,10 @@ impl Field {
         Self::new(name, Kind::Array(Element::Structure(shape)))
     }
 
+    pub(crate) const fn optional(name: &'static str, shape: &'static Shape) -> Self {
+        Self::new(name, Kind::Optional(shape)).or_null()
+    }
+
     /// The field, which may be null.
     pub(crate) const fn or_null(self) -> Self {
         Self { null: Null::Allowed, ..self }
@@ -214,7 +220,7 @@ impl Kind {
     const fn bytes_min(self, encoding: Encoding) -> usize {
         match (self, encoding) {
             (Self::Fixed(bytes), _) => bytes,
-            (Self::Text | Self::Bytes | Self::Array(_), Encoding::Flexible) => 1,
+            (Self::Optional(_), _) | (Self::Text | Self::Bytes | Self::Array(_), Encoding::Flexible) => 1,
             (Self::Text, Encoding::Fixed) => size_of::<i16>(),
             (Self::Bytes | Self::Array(_), Encoding::Fixed) => size_of::<i32>(),
         }

@@ -47,6 +47,7 @@ pub const EVERYTHING: Served = Served::new(&[
     Api::UnregisterBroker.advised(),
     Api::ConsumerGroupHeartbeat.advised(),
     Api::ConsumerGroupDescribe.advised(),
+    Api::DescribeTopicPartitions.advised(),
 ]);
 
 /// Chance from a seed (SplitMix64).
@@ -127,6 +128,11 @@ impl<'a> Sampler<'a> {
         match field.kind() {
             Kind::Fixed(1) => self.output.put_u8(self.rng.byte() & 1),
             Kind::Fixed(bytes) => self.integer(bytes),
+            Kind::Optional(_) if is_null => self.output.put_i8(-1),
+            Kind::Optional(shape) => {
+                self.output.put_i8(1);
+                self.structure(shape);
+            }
             Kind::Text if is_null => self.text_size(None),
             Kind::Bytes | Kind::Array(_) if is_null => self.long_size(None),
             Kind::Text => self.text(),

@@ -1,7 +1,7 @@
 //! The Kafka listener: the same partitions as the native API, for clients that speak Kafka's protocol.
 //!
 //! In reading order: this file (the listener), `connection` (frames in, answers out, in order), `dispatch` (the table of what is
-//! served, and by whom), `call` (what handlers are given, and give back), `listener` (and know), `errors`, `metadata`, `produce`, `sessions`, `fetch`,
+//! served, and by whom), `call` (what handlers are given, and give back), `listener` (and know), `errors`, `metadata`, `topic_pages`, `produce`, `sessions`, `fetch`,
 //! `offsets`, `deletion`, `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumers`, `commits`,
 //! `acls`.
 //!
@@ -30,6 +30,7 @@ mod produce;
 mod reassignments;
 mod registrations;
 mod sessions;
+mod topic_pages;
 mod topics;
 
 use crate::doors::incoming::{Connection, Incoming};

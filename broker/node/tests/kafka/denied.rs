@@ -161,6 +161,11 @@ async fn every_api_of_kafkas_protocol_passes_the_gate() {
     .await;
     check(connection, |_| AlterPartitionReassignmentsRequest::default()).await;
     check(connection, |_| ListPartitionReassignmentsRequest::default()).await;
+    check(connection, |_| {
+        let topic = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
+        DescribeTopicPartitionsRequest::default().with_topics(vec![topic])
+    })
+    .await;
     check(connection, |_| InitProducerIdRequest::default()).await;
     check(connection, |_| DescribeAclsRequest::default()).await;
     check(connection, |_| CreateAclsRequest::default().with_creations(vec![AclCreation::default()])).await;

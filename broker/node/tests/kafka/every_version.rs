@@ -38,7 +38,7 @@ async fn nothing_is_advertised_that_is_not_tried_here() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
-    let tried = [0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 60, 64];
+    let tried = [0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 60, 64, 75];
     // Those of consumer groups have a file of their own.
     let of_groups = [8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69];
     for line in answer.api_keys {

@@ -8,12 +8,14 @@ use crate::leaders::Three;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
 };
+use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::{
-    AlterPartitionReassignmentsRequest, ApiKey, BrokerId, ElectLeadersRequest, FindCoordinatorRequest,
-    ListPartitionReassignmentsRequest, UnregisterBrokerRequest, elect_leaders_request,
-    elect_leaders_response,
+    AlterPartitionReassignmentsRequest, ApiKey, BrokerId, DescribeTopicPartitionsRequest,
+    ElectLeadersRequest, FindCoordinatorRequest, ListPartitionReassignmentsRequest, UnregisterBrokerRequest,
+    elect_leaders_request, elect_leaders_response,
 };
+use raftline_proto::api::PrioritizeBrokerRequest;
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -123,6 +125,48 @@ async fn list_partition_reassignments() {
     lone.stop().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn describe_topic_partitions() {
+    let lone = Lone::with_topic("t", 3).await;
+    create(&mut lone.broker.client.clone(), "u", 1, &[]).await;
+    let mut connection = lone.connect().await;
+    // The names, the limit and the cursor; then each topic's error and partitions, and the next cursor.
+    let cases = [
+        (vec![], 2000, None, "t 0 [0, 1, 2], u 0 [0]", None),
+        (vec!["u", "t", "u"], 2, None, "t 0 [0, 1]", Some(("t", 2))),
+        (vec![], 0, Some(("t", 2)), "t 0 [2]", Some(("u", 0))),
+        (vec![], 2, Some(("t", 2)), "t 0 [2], u 0 [0]", None),
+        (vec![], 9, Some(("t", 7)), "t 0 [], u 0 [0]", None),
+        (vec!["missing", "?", "u"], 9, None, "? 17 [], missing 3 [], u 0 [0]", None),
+        (vec!["u"], 9, Some(("t", 0)), "u 42 []", None),
+        (vec!["u"], 9, Some(("u", -1)), "u 42 []", None),
+    ];
+    for version in served(&mut connection, ApiKey::DescribeTopicPartitions).await {
+        for (names, limit, cursor, expected, next) in cases.clone() {
+            let cursor = cursor.map(|(topic, index)| {
+                Cursor::default().with_topic_name(name(topic)).with_partition_index(index)
+            });
+            let request = DescribeTopicPartitionsRequest::default()
+                .with_topics(
+                    names.iter().map(|topic| TopicRequest::default().with_name(name(topic))).collect(),
+                )
+                .with_response_partition_limit(limit)
+                .with_cursor(cursor);
+            let answer = connection.ask(version, &request).await;
+            let told = answer.topics.iter().map(|topic| {
+                let indexes: Vec<i32> = topic.partitions.iter().map(|it| it.partition_index).collect();
+                format!("{} {} {indexes:?}", topic.name.as_ref().unwrap().as_str(), topic.error_code)
+            });
+            assert_eq!(told.collect::<Vec<_>>().join(", "), expected, "{request:?}");
+            assert_eq!(
+                answer.next_cursor.as_ref().map(|at| (at.topic_name.as_str(), at.partition_index)),
+                next
+            );
+        }
+    }
+    lone.stop().await;
+}
+
 /// Moves all partitions of the topic to these brokers; returns when they are there.
 async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, replicas: &[i32]) {
     let wanted: Vec<BrokerId> = replicas.iter().copied().map(BrokerId).collect();
@@ -142,6 +186,13 @@ async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, repl
     for partition in connection.described(topic).await.partitions {
         assert_eq!(partition.replica_nodes, wanted);
     }
+    let request = DescribeTopicPartitionsRequest::default()
+        .with_topics(vec![TopicRequest::default().with_name(name(topic))]);
+    let paged = connection.ask(0, &request).await.topics.remove(0).partitions;
+    assert!(
+        !paged.is_empty() && paged.iter().all(|partition| partition.replica_nodes == wanted),
+        "{paged:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -172,6 +223,30 @@ async fn the_preferred_replica_leads_by_hand_and_the_replicas_move() {
         timeout(PATIENCE, elected).await.expect("the preferred replica leads");
         assert_eq!(three.leader().await.0, replicas[0], "and every broker knows, with a replica or without");
     }
+    three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_is_never_to_lead_is_not_elected_by_hand() {
+    let directory = tempfile::tempdir().unwrap();
+    let three = Three::start(directory.path()).await;
+    let mut client = three.brokers[0].client.clone();
+    create(&mut client, "t", 1, &[]).await;
+    let mut connection = three.connect(1).await;
+    move_to(&mut connection, "t", 1, &[1, 2, 3]).await;
+    client.prioritize_broker(PrioritizeBrokerRequest { node: 1, leader_priority: 0 }).await.unwrap();
+    let topic = TopicPartitions::default().with_topic(name("t")).with_partitions(vec![0]);
+    let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
+    let elected = async {
+        loop {
+            let answer = connection.ask(2, &request).await;
+            let leader = connection.described("t").await.partitions[0].leader_id.0;
+            if (answer.replica_election_results[0].partition_result[0].error_code, leader) == (84, 2) {
+                return;
+            }
+        }
+    };
+    timeout(PATIENCE, elected).await.expect("the next replica is the preferred one");
     three.stop().await;
 }
 

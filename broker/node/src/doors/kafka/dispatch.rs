@@ -4,7 +4,7 @@ use super::call::{Call, Close, Decision, Later, Written};
 use super::listener::ListenerState;
 use super::{
     acls, commits, configs, consumers, deletion, elections, fetch, groups, log_dirs, metadata, offsets,
-    produce, reassignments, registrations, topics,
+    produce, reassignments, registrations, topic_pages, topics,
 };
 use crate::services::gate::Work;
 use raftline_kafka::api::{Api, Served};
@@ -94,6 +94,7 @@ apis! {
     UnregisterBroker: registrations::unregister, Alter, RunsOut;
     ConsumerGroupHeartbeat: consumers::heartbeat, Groups, EndsWithClient;
     ConsumerGroupDescribe: consumers::describe, Describe, EndsWithClient;
+    DescribeTopicPartitions: topic_pages::describe, Describe, EndsWithClient;
 }
 
 /// Answers ApiVersions.

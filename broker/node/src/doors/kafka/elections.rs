@@ -11,6 +11,7 @@ use raftline_kafka::kafka_protocol::messages::elect_leaders_response::{
 };
 use raftline_kafka::kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse, TopicName};
 use raftline_proto::ids::NodeId;
+use raftline_shard::coordinator::broker_configs::preferred_leader;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
@@ -111,7 +112,7 @@ async fn elect_one(
             ),
         };
     }
-    let Some(preferred) = partition.wanted().next() else {
+    let Some(preferred) = preferred_leader(&listener.broker.view.image(), partition) else {
         return refused(ErrorCode::PreferredLeaderNotAvailable, "the partition has no replicas");
     };
     if leader == Some(preferred) {

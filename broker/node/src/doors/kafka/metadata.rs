@@ -194,7 +194,7 @@ fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> Metad
         .with_partitions(partitions)
 }
 
-fn partition(
+pub(super) fn partition(
     listener: &ListenerState,
     outlook: &Outlook,
     record: &PartitionRecord,
@@ -345,7 +345,7 @@ const DESCRIBE_CONFIGS: i32 = 1 << 10;
 const ALTER_CONFIGS: i32 = 1 << 11;
 const IDEMPOTENT_WRITE: i32 = 1 << 12;
 
-const TOPIC_OPERATIONS: i32 =
+pub(super) const TOPIC_OPERATIONS: i32 =
     READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
 const CLUSTER_OPERATIONS: i32 =
     CREATE | ALTER | DESCRIBE | CLUSTER_ACTION | DESCRIBE_CONFIGS | ALTER_CONFIGS | IDEMPOTENT_WRITE;

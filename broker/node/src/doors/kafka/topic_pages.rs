@@ -1,0 +1,97 @@
+//! DescribeTopicPartitions (KIP-966): what Metadata tells of topics, a bounded number of partitions at a time.
+
+use super::call::Call;
+use super::listener::{ListenerState, text};
+use super::metadata;
+use crate::limits;
+use crate::services::outlook::Outlook;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::describe_topic_partitions_response::{
+    Cursor, DescribeTopicPartitionsResponsePartition as Partition,
+    DescribeTopicPartitionsResponseTopic as Topic,
+};
+use raftline_kafka::kafka_protocol::messages::{
+    DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
+};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::coordinator::internal::is_internal;
+use raftline_shard::coordinator::names::check_topic_name;
+use std::collections::BTreeSet;
+
+/// Answers with the topics in the order of their names, from the cursor on; with all, if none is named. None is made.
+pub(super) async fn describe(
+    listener: &ListenerState,
+    _: &Call,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let (view, mut answer) = (&listener.broker.view, DescribeTopicPartitionsResponse::default());
+    let image = view.image();
+    let names: BTreeSet<&str> = match request.topics.is_empty() {
+        true => image.topics.iter().map(|topic| topic.name.as_str()).collect(),
+        false => request.topics.iter().map(|topic| topic.name.as_str()).collect(),
+    };
+    let (from, index) =
+        request.cursor.as_ref().map_or(("", 0), |at| (at.topic_name.as_str(), at.partition_index));
+    let is_astray = request.cursor.is_some() && !request.topics.is_empty() && !names.contains(from);
+    let Some(index) = usize::try_from(index).ok().filter(|_| !is_astray) else {
+        return answer
+            .with_topics(names.iter().map(|name| refused(name, ErrorCode::InvalidRequest)).collect());
+    };
+    let mut room = usize::try_from(request.response_partition_limit)
+        .unwrap_or(0)
+        .clamp(1, limits::PARTITIONS_A_PAGE_MAX);
+    let mut page = Vec::new();
+    for &name in names.range(from..) {
+        let Some(topic) = image.topics.named(name) else {
+            let is_valid = check_topic_name(name).is_ok();
+            let error =
+                if is_valid { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopicException };
+            answer.topics.push(refused(name, error));
+            continue;
+        };
+        let count = topic.partitions.len();
+        let first = if name == from { index.min(count) } else { 0 };
+        let end = count.min(first + room);
+        if room > 0 {
+            page.push((topic.clone(), first..end));
+        }
+        room -= end - first;
+        if end < count {
+            let cursor = Cursor::default().with_topic_name(TopicName(text(name)));
+            answer.next_cursor = Some(cursor.with_partition_index(i32::try_from(end).unwrap_or(i32::MAX)));
+            break;
+        }
+    }
+    view.first_leaders(&page.iter().map(|(topic, _)| topic.clone()).collect::<Vec<_>>()).await;
+    let outlook = listener.broker.outlook();
+    answer.topics.extend(page.into_iter().map(|(topic, range)| {
+        let partitions = (0..).zip(&topic.partitions).skip(range.start).take(range.len());
+        Topic::default()
+            .with_name(Some(TopicName(text(topic.name.as_str()))))
+            .with_topic_id(metadata::uuid(topic.id))
+            .with_is_internal(is_internal(&topic.name))
+            .with_topic_authorized_operations(metadata::TOPIC_OPERATIONS)
+            .with_partitions(
+                partitions.map(|(index, record)| partition(listener, &outlook, record, index)).collect(),
+            )
+    }));
+    answer
+}
+
+/// That nobody leads is no error here. No replica is eligible without being in sync: a majority elects.
+fn partition(listener: &ListenerState, outlook: &Outlook, record: &PartitionRecord, index: i32) -> Partition {
+    let told = metadata::partition(listener, outlook, record, index);
+    Partition::default()
+        .with_partition_index(index)
+        .with_leader_id(told.leader_id)
+        .with_leader_epoch(told.leader_epoch)
+        .with_replica_nodes(told.replica_nodes)
+        .with_isr_nodes(told.isr_nodes)
+        .with_offline_replicas(told.offline_replicas)
+        .with_eligible_leader_replicas(Some(Vec::new()))
+        .with_last_known_elr(Some(Vec::new()))
+}
+
+fn refused(name: &str, error: ErrorCode) -> Topic {
+    Topic::default().with_name(Some(TopicName(text(name)))).with_error_code(error.code())
+}
