@@ -191,8 +191,9 @@ fn a_new_cluster_is_restored_from_directories_of_different_moments() {
     let restore =
         ["cluster", "restore", &first, &second, &third, "--to", folder.path().to_str().expect("text")];
     assert!(three.text(&[&restore[..], &["--dry-run"]].concat()).contains("t/1: the offsets from 0"));
+    flip(&three, 3, "groups/0/0000000000000001.segment", |_| Some(20));
     let said = three.text(&restore);
-    assert!(said.contains("--node-id 3"), "{said}");
+    assert!(said.contains("--node-id 3") && said.contains("COPY OF NODE 3 IS DAMAGED"), "{said}");
     assert!(three.text(&restore).contains("is there already"));
     for node in 1..=3 {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");

@@ -33,6 +33,8 @@ pub struct Restore {
     pub partitions: Vec<RestoredPartition>,
     /// Whether the best copy of the metadata ends before its time: topics, configs and schemas are missing.
     pub are_metadata_cut: bool,
+    /// See [`BestLog::passed_over`].
+    pub metadata_passed_over: Vec<NodeId>,
     image: MetadataImage,
 }
 
@@ -52,6 +54,8 @@ pub struct BestLog {
     pub offsets: Range<Offset>,
     /// Whether it ends before its time: it is damaged, or was copied while it was written.
     pub is_cut: bool,
+    /// Whose copies are damaged, and may have held more than this one.
+    pub passed_over: Vec<NodeId>,
     last: EntryId,
     end: Position,
     files: Vec<PathBuf>,
@@ -123,7 +127,7 @@ impl Restore {
         id: ClusterId,
     ) -> Result<Self, RestoreError> {
         let nodes = backups.iter().map(|(node, backup)| (*node, backup.shards)).collect();
-        let (log, BestLog { is_cut: are_metadata_cut, .. }) =
+        let (log, BestLog { is_cut: are_metadata_cut, passed_over: metadata_passed_over, .. }) =
             best_log(backups, GroupId::COORDINATOR, &[]).ok_or(RestoreError::NoMetadata)?;
         let old = read_image(&log);
         let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
@@ -153,7 +157,7 @@ impl Restore {
             }
             image.topics.insert(Arc::new(topic));
         }
-        Ok(Self { cluster_name, nodes, partitions, are_metadata_cut, image })
+        Ok(Self { cluster_name, nodes, partitions, are_metadata_cut, metadata_passed_over, image })
     }
 
     /// Where [`Restore::write`] puts a broker's data directory.
@@ -294,15 +298,31 @@ fn best_log<D: Disk>(
             .map(|segment| segment.file.clone())
             .collect();
         let is_cut = backup.states.get(&group).map_or(log.recovery().torn, |state| state.floor > end);
-        let best =
-            BestLog { node: *node, offsets: log.start().1..log.next_offset(), is_cut, last, end, files };
+        let best = BestLog {
+            node: *node,
+            offsets: log.start().1..log.next_offset(),
+            is_cut,
+            passed_over: Vec::new(),
+            last,
+            end,
+            files,
+        };
         (last != EntryId::ZERO).then_some((log, best))
     };
-    backups
-        .iter()
-        .filter(|(node, _)| !witnesses.contains(node))
-        .filter_map(read)
-        .max_by_key(|(_, best)| (best.last, !best.is_cut))
+    let (mut logs, mut damaged) = (Vec::new(), Vec::new());
+    for (node, backup) in backups.iter().filter(|(node, _)| !witnesses.contains(node)) {
+        let (log, state) = (read((node, backup)), backup.states.get(&group));
+        let has_files =
+            || backup.disk.list(&log_dir(backup.directory, group)).is_ok_and(|names| !names.is_empty());
+        let had_entries = || state.map_or_else(has_files, |state| state.floor > Position::ZERO);
+        if log.as_ref().map_or_else(had_entries, |(_, log)| log.is_cut) {
+            damaged.push(*node);
+        }
+        logs.extend(log);
+    }
+    let (log, best) = logs.into_iter().max_by_key(|(_, best)| (best.last, !best.is_cut))?;
+    damaged.retain(|node| *node != best.node);
+    Some((log, BestLog { passed_over: damaged, ..best }))
 }
 
 /// What all of a coordinator's log says.

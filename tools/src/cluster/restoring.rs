@@ -5,6 +5,7 @@ use crate::cli::Common;
 use crate::log::disk::ReadOnlyDisk;
 use clap::Args;
 use raftline_broker::restore::{BestLog, Restore, RestoredPartition};
+use raftline_client::proto::ids::NodeId;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 
@@ -31,6 +32,9 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
                 .to_owned(),
         );
     }
+    if !restore.metadata_passed_over.is_empty() {
+        lines.push(format!("the metadata are restored{}", damaged(&restore.metadata_passed_over)));
+    }
     if restore.nodes.len() < 3 {
         lines.push("Once more brokers have joined, `raftline topic alter TOPIC --replication 3` makes more copies: of __consumer_offsets, too".to_owned());
     }
@@ -54,28 +58,40 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
     let partitions: Vec<Value> = restore.partitions.iter().map(document).collect();
     tell(
         common,
-        &json!({ "partitions": partitions, "metadata_cut": restore.are_metadata_cut, "done": !args.dry_run }),
+        &json!({ "partitions": partitions, "metadata_cut": restore.are_metadata_cut,
+            "metadata_passed_over": numbers(&restore.metadata_passed_over), "done": !args.dry_run }),
         &lines.join("\n"),
     )
 }
 
 fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> String {
-    let Some(BestLog { node, offsets, is_cut, .. }) = source else {
+    let Some(BestLog { node, offsets, is_cut, passed_over, .. }) = source else {
         return format!("{name}: EMPTY, since no directory has a log of it that can be read");
     };
     let cut =
         if *is_cut { "; CUT THERE, since the copy is damaged or was made while it was written" } else { "" };
     format!(
-        "{name}: the offsets from {} up to {}, from node {node}; replicas: {}{cut}",
+        "{name}: the offsets from {} up to {}, from node {node}; replicas: {}{cut}{}",
         offsets.start,
         offsets.end,
-        record.replicas.len()
+        record.replicas.len(),
+        damaged(passed_over)
     )
 }
 
+fn damaged(nodes: &[NodeId]) -> String {
+    let remark = |node| format!("; THE COPY OF NODE {node} IS DAMAGED, and may have held more");
+    nodes.iter().map(remark).collect()
+}
+
+fn numbers(nodes: &[NodeId]) -> Vec<u32> {
+    nodes.iter().map(|node| node.0).collect()
+}
+
 fn document(RestoredPartition { name, record, source }: &RestoredPartition) -> Value {
-    let source = source.as_ref().map(|BestLog { node, offsets, is_cut, .. }| {
-        json!({ "node": node.0, "start_offset": offsets.start.0, "end_offset": offsets.end.0, "cut": is_cut })
+    let source = source.as_ref().map(|BestLog { node, offsets, is_cut, passed_over, .. }| {
+        json!({ "node": node.0, "start_offset": offsets.start.0, "end_offset": offsets.end.0, "cut": is_cut,
+            "passed_over": numbers(passed_over) })
     });
     json!({ "partition": name, "replication": record.replicas.len(), "source": source })
 }
