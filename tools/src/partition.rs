@@ -208,8 +208,14 @@ async fn describe(common: &Common, admin: &Admin, wanted: &PartitionArg) -> anyh
             }))?)
         }
         OutputFormat::Text => {
-            let rows: Vec<Vec<String>> =
-                replicas.iter().map(|(node, replica)| replica_row(*node, *replica)).collect();
+            let row = |(node, replica): &(u32, Option<&ReplicaStatus>)| {
+                let mut row = replica_row(*node, *replica);
+                if row[1] == "follower" && partition.witnesses.contains(node) {
+                    "witness".clone_into(&mut row[1]);
+                }
+                row
+            };
+            let rows: Vec<Vec<String>> = replicas.iter().map(row).collect();
             let headings = [
                 ">NODE",
                 "ROLE",

@@ -199,17 +199,19 @@ fn partitions(sight: &Sight) -> impl Iterator<Item = (String, &PartitionInfo)> {
 
 /// A line for each set of nodes that have too few up.
 fn leaderless(sight: &Sight) -> Vec<String> {
-    let mut among: BTreeMap<Vec<u32>, Vec<String>> = BTreeMap::new();
+    let mut among: BTreeMap<(Vec<u32>, bool), Vec<String>> = BTreeMap::new();
     for (place, partition) in partitions(sight).filter(|(_, partition)| partition.leader_node.is_none()) {
         let mut replicas = partition.replicas.clone();
         replicas.sort_unstable();
-        among.entry(replicas).or_default().push(place);
+        among.entry((replicas, !partition.witnesses.is_empty())).or_default().push(place);
     }
-    let line = |(replicas, places): (Vec<u32>, Vec<String>)| {
+    let line = |((replicas, has_witness), places): ((Vec<u32>, bool), Vec<String>)| {
+        let witness =
+            if has_witness { ", and beside the witness the copy that was in sync last" } else { "" };
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (named(&places), output::nodes(&replicas));
         format!(
-            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas open. If those or their state files are lost, \
+            "{places} {has} no leader: a majority of nodes {replicas} has to be up, with their replicas open{witness}. If those or their state files are lost, \
              see `raftline partition recover`"
         )
     };

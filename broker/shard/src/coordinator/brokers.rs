@@ -110,7 +110,7 @@ pub(super) fn remove(
     let held = image.topics.replicas_on(node);
     if is_lost && alive.contains(&node) {
         return refuse(format!(
-            "it answers, so its disk is not lost. To have it go, run `raftline cluster remove {node}`; if its data are to be given up all \
+            "it answers, or did a moment ago, so its disk does not count as lost. To have it go, run `raftline cluster remove {node}`; if its data are to be given up all \
              the same, stop it first"
         ));
     }

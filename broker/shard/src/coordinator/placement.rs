@@ -86,7 +86,9 @@ pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) ->
             return Err("all partitions must have as many replicas".to_owned());
         }
         if let Some(missing) = replicas.iter().find(|node| !is_there(**node)) {
-            return Err(format!("a replica is to be on broker {missing}, which is not there"));
+            return Err(format!(
+                "a replica is to be on broker {missing}, which is down or unknown: `raftline cluster nodes` lists those that are up"
+            ));
         }
     }
     Ok(())
