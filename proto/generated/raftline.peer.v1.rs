@@ -1344,6 +1344,9 @@ pub struct ReadTermsReply {
     /// By group, where this broker and one other are the only voters: that other one.
     #[prost(btree_map = "uint64, uint32", tag = "2")]
     pub partners: ::prost::alloc::collections::BTreeMap<u64, u32>,
+    /// The groups in which this broker has lost its votes, too, and tells no term.
+    #[prost(uint64, repeated, tag = "3")]
+    pub voteless: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotMetadata {}

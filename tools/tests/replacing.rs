@@ -272,6 +272,23 @@ fn votes_of_different_shards_that_are_lost_on_a_majority_stop_nothing() {
 }
 
 #[test]
+fn a_partition_whose_replicas_have_all_lost_their_votes_is_recovered_without_loss() {
+    let shards = ["--shards", "2"];
+    let mut three = Three::start_all_with(1, &shards);
+    three.write("t", "1\n2\n");
+    (1..=3).for_each(|node| three.kill(node));
+    for node in 1..=3 {
+        std::fs::remove_dir_all(three.data_dir(node).join("shard-1")).expect("removed");
+        three.start_one(node, &shards);
+    }
+    (1..=3).for_each(|node| drop(until_said("readmitted: each", || three.log(node))));
+    three.until_named(&["t/0 has no leader"], &["t/0"]);
+    until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
+    three.until_healthy();
+    assert_eq!(three.numbers(), [1, 2]);
+}
+
+#[test]
 fn a_replica_that_waits_for_a_term_holds_up_no_other_and_waits_on_after_a_restart() {
     let mut three = Three::start(2);
     three.join(4, 1);

@@ -103,6 +103,7 @@ impl Forwarding for ForwardingService {
             .ok_or_else(|| Status::unavailable("it lacks those metadata"))?;
         Ok(Response::new(ReadTermsReply {
             partners: told.partners.into_iter().map(|(group, node)| (group.0, node.0)).collect(),
+            voteless: told.voteless.into_iter().map(|group| group.0).collect(),
             terms: told.terms.into_iter().map(|(group, term)| (group.0, term.0)).collect(),
         }))
     }

@@ -12,7 +12,8 @@ use std::io;
 use std::path::Path;
 
 /// Why a replica is closed until it is readmitted.
-pub const VOTES_LOST: &str = "its votes were lost with a state file. It opens by itself once the brokers with the other replicas have told their terms: start those";
+pub const VOTES_LOST: &str = "its votes were lost with a state file. It opens by itself once the brokers with the other replicas have \
+                              told their terms: start those";
 
 /// What the other brokers have told of their open replicas, since the node stopped.
 #[derive(Debug, Default)]
@@ -21,6 +22,7 @@ pub struct Survey {
     terms: BTreeMap<GroupId, BTreeMap<NodeId, Term>>,
     /// Where one of them and one other are the only voters: that other one.
     partners: BTreeMap<(GroupId, NodeId), NodeId>,
+    voteless: BTreeSet<(GroupId, NodeId)>,
 }
 
 /// One broker's part of a [`Survey`].
@@ -29,13 +31,15 @@ pub struct ReplicaTerms {
     pub terms: Vec<(GroupId, Term)>,
     /// Of the groups in which this broker and one other are the only voters: that other one.
     pub partners: Vec<(GroupId, NodeId)>,
+    /// The groups in which it has lost its votes, too.
+    pub voteless: Vec<GroupId>,
 }
 
 impl ReplicaTerms {
-    /// Takes in a replica of broker `own`, unless that has forgotten its term too.
+    /// Takes in a replica of broker `own`.
     pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
         if replica.failure.as_deref() == Some(VOTES_LOST) {
-            return;
+            return self.voteless.push(group);
         }
         self.terms.push((group, replica.term));
         let Membership { voters, outgoing, .. } = &replica.membership;
@@ -49,6 +53,7 @@ impl Survey {
     /// Takes in a broker's answer.
     pub fn add(&mut self, from: NodeId, told: ReplicaTerms) {
         self.partners.extend(told.partners.into_iter().map(|(group, partner)| ((group, from), partner)));
+        self.voteless.extend(told.voteless.into_iter().map(|group| (group, from)));
         for (group, term) in told.terms {
             self.terms.entry(group).or_default().insert(from, term);
         }
@@ -75,6 +80,11 @@ impl Survey {
     #[must_use]
     pub fn covers(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         self.silent(partition, own).next().is_none()
+    }
+
+    /// Whether nobody is left to wait for: who tells no term has forgotten it.
+    fn is_in_vain(&self, partition: &PartitionRecord, own: NodeId) -> bool {
+        self.silent(partition, own).all(|node| self.voteless.contains(&(partition.group, node)))
     }
 
     fn silent(&self, partition: &PartitionRecord, own: NodeId) -> impl Iterator<Item = NodeId> {
@@ -201,7 +211,8 @@ impl Readmission<'_> {
     /// What the node's replica of a partition begins with, whose log is in `dir`.
     fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
         let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
-        if self.survey.awaited(partition, own).is_some() {
+        let lacks_terms = self.survey.awaited(partition, own).is_some();
+        if lacks_terms && !self.survey.is_in_vain(partition, own) {
             return GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() };
         }
         let is_held = partition.replicas.contains(&own);
@@ -210,7 +221,8 @@ impl Readmission<'_> {
             // Beside a witness a copy becomes a learner, of which the metadata say nothing.
             || is_held && !partition.witnesses().is_empty()
                 && partition.replicas.iter().any(|other| self.survey.partners.get(&(group, *other)) == Some(&own));
-        let joining = !is_one_of_two;
+        // Where terms are lost for good it counts for nothing, and is open for an operator to recover the partition from.
+        let joining = lacks_terms || !is_one_of_two;
         let floor = match joining {
             true => Position::ZERO,
             // An only copy that is gone stays closed: it would give out its offsets again.
@@ -269,7 +281,7 @@ mod tests {
         let mut survey = Survey::default();
         for node in answering {
             let terms = vec![(GroupId(0), Term(1)), (GroupId(1), Term(1))];
-            survey.add(NodeId(*node), ReplicaTerms { terms, partners: Vec::new() });
+            survey.add(NodeId(*node), ReplicaTerms { terms, ..ReplicaTerms::default() });
         }
         survey.awaited(&partition, NodeId(1)).map(|node| node.0)
     }

@@ -193,6 +193,7 @@ impl OtherBroker {
         let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
         Ok(ReplicaTerms {
             terms: reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect(),
+            voteless: reply.voteless.into_iter().map(GroupId).collect(),
             partners: reply
                 .partners
                 .into_iter()
