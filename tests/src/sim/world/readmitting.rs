@@ -126,6 +126,14 @@ impl World {
                 survey.add(node.id, told);
             }
         }
+        // One that runs has its vote about the metadata, and may lead.
+        let of_own = self.nodes[&own]
+            .process
+            .as_ref()
+            .and_then(|it| it.shards[0].shard.describe(GroupId::COORDINATOR));
+        answering.extend(
+            of_own.filter(|_| self.views.contains_key(&(own, GroupId::COORDINATOR))).map(|it| (own, it.term)),
+        );
         let is_confirmed = answering.iter().any(|(node, term)| {
             let view = &self.views[&(*node, GroupId::COORDINATOR)];
             view.leads && view.memberships[0].is_majority(|voter| answering.contains(&(voter, *term)))
