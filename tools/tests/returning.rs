@@ -87,6 +87,38 @@ fn founders_that_have_all_moved_find_each_other_by_their_flags() {
 }
 
 #[test]
+fn the_survivor_of_a_recovery_gets_the_metadata_anew_from_a_log_that_begins_with_it_alone() {
+    let mut cluster = Three::start(1);
+    cluster.write("t", "1\n");
+    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    until_said("metadata are recovered", || cluster.typing(&["cluster", "recover"], "accept data loss"));
+    cluster.run(&["topic", "delete", "t"]);
+    for topic in ["a", "b", "c"] {
+        assert_eq!(cluster.run(&["topic", "create", topic, "--replication", "1"]).0, Some(0));
+        assert_eq!(cluster.run(&["cluster", "snapshot"]).0, Some(0));
+    }
+    for node in [1, 2] {
+        std::fs::remove_dir_all(cluster.data_dir(node)).expect("removed");
+        cluster.join(node, 3);
+    }
+    until_said("3 vote", || {
+        format!(
+            "{} vote",
+            cluster.run(&["cluster", "nodes"]).1.to_string().matches(r#""voter":true"#).count()
+        )
+    });
+    cluster.until_healthy();
+    cluster.kill(3);
+    std::fs::remove_dir_all(cluster.data_dir(3).join("groups/0")).expect("removed");
+    cluster.start_one(3, &[]);
+    until_said("replica repaired", || cluster.log(3));
+    cluster.until_healthy();
+    cluster.kill(1);
+    let create = ["topic", "create", "d", "--replication", "1", "--if-not-exists"];
+    until_said("Some(0)", || format!("{:?}", cluster.run(&create)));
+}
+
+#[test]
 fn a_directory_in_the_place_of_a_segment_is_put_aside() {
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n2\n");

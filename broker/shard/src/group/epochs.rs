@@ -36,12 +36,13 @@ impl Group {
     }
 
     /// Whether this replica has taken the coordinator group over without that node. The old majority may be back before its disks are struck
-    /// off, and may have learnt the new term from a refusal.
+    /// off, and may have learnt the new term from a refusal. A replica that copies the log anew only passes by such members.
     pub fn has_given_up(&self, node: NodeId) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         let members = raft.membership();
         self.id == GroupId::COORDINATOR
             && members.wish > 0
+            && !raft.hard_state().joining
             && members.electors().eq([self.node])
             && !members.contains(node)
     }
