@@ -634,7 +634,8 @@ pub struct ReplicaStatus {
     #[prost(uint32, tag = "3")]
     pub partition: u32,
     /// "leader", "follower", "candidate", "pre-candidate". Where the replica could not be asked, and all below is zero: "stuck"
-    /// (its shard does not go on), "opening" (it is not open yet), "busy". Empty if it is closed.
+    /// (its shard does not go on), "opening" (it is not open yet), "busy". "voteless" if it is closed until others have told
+    /// their terms: only the ends of its log are told then.
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]

@@ -310,6 +310,23 @@ fn a_replica_that_waits_for_a_term_holds_up_no_other_and_waits_on_after_a_restar
 }
 
 #[test]
+fn a_replica_that_waits_for_a_broker_which_is_gone_is_recovered() {
+    let mut three = Three::start(1);
+    three.join(4, 1);
+    until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,4"]));
+    three.write("t", "1\n2\n");
+    [4, 1].into_iter().for_each(|node| three.kill(node));
+    flip(&three, 1, "shard-0/state", |_| Some(20));
+    three.start_one(1, &[]);
+    until_said("node 1 has the offsets from 0 up to 2", || {
+        three.text(&["partition", "recover", "t/0", "--dry-run"])
+    });
+    until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
+    three.write("t", "3\n");
+    assert_eq!(three.numbers(), [1, 2, 3]);
+}
+
+#[test]
 fn replicas_that_are_all_damaged_at_different_places_repair_each_other() {
     let mut three = Three::start(1);
     (7_000_000..7_000_012).for_each(|number| three.write("t", &format!("{number}\n")));

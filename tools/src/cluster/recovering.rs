@@ -24,14 +24,15 @@ pub struct RecoverArgs {
     dry_run: bool,
 }
 
-/// A group's replicas that answer and are open, the most complete one last.
+/// A group's replicas that answer and are open, or lack nothing but their votes; the most complete one last.
 struct Survivors<'s>(Vec<(u32, &'s ReplicaStatus)>);
 
 impl<'s> Survivors<'s> {
     fn of(sight: &'s Sight, group: u64) -> Self {
         let of_node = |node: &u32| Some((*node, super::health::replica(sight, *node, group)?));
-        let is_open =
-            |(_, replica): &(u32, &ReplicaStatus)| replica.failure.is_empty() && !replica.voters.is_empty();
+        let is_open = |(_, replica): &(u32, &ReplicaStatus)| {
+            replica.role == "voteless" || replica.failure.is_empty() && !replica.voters.is_empty()
+        };
         let mut open: Vec<_> = sight.nodes.keys().filter_map(of_node).filter(is_open).collect();
         open.sort_by_key(|(_, replica)| (replica.last_term, replica.last_index));
         Self(open)
@@ -68,6 +69,8 @@ struct Loss<'s> {
     topic: &'s str,
     partition: &'s PartitionInfo,
     survivor: anyhow::Result<(u32, &'s ReplicaStatus)>,
+    /// Who answers with a copy that cannot be taken.
+    closed: Vec<u32>,
 }
 
 impl<'s> Loss<'s> {
@@ -81,7 +84,17 @@ impl<'s> Loss<'s> {
                 let mut survivors = Survivors::of(sight, partition.group);
                 survivors.0.retain(|(node, _)| !partition.witnesses.contains(node));
                 if !survivors.is_led() {
-                    losses.push(Self { topic: &topic.name, partition, survivor: survivors.choose(to, "it") });
+                    let is_closed = |node: &u32| {
+                        let replica = super::health::replica(sight, *node, partition.group);
+                        replica.is_some_and(|it| !it.failure.is_empty() && it.role != "voteless")
+                    };
+                    let closed = partition.replicas.iter().copied().filter(is_closed).collect();
+                    losses.push(Self {
+                        topic: &topic.name,
+                        partition,
+                        survivor: survivors.choose(to, "it"),
+                        closed,
+                    });
                 }
             }
         }
@@ -90,9 +103,16 @@ impl<'s> Loss<'s> {
 
     fn line(&self) -> String {
         let place = format!("{}/{}", self.topic, self.partition.partition);
+        let closed = match self.closed.as_slice() {
+            [] => String::new(),
+            nodes => format!(
+                ". THE CLOSED COPY ON NODE {} MAY HOLD MORE: `raftline cluster health` says why it is closed",
+                output::nodes(nodes)
+            ),
+        };
         match &self.survivor {
             Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
-                "{place}: node {node} has the offsets from {start_offset} up to {end_offset}; what was acknowledged from {} on may be lost\n",
+                "{place}: node {node} has the offsets from {start_offset} up to {end_offset}; what was acknowledged from {} on may be lost{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
             Err(why) => format!("{place}: ALL its records may be lost: {why}\n"),
@@ -109,7 +129,7 @@ impl<'s> Loss<'s> {
             self.survivor.as_ref().ok().map(|(node, replica)| (node, replica.end_offset)).unzip();
         json!({
             "topic": self.topic, "partition": self.partition.partition, "to": node, "end_offset": end,
-            "may_be_lost_from": self.unsure_from(),
+            "may_be_lost_from": self.unsure_from(), "closed_on": self.closed,
         })
     }
 

@@ -1,6 +1,6 @@
 //! The state file that takes the place of a damaged one (docs/decisions/0024).
 
-use raftline_proto::ids::{GroupId, HardState, Index, Membership, NodeId, Position, Term};
+use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;
@@ -9,11 +9,12 @@ use raftline_storage::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::ops::Range;
 use std::path::Path;
 
 /// Why a replica is closed until it is readmitted.
 pub const VOTES_LOST: &str = "its votes were lost with a state file. It opens by itself once the brokers with the other replicas have \
-                              told their terms: start those";
+                              told their terms: start those, or see `raftline partition recover`";
 
 /// What the other brokers have told of their open replicas, since the node stopped.
 #[derive(Debug, Default)]
@@ -65,6 +66,8 @@ impl Survey {
     pub fn awaited(&self, partition: &PartitionRecord, own: NodeId) -> Option<NodeId> {
         let spared = match partition.replicas.len() {
             _ if !partition.replicas.contains(&own) => return None,
+            // It is to begin a new epoch, above all terms that there were.
+            _ if partition.recovery().is_some_and(|recovery| recovery.survivor == Some(own)) => return None,
             _ if partition.is_moving() || !partition.witnesses().is_empty() => 0,
             ..=2 => 0,
             // Nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And one that
@@ -178,13 +181,15 @@ pub struct Readmission<'a> {
     /// As a majority has confirmed it since the node stopped.
     pub image: &'a MetadataImage,
     pub survey: &'a Survey,
+    /// This group and the later ones were made since the node stopped: it has lost nothing of them.
+    pub first_new: GroupId,
 }
 
 impl Readmission<'_> {
     /// What follows from it for a shard. Reads logs, which must not be open.
     #[must_use]
     pub fn of_shard(&self, shard: u32, unknown: &Unknown, disk: &impl Disk, data_dir: &Path) -> Readmitted {
-        let Self { node, image, survey, shards } = *self;
+        let Self { node, image, survey, shards, .. } = *self;
         let dir_of = |group: GroupId| data_dir.join("groups").join(group.to_string());
         let is_unknown = |it: &&PartitionRecord| match unknown {
             Unknown::Terms(groups) => groups.contains(&it.group),
@@ -227,7 +232,8 @@ impl Readmission<'_> {
             true => Position::ZERO,
             // An only copy that is gone stays closed: it would give out its offsets again.
             false => {
-                cautious_floor(disk, dir, group).unwrap_or(Position((partition.replicas == [own]).into()))
+                let was_only_copy = partition.replicas == [own] && group < self.first_new;
+                cautious_floor(disk, dir, group).unwrap_or(Position(was_only_copy.into()))
             }
         };
         let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();
@@ -236,6 +242,23 @@ impl Readmission<'_> {
             floor,
             ..GroupState::default()
         }
+    }
+}
+
+/// What the log of a replica holds that waits for terms: an operator may have to recover its partition from it.
+#[derive(Clone, Debug)]
+pub struct WaitingLog {
+    pub last: EntryId,
+    pub offsets: Range<Offset>,
+}
+
+impl WaitingLog {
+    /// Reads all of the log, which must not be open.
+    #[must_use]
+    pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId) -> Option<Self> {
+        let dir = data_dir.join("groups").join(group.to_string());
+        let log = Log::inspect(disk.clone(), &dir, group, Position::ZERO).ok()?;
+        Some(Self { last: log.last(), offsets: log.start().1..log.next_offset() })
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod catching_up;
 
+use crate::engine::readmission::WaitingLog;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,6 +38,8 @@ pub struct NodeView {
     pub(crate) were_metadata_damaged: AtomicBool,
     leaderships: RwLock<Leaderships>,
     failures: RwLock<HashMap<GroupId, String>>,
+    /// Of the replicas that are closed until others have told their terms.
+    pub(crate) waiting_logs: RwLock<BTreeMap<GroupId, WaitingLog>>,
     /// The closed replicas of each peer, as it said last.
     closed_elsewhere: RwLock<BTreeMap<NodeId, BTreeSet<GroupId>>>,
     /// Through which entry each peer's doors know the metadata, as it said last.
@@ -107,6 +110,7 @@ impl Default for NodeView {
             were_metadata_damaged: AtomicBool::new(false),
             leaderships: RwLock::default(),
             failures: RwLock::default(),
+            waiting_logs: RwLock::default(),
             closed_elsewhere: RwLock::default(),
             applied_elsewhere: RwLock::default(),
             peers: RwLock::default(),

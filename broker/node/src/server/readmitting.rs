@@ -9,11 +9,12 @@ use super::joining::Arrival;
 use crate::config::Config;
 use crate::engine::EngineError;
 use crate::engine::handle::Shards;
-use crate::engine::readmission::{Readmission, Readmitted, ReplicaTerms, Survey, Unknown};
+use crate::engine::readmission::{Readmission, Readmitted, ReplicaTerms, Survey, Unknown, WaitingLog};
+use crate::engine::view::NodeView;
 use crate::identity::Identity;
 use crate::peer::Peers;
 use crate::peer::forwarding::OtherBroker;
-use raftline_proto::ids::{Index, NodeId};
+use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::RECOVERY_LEVEL;
@@ -46,7 +47,8 @@ pub(super) async fn replace_states(
             let readmitted = if shard > 0 {
                 Readmitted::nothing()
             } else if let Ok((image, survey)) = timeout(OTHERS_WAIT, ask_all(identity, peers, None)).await {
-                let readmission = Readmission { node: config.node, shards, image: &image, survey: &survey };
+                let (node, first_new) = (config.node, image.next_group);
+                let readmission = Readmission { node, shards, image: &image, survey: &survey, first_new };
                 let readmitted = readmission.of_shard(shard, &Unknown::Groups, disk, data_dir);
                 say_how_far(shard, Unknown::after(&readmitted).as_ref());
                 readmitted
@@ -68,23 +70,24 @@ pub(super) async fn replace_states(
 }
 
 /// Has each replica opened that waits for terms, as soon as enough are told, while the broker serves the others. Returns when none waits.
+/// Of the groups from `first_new` on its metadata knew nothing at the start.
 pub(super) async fn readmit_the_rest(
-    mut pending: Pending,
+    (mut pending, first_new): (Pending, GroupId),
     arrival: Arrival<'_>,
     to: &Shards,
     disk: &RealDisk,
 ) {
-    let Arrival { config, identity, peers, addresses, .. } = arrival;
+    let Arrival { config, identity, peers, addresses, view } = arrival;
     let shards = u32::try_from(identity.shards().len()).unwrap_or(u32::MAX);
     while !pending.is_empty() {
         // This broker may lead the coordinator group itself.
         let (image, survey) = ask_all(identity, peers, Some(&addresses.grpc)).await;
-        let (node, asked, disk, data_dir) =
-            (config.node, pending.clone(), disk.clone(), config.data_dir.clone());
+        let (node, asked) = (config.node, pending.clone());
+        let (logs, data_dir) = (disk.clone(), config.data_dir.clone());
         let reading = tokio::task::spawn_blocking(move || {
-            let readmission = Readmission { node, shards, image: &image, survey: &survey };
+            let readmission = Readmission { node, shards, image: &image, survey: &survey, first_new };
             let of_shard =
-                |(shard, unknown)| (shard, readmission.of_shard(shard, &unknown, &disk, &data_dir));
+                |(shard, unknown)| (shard, readmission.of_shard(shard, &unknown, &logs, &data_dir));
             asked.into_iter().map(of_shard).collect::<Vec<_>>()
         });
         for (shard, readmitted) in reading.await.unwrap_or_default() {
@@ -95,7 +98,25 @@ pub(super) async fn readmit_the_rest(
             }
             pending.extend(unknown.map(|unknown| (shard, unknown)));
         }
+        show_waiting_logs(&pending, view, disk, &config.data_dir).await;
         tokio::time::sleep(ASK_EVERY).await;
+    }
+}
+
+async fn show_waiting_logs(pending: &Pending, view: &NodeView, disk: &RealDisk, data_dir: &Path) {
+    for unknown in pending.values() {
+        let Unknown::Terms(groups) = unknown else { continue };
+        for &group in groups {
+            if view.waiting_logs.read().contains_key(&group) {
+                continue;
+            }
+            let (disk, data_dir) = (disk.clone(), data_dir.to_owned());
+            if let Ok(Some(log)) =
+                tokio::task::spawn_blocking(move || WaitingLog::read(&disk, &data_dir, group)).await
+            {
+                view.waiting_logs.write().insert(group, log);
+            }
+        }
     }
 }
 
