@@ -183,3 +183,20 @@ fn a_segment_of_another_group_is_put_aside() {
     cluster.kill(3);
     assert_eq!(cluster.run(&["log", "verify", &cluster.data_dir(3).display().to_string()]).0, Some(0));
 }
+
+#[test]
+fn an_only_copy_that_is_lost_with_the_votes_and_the_metadata_gives_no_offset_out_again() {
+    let shards = ["--shards", "2"];
+    let mut cluster = Three::start_all_with(2, &shards);
+    cluster.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
+    cluster.write("one", "1\n2\n");
+    let placed = cluster.run(&["partition", "list", "--topic", "one"]).1;
+    let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
+    assert_eq!(placed[0]["group"], 3, "it is not on the shard of the metadata");
+    cluster.kill(node);
+    for part in ["shard-0", "shard-1", "groups/0", "groups/3"] {
+        std::fs::remove_dir_all(cluster.data_dir(node).join(part)).expect("removed");
+    }
+    cluster.start_one(node, &shards);
+    cluster.until_named(&["has closed one/0"], &["one/0"]);
+}

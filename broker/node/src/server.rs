@@ -250,8 +250,6 @@ async fn run(
         }
         () = asked.in_order.cancelled() => {}
     }
-    // Before any other broker is heard.
-    let first_new = engine.view().image().next_group;
     let stop = CancellationToken::new();
     let _stopped_in_any_case = stop.clone().drop_guard();
     let listeners = listen(config).await?;
@@ -290,12 +288,8 @@ async fn run(
     });
 
     let arriving = async {
-        let readmitting = readmitting::readmit_the_rest(
-            (own.pending.clone(), first_new),
-            arrival,
-            engine.shards(),
-            own.disk,
-        );
+        let readmitting =
+            readmitting::readmit_the_rest(own.pending.clone(), arrival, engine.shards(), own.disk);
         tokio::try_join!(arrival.tell_address(), async {
             readmitting.await;
             Ok(())

@@ -181,15 +181,13 @@ pub struct Readmission<'a> {
     /// As a majority has confirmed it since the node stopped.
     pub image: &'a MetadataImage,
     pub survey: &'a Survey,
-    /// This group and the later ones were made since the node stopped: it has lost nothing of them.
-    pub first_new: GroupId,
 }
 
 impl Readmission<'_> {
     /// What follows from it for a shard. Reads logs, which must not be open.
     #[must_use]
     pub fn of_shard(&self, shard: u32, unknown: &Unknown, disk: &impl Disk, data_dir: &Path) -> Readmitted {
-        let Self { node, image, survey, shards, .. } = *self;
+        let Self { node, image, survey, shards } = *self;
         let dir_of = |group: GroupId| data_dir.join("groups").join(group.to_string());
         let is_unknown = |it: &&PartitionRecord| match unknown {
             Unknown::Terms(groups) => groups.contains(&it.group),
@@ -230,10 +228,11 @@ impl Readmission<'_> {
         let joining = lacks_terms || !is_one_of_two;
         let floor = match joining {
             true => Position::ZERO,
-            // An only copy that is gone stays closed: it would give out its offsets again.
+            // An only copy that is gone stays closed: it would give out its offsets again. Nothing here tells it from one that was made
+            // a moment ago: the node's own metadata may be lost too, or end before it.
             false => {
-                let was_only_copy = partition.replicas == [own] && group < self.first_new;
-                cautious_floor(disk, dir, group).unwrap_or(Position(was_only_copy.into()))
+                let is_only_copy = partition.replicas == [own];
+                cautious_floor(disk, dir, group).unwrap_or(Position(is_only_copy.into()))
             }
         };
         let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();

@@ -47,8 +47,7 @@ pub(super) async fn replace_states(
             let readmitted = if shard > 0 {
                 Readmitted::nothing()
             } else if let Ok((image, survey)) = timeout(OTHERS_WAIT, ask_all(identity, peers, None)).await {
-                let (node, first_new) = (config.node, image.next_group);
-                let readmission = Readmission { node, shards, image: &image, survey: &survey, first_new };
+                let readmission = Readmission { node: config.node, shards, image: &image, survey: &survey };
                 let readmitted = readmission.of_shard(shard, &Unknown::Groups, disk, data_dir);
                 say_how_far(shard, Unknown::after(&readmitted).as_ref());
                 readmitted
@@ -70,9 +69,8 @@ pub(super) async fn replace_states(
 }
 
 /// Has each replica opened that waits for terms, as soon as enough are told, while the broker serves the others. Returns when none waits.
-/// Of the groups from `first_new` on its metadata knew nothing at the start.
 pub(super) async fn readmit_the_rest(
-    (mut pending, first_new): (Pending, GroupId),
+    mut pending: Pending,
     arrival: Arrival<'_>,
     to: &Shards,
     disk: &RealDisk,
@@ -85,7 +83,7 @@ pub(super) async fn readmit_the_rest(
         let (node, asked) = (config.node, pending.clone());
         let (logs, data_dir) = (disk.clone(), config.data_dir.clone());
         let reading = tokio::task::spawn_blocking(move || {
-            let readmission = Readmission { node, shards, image: &image, survey: &survey, first_new };
+            let readmission = Readmission { node, shards, image: &image, survey: &survey };
             let of_shard =
                 |(shard, unknown)| (shard, readmission.of_shard(shard, &unknown, &logs, &data_dir));
             asked.into_iter().map(of_shard).collect::<Vec<_>>()

@@ -84,8 +84,7 @@ impl World {
 
     fn readmitted(&self, node: NodeId, shard: u32, unknown: &Unknown, survey: &Survey) -> Readmitted {
         let image = self.users.image();
-        let readmission =
-            Readmission { node, shards: self.plan.shards, image, survey, first_new: image.next_group };
+        let readmission = Readmission { node, shards: self.plan.shards, image, survey };
         readmission.of_shard(shard, unknown, &self.nodes[&node].disk, &Node::data_dir())
     }
 
