@@ -4,6 +4,7 @@ mod common;
 
 use common::three::{Three, until_said};
 use raftline_broker::free_addresses::free_addresses;
+use raftline_client::{Client, ClientConfig};
 
 /// Nodes 4, 5 and 6 have joined, and the three that the cluster began with are removed.
 fn without_founders() -> Three {
@@ -199,4 +200,39 @@ fn an_only_copy_that_is_lost_with_the_votes_and_the_metadata_gives_no_offset_out
     }
     cluster.start_one(node, &shards);
     cluster.until_named(&["has closed one/0"], &["one/0"]);
+}
+
+#[test]
+fn a_leader_that_comes_back_without_a_majority_is_told_of_as_none() {
+    for loses_votes in [false, true] {
+        let mut cluster = Three::start(1);
+        cluster.join(4, 1);
+        until_said("node 4 gets", || cluster.text(&["cluster", "uncordon", "4"]));
+        until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "3,4"]));
+        until_said("led by node 3", || cluster.text(&["partition", "transfer", "t/0", "--to", "3"]));
+        cluster.write("t", "1\n");
+        [3, 4].into_iter().for_each(|node| cluster.kill(node));
+        if loses_votes {
+            std::fs::remove_file(cluster.data_dir(3).join("shard-0/state")).expect("removed");
+        }
+        cluster.start_one(3, &[]);
+        until_said(&cluster.addresses[2], || {
+            cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
+        });
+        // Each by itself, as a client asks them.
+        for (address, node) in cluster.addresses.iter().zip(1..=3) {
+            until_said(&format!("({node}, None)"), || format!("{:?}", leader_told_by(address)));
+        }
+        cluster.until_named(&["t/0 has no leader"], &["node 4", "t/0"]);
+    }
+}
+
+/// Which broker answers there, and whom it takes for the leader of `t/0`.
+fn leader_told_by(address: &str) -> (u32, Option<u32>) {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    runtime.block_on(async {
+        let client = Client::connect([address], ClientConfig::default()).await.expect("it is up");
+        let told = client.admin().cluster(vec!["t".into()]).await.expect("it answers");
+        (told.answering_node, told.topics[0].partitions[0].leader_node)
+    })
 }

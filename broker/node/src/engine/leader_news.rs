@@ -5,7 +5,8 @@
 //! A leader says so to every peer, and again when that or the replicas in sync change. Replicas that follow know who leads
 //! from Raft, but not who is in sync; one that is closed, and a node without a replica, know nothing else. What a peer missed
 //! while it was not heard is said again when it comes back, and with it what is known here of partitions whose leader is out
-//! of reach: it may have been restarted, and must not tell its clients of an earlier term than before.
+//! of reach: it may have been restarted, and must not tell its clients of an earlier term than before. And what it is taken to lead itself,
+//! so that it can deny that: nobody else can, where no successor is elected.
 
 use crate::engine::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
 use crate::engine::view::NodeView;
@@ -69,10 +70,12 @@ impl Announced {
         let applied = view.image().applied;
         let mut all = true;
         for (peer, visit) in &visits {
-            let told =
-                self.peers.entry(*peer).or_insert_with(|| AnnouncedPeer::new(*visit, view, own, &visits));
+            let told = self
+                .peers
+                .entry(*peer)
+                .or_insert_with(|| AnnouncedPeer::new((*peer, *visit), view, own, &visits));
             if told.visit != *visit {
-                *told = AnnouncedPeer::new(*visit, view, own, &visits);
+                *told = AnnouncedPeer::new((*peer, *visit), view, own, &visits);
             }
             all &= told.tell(view, *peer, (&closed, applied), sender);
         }
@@ -94,13 +97,19 @@ impl Announced {
 
 impl AnnouncedPeer {
     /// A peer that has just come: nothing was said yet.
-    fn new(visit: u64, view: &NodeView, own: NodeId, visits: &BTreeMap<NodeId, u64>) -> Self {
+    fn new(
+        (peer, visit): (NodeId, u64),
+        view: &NodeView,
+        own: NodeId,
+        visits: &BTreeMap<NodeId, u64>,
+    ) -> Self {
         let leaderships = view.leaderships();
         let is_out_of_reach = |group: &GroupId| {
             let leader = leaderships.leader(*group).and_then(|known| known.leader);
             leader.is_none_or(|leader| leader != own && !visits.contains_key(&leader))
         };
-        let of_others = leaderships.groups().filter(is_out_of_reach).collect();
+        let is_its_own = |group: &GroupId| leaderships.last_leader(*group) == Some(peer);
+        let of_others = leaderships.groups().filter(|it| is_out_of_reach(it) || is_its_own(it)).collect();
         Self { visit, through: 0, of_others, closed: None, applied: None }
     }
 
@@ -250,8 +259,10 @@ mod tests {
         let news = |leader| LeaderNews { term: Term(9), leader: Some(NodeId(leader)), in_sync: Vec::new() };
         view.heard_of_leader(GroupId(5), news(4), NodeId(4));
         view.heard_of_leader(GroupId(6), news(3), NodeId(3));
-        let all = tell(&mut told, &view, false).1.news;
-        assert_eq!(all, [(2, 5, 9, Some(4)), (3, 5, 9, Some(4))], "node 3 speaks for itself");
+        let mut all = tell(&mut told, &view, false).1.news;
+        all.sort_unstable();
+        let of_4 = |to| (to, 5, 9, Some(4));
+        assert_eq!(all, [of_4(2), of_4(3), (3, 6, 9, Some(3))], "node 3 speaks for itself, and may deny it");
         view.heard_of_leader(GroupId(7), news(4), NodeId(4));
         assert_eq!(tell(&mut told, &view, false).1.news, [], "only when they come");
         view.set_liveness(NodeId(2), &LivenessChange::Down, Monotonic::ZERO);

@@ -123,6 +123,15 @@ impl Leaderships {
         self.take_in(group, news, Some(from))
     }
 
+    /// A peer takes this node for the leader in a term. Unless it is, that was an earlier process, and all are told that it is over.
+    pub fn hear_of_itself(&mut self, group: GroupId, news: LeaderNews) {
+        let is_known = |own: &GroupLeader| own.role == Role::Leader && own.term >= news.term;
+        if !self.own.get(&group).is_some_and(is_known) {
+            self.take_in(group, LeaderNews { leader: None, ..news }, None);
+            self.note_change(group);
+        }
+    }
+
     fn take_in(&mut self, group: GroupId, mut news: LeaderNews, from: Option<NodeId>) -> bool {
         if let Some(known) = self.heard.get(&group) {
             let is_of_leader = from.is_some() && (from == news.leader || from == known.leader);
@@ -280,6 +289,17 @@ mod tests {
         known.set_own(GROUP, own(1, Some(2), Role::Follower));
         known.set_own(GROUP, own(1, None, Role::PreCandidate));
         assert_eq!(told(&known).1, None, "it is silent");
+    }
+
+    #[test]
+    fn what_an_earlier_process_has_led_is_denied() {
+        let mut known = Leaderships::default();
+        known.set_own(GROUP, own(4, None, Role::Follower));
+        known.hear_of_itself(GROUP, news(4, Some(1), &[1, 2]));
+        assert_eq!(known.news(0).map(|(.., news)| news).collect::<Vec<_>>(), [news(4, None, &[1, 2])]);
+        known.set_own(GROUP, own(5, Some(1), Role::Leader));
+        known.hear_of_itself(GROUP, news(5, Some(1), &[1]));
+        assert_eq!(told(&known).1, Some(1), "it does lead");
     }
 
     #[test]

@@ -250,6 +250,12 @@ impl NodeView {
         self.changed();
     }
 
+    /// A peer says that this node leads a group.
+    pub(crate) fn heard_of_itself(&self, group: GroupId, news: LeaderNews) {
+        self.leaderships.write().hear_of_itself(group, news);
+        self.changed();
+    }
+
     /// A peer says which of its replicas are closed: these, and no others.
     pub(crate) fn heard_of_closed(&self, node: NodeId, groups: Vec<GroupId>) {
         self.closed_elsewhere.write().insert(node, groups.into_iter().collect());

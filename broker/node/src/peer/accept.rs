@@ -262,6 +262,12 @@ async fn receive(
                 },
             };
             let event = match inbound {
+                Inbound::Leads { group, news }
+                    if news.leader == Some(service.shared.local.identity.node()) =>
+                {
+                    service.view.heard_of_itself(group, news);
+                    continue;
+                }
                 Inbound::Leads { group, news } => {
                     service.view.heard_of_leader(group, news, remote.node);
                     continue;
