@@ -3,9 +3,22 @@
 use crate::disk::Disk;
 use crate::segment::file_name;
 use parking_lot::Mutex;
+use raftline_proto::ids::GroupId;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The directory that has all logs of a data directory.
+#[must_use]
+pub fn logs_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("groups")
+}
+
+/// The directory of a group's log.
+#[must_use]
+pub fn log_dir(data_dir: &Path, group: GroupId) -> PathBuf {
+    logs_dir(data_dir).join(group.to_string())
+}
 
 /// A log's directory with its most recently used files held open.
 pub(crate) struct OpenFiles<D: Disk> {

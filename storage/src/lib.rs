@@ -49,7 +49,7 @@ pub use compact::{Compacted, Compaction, CompactionFacts, CompactionRule, Placem
 pub use demand::{Demand, Room};
 pub use disk::{DirHold, Disk, DiskFile, is_bad_sector, is_shortage};
 pub use error::{AdoptError, AppendError, CompactionError, Damage, OpenError, PUT_IT_BACK, ReadError};
-pub use files::OPEN_FILES_MAX;
+pub use files::{OPEN_FILES_MAX, log_dir, logs_dir};
 pub use footer::FooterJob;
 pub use log::{Log, LogOptions};
 pub use map::pages_lost;

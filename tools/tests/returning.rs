@@ -5,6 +5,7 @@ mod common;
 use common::three::{Three, until_said};
 use raftline_broker::free_addresses::free_addresses;
 use raftline_client::{Client, ClientConfig};
+use rustix::process::{Pid, Signal, kill_process};
 
 /// Nodes 4, 5 and 6 have joined, and the three that the cluster began with are removed.
 fn without_founders() -> Three {
@@ -235,4 +236,22 @@ fn leader_told_by(address: &str) -> (u32, Option<u32>) {
         let told = client.admin().cluster(vec!["t".into()]).await.expect("it answers");
         (told.answering_node, told.topics[0].partitions[0].leader_node)
     })
+}
+
+#[test]
+fn the_plan_of_a_recovery_counts_the_logs_of_a_shard_without_votes() {
+    let shards = ["--shards", "2"];
+    let mut cluster = Three::start_all_with(1, &shards);
+    cluster.write("t", "1\n2\n");
+    cluster.until_healthy();
+    [1, 2].into_iter().for_each(|node| cluster.kill(node));
+    // In order, so that it has noted how far the metadata are committed.
+    let mut last = cluster.brokers[2].take().expect("it runs");
+    kill_process(Pid::from_child(&last), Signal::TERM).expect("it runs");
+    last.wait().expect("ended");
+    std::fs::remove_file(cluster.data_dir(3).join("shard-1/state")).expect("removed");
+    cluster.start_one(3, &shards);
+    until_said("t/0: node 3 has the offsets from 0 up to", || {
+        cluster.text(&["cluster", "recover", "--dry-run"])
+    });
 }

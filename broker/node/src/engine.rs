@@ -43,7 +43,7 @@ use raftline_shard::config::ShardConfig;
 use raftline_shard::pulse::Pulse;
 use raftline_shard::types::Condition;
 use raftline_shard::types::{DiskSpace, Event, LivenessChange};
-use raftline_storage::{RealDisk, StateError};
+use raftline_storage::{RealDisk, StateError, logs_dir};
 use tokio::sync::mpsc;
 
 use crate::ballast;
@@ -205,7 +205,7 @@ impl Engine {
         let scrubber = {
             let shards = shards.clone();
             let count = configs.len() as u64;
-            Scrubber::start(disk.clone(), data_dir.join("groups"), move |suspect| {
+            Scrubber::start(disk.clone(), logs_dir(&data_dir), move |suspect| {
                 let shard = usize::try_from(suspect.group.0 % count).expect("one of the shards");
                 shards.notify(shard, Completion::Suspect(suspect));
             })?

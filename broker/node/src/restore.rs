@@ -15,7 +15,7 @@ use raftline_shard::coordinator::recovery::unused_producer_id;
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
-use raftline_storage::{Disk, GroupState, Log, LogOptions, RealDisk, Replacement, StateFile};
+use raftline_storage::{Disk, GroupState, Log, LogOptions, RealDisk, Replacement, StateFile, log_dir};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -347,8 +347,4 @@ fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
         }
     }
     Some(image)
-}
-
-fn log_dir(directory: &Path, group: GroupId) -> PathBuf {
-    directory.join("groups").join(group.to_string())
 }

@@ -183,7 +183,7 @@ fn of_peers(sight: &Sight, status: &NodeStatusReply) -> Vec<String> {
 fn closed(status: &NodeStatusReply) -> Vec<String> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
-        ("", "opening") => Some(format!("node {node} has not opened {} yet", place(replica))),
+        ("", "opening" | "voteless") => Some(format!("node {node} has not opened {} yet", place(replica))),
         ("", _) => None,
         (failure, _) => Some(format!("node {node} has closed {}: {failure}", place(replica))),
     };

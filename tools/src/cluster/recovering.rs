@@ -86,7 +86,9 @@ impl<'s> Loss<'s> {
                 if !survivors.is_led() {
                     let is_closed = |node: &u32| {
                         let replica = super::health::replica(sight, *node, partition.group);
-                        replica.is_some_and(|it| !it.failure.is_empty() && it.role != "voteless")
+                        replica.is_some_and(|it| {
+                            it.role == "opening" || !it.failure.is_empty() && it.role != "voteless"
+                        })
                     };
                     let closed = partition.replicas.iter().copied().filter(is_closed).collect();
                     losses.push(Self {
@@ -115,7 +117,7 @@ impl<'s> Loss<'s> {
                 "{place}: node {node} has the offsets from {start_offset} up to {end_offset}; what was acknowledged from {} on may be lost{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
-            Err(why) => format!("{place}: ALL its records may be lost: {why}\n"),
+            Err(why) => format!("{place}: ALL its records may be lost: {why}{closed}\n"),
         }
     }
 

@@ -24,7 +24,7 @@ use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::payload::encode_membership;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::{Effect, Event, FailureCause, LogConfig};
-use raftline_storage::{Allocation, Disk, Lazy, Log, LogOptions, StateError, StateFile};
+use raftline_storage::{Allocation, Disk, Lazy, Log, LogOptions, StateError, StateFile, logs_dir};
 
 use crate::engine::payload::{OutReply, Payload};
 use crate::limits;
@@ -168,7 +168,7 @@ impl<D: Disk> Executor<D> {
         let mut executor = Self {
             voteless: Voteless::of(&state),
             disk,
-            groups_dir: data_dir.join("groups"),
+            groups_dir: logs_dir(data_dir),
             state,
             groups: BTreeMap::new(),
             damaged: BTreeMap::new(),

@@ -6,6 +6,7 @@ use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;
 use raftline_storage::{
     Disk, DiskFile, GROUPS_UNKNOWN, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile,
+    log_dir, logs_dir,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -131,7 +132,7 @@ impl Readmitted {
         (generation, starts): (u64, u64),
     ) -> Result<(), StateError> {
         // Logs may stay closed for long. Without their floors, a tail that a power cut tears meanwhile would look like damage.
-        let logs = data_dir.join("groups");
+        let logs = logs_dir(data_dir);
         sync_logs(disk, &logs).map_err(|source| StateError::Io { file: logs, source })?;
         let Self { groups, followed } = self;
         // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
@@ -188,7 +189,7 @@ impl Readmission<'_> {
     #[must_use]
     pub fn of_shard(&self, shard: u32, unknown: &Unknown, disk: &impl Disk, data_dir: &Path) -> Readmitted {
         let Self { node, image, survey, shards } = *self;
-        let dir_of = |group: GroupId| data_dir.join("groups").join(group.to_string());
+        let dir_of = |group: GroupId| log_dir(data_dir, group);
         let is_unknown = |it: &&PartitionRecord| match unknown {
             Unknown::Terms(groups) => groups.contains(&it.group),
             Unknown::Groups if it.group.0 % u64::from(shards) != u64::from(shard) => false,
@@ -255,8 +256,7 @@ impl WaitingLog {
     /// Reads all of the log, which must not be open.
     #[must_use]
     pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId) -> Option<Self> {
-        let dir = data_dir.join("groups").join(group.to_string());
-        let log = Log::inspect(disk.clone(), &dir, group, Position::ZERO).ok()?;
+        let log = Log::inspect(disk.clone(), &log_dir(data_dir, group), group, Position::ZERO).ok()?;
         Some(Self { last: log.last(), offsets: log.start().1..log.next_offset() })
     }
 }

@@ -7,7 +7,7 @@
 //! 3. it votes in term 5 again, for somebody else: two leaders.
 
 use crate::identity::Copies;
-use raftline_storage::{Disk, FloorsFile, StateError, StateFile};
+use raftline_storage::{Disk, FloorsFile, StateError, StateFile, logs_dir};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -105,7 +105,7 @@ pub fn check_promised<D: Disk>(
 /// See [`ShardDirsError`].
 pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<(), ShardDirsError> {
     let is_group = |name: &String| name.parse::<u64>().is_ok();
-    if !list(disk, &data_dir.join("groups"))?.iter().any(is_group) {
+    if !list(disk, &logs_dir(data_dir))?.iter().any(is_group) {
         return Ok(());
     }
     let number = |name: String| name.strip_prefix("shard-").and_then(|number| number.parse::<usize>().ok());

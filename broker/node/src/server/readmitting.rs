@@ -19,9 +19,10 @@ use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::RECOVERY_LEVEL;
 use raftline_shard::types::CoordinatorCommand;
-use raftline_storage::{Disk, FloorsFile, RealDisk, StateError, StateFile};
+use raftline_storage::{Disk, FloorsFile, RealDisk, StateError, StateFile, logs_dir};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -79,7 +80,11 @@ pub(super) async fn readmit_the_rest(
     let shards = u32::try_from(identity.shards().len()).unwrap_or(u32::MAX);
     while !pending.is_empty() {
         // This broker may lead the coordinator group itself.
-        let (image, survey) = ask_all(identity, peers, Some(&addresses.grpc)).await;
+        let mut asking = pin!(ask_all(identity, peers, Some(&addresses.grpc)));
+        let (image, survey) = tokio::select! {
+            answers = &mut asking => answers,
+            () = show_waiting_logs(&pending, shards, view, disk, &config.data_dir) => asking.await,
+        };
         let (node, asked) = (config.node, pending.clone());
         let (logs, data_dir) = (disk.clone(), config.data_dir.clone());
         let reading = tokio::task::spawn_blocking(move || {
@@ -92,19 +97,36 @@ pub(super) async fn readmit_the_rest(
             let unknown = Unknown::after(&readmitted);
             if pending.remove(&shard) != unknown {
                 say_how_far(shard, unknown.as_ref());
+                view.waiting_logs.write().retain(|group, _| {
+                    group.0 % u64::from(shards) != u64::from(shard)
+                        || matches!(&unknown, Some(Unknown::Terms(groups)) if groups.contains(group))
+                });
                 to.readmit(shard, readmitted);
             }
             pending.extend(unknown.map(|unknown| (shard, unknown)));
         }
-        show_waiting_logs(&pending, view, disk, &config.data_dir).await;
+        show_waiting_logs(&pending, shards, view, disk, &config.data_dir).await;
         tokio::time::sleep(ASK_EVERY).await;
     }
 }
 
-async fn show_waiting_logs(pending: &Pending, view: &NodeView, disk: &RealDisk, data_dir: &Path) {
-    for unknown in pending.values() {
-        let Unknown::Terms(groups) = unknown else { continue };
-        for &group in groups {
+/// Publishes what the logs hold that wait. Reading them takes long, so not for a shard that learns its groups soon.
+async fn show_waiting_logs(
+    pending: &Pending,
+    shards: u32,
+    view: &NodeView,
+    disk: &RealDisk,
+    data_dir: &Path,
+) {
+    for (&shard, unknown) in pending {
+        let groups = match unknown {
+            Unknown::Terms(groups) => groups.iter().copied().collect(),
+            Unknown::Groups => {
+                tokio::time::sleep(ASK_EVERY).await;
+                groups_on(disk, data_dir)
+            }
+        };
+        for group in groups.into_iter().filter(|group| group.0 % u64::from(shards) == u64::from(shard)) {
             if view.waiting_logs.read().contains_key(&group) {
                 continue;
             }
@@ -116,6 +138,12 @@ async fn show_waiting_logs(pending: &Pending, view: &NodeView, disk: &RealDisk, 
             }
         }
     }
+}
+
+/// Whose logs are in the directory.
+fn groups_on(disk: &RealDisk, data_dir: &Path) -> Vec<GroupId> {
+    let names = disk.list(&logs_dir(data_dir)).unwrap_or_default();
+    names.iter().filter_map(|name| name.parse().ok()).map(GroupId).collect()
 }
 
 fn say_how_far(shard: u32, unknown: Option<&Unknown>) {
@@ -146,8 +174,7 @@ fn lost_file(disk: &RealDisk, data_dir: &Path, shard: u32) -> Option<PathBuf> {
         (Ok(Some(_)), Ok(FloorsFile::Damaged | FloorsFile::Missing)) => "floors",
         _ => return None,
     };
-    let groups = disk.list(&data_dir.join("groups")).unwrap_or_default();
-    groups.iter().any(|name| name.parse::<u64>().is_ok()).then(|| dir.join(name))
+    (!groups_on(disk, data_dir).is_empty()).then(|| dir.join(name))
 }
 
 /// Waits until a majority confirms the metadata, and asks for all terms. With its `own` address this broker is asked too.

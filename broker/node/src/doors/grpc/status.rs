@@ -2,7 +2,7 @@
 
 use super::Broker;
 use super::errors::{self, PartitionName};
-use crate::engine::readmission::{VOTES_LOST, WaitingLog};
+use crate::engine::readmission::WaitingLog;
 use crate::engine::view::TROUBLE_KEPT;
 use crate::limits;
 use crate::services::host;
@@ -117,8 +117,7 @@ async fn replica(broker: &Broker, group: GroupId, (topic, partition): &(String, 
     if let Some(failure) = broker.view.failure(group) {
         status.failure = failure;
     }
-    let waiting = broker.view.waiting_logs.read().get(&group).cloned();
-    if let Some(WaitingLog { last, offsets }) = waiting.filter(|_| status.failure == VOTES_LOST) {
+    if let Some(WaitingLog { last, offsets }) = broker.view.waiting_logs.read().get(&group) {
         "voteless".clone_into(&mut status.role);
         (status.term, status.last_term, status.last_index) = (last.term.0, last.term.0, last.index.0);
         (status.start_offset, status.high_watermark, status.end_offset) =
