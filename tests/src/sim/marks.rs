@@ -127,6 +127,8 @@ pub enum Mark {
     MetadataRecovered,
     /// A node was readmitted though a replica of a partition did not tell its term.
     ReadmittedByFewer,
+    /// The replica that was to be recovered from had lost its votes.
+    SurvivorWithoutVotes,
     /// Terms were told to a node that ran already.
     ReadmittedLater,
     /// A partition went on without its majority, and an old replica made way for a new one.
@@ -152,7 +154,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 72] = [
+pub const ALL: [Mark; 73] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -214,6 +216,7 @@ pub const ALL: [Mark; 72] = [
     Mark::Restored,
     Mark::MetadataRecovered,
     Mark::ReadmittedByFewer,
+    Mark::SurvivorWithoutVotes,
     Mark::ReadmittedLater,
     Mark::Recovered,
     Mark::Readmitted,

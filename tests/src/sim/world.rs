@@ -77,12 +77,13 @@ pub struct World {
     replacing: Option<NodeId>,
     /// The node that is being drained, until it is removed.
     retiring: Option<NodeId>,
-    /// The node whose state file is damaged, until it is readmitted.
-    voteless: Option<NodeId>,
+    /// The node whose state file is damaged, until it is readmitted; with the shard, if it has to do without the others.
+    voteless: Option<(NodeId, Option<u32>)>,
     /// The node and the shard that may have replicas which wait for terms.
     unknown: Option<(NodeId, u32)>,
     recovering: Option<recovering::Recovering>,
     survivor: Option<surviving::Survivor>,
+    former_survivor: Option<NodeId>,
     /// Pairs that are trying to connect.
     dialling: BTreeSet<(NodeId, NodeId)>,
     /// When the faults ended; `None` before.
@@ -230,6 +231,7 @@ impl World {
             plan,
             recovering: None,
             survivor: None,
+            former_survivor: None,
             voteless: None,
             unknown: None,
         };

@@ -78,6 +78,10 @@ impl Plan {
             self.nodes = self.nodes.max(5);
         }
         self.faults.push((fault, rng.span(self.safety / 15, self.safety / 4)));
+        if fault != Fault::LostVotes && rng.coin() {
+            // The survivor can lose the votes of a shard that has not the metadata.
+            self.shards = self.shards.max(2);
+        }
     }
 
     /// In some runs partitions move between the nodes.

@@ -83,10 +83,12 @@ impl World {
         // A hand-over that came to nothing among the faults is not tried again at once.
         let limit = limit + self.plan.timings.preferred_after.unwrap_or_default() * 12;
         // A replica with a torn tail waits so long for a node whose disk is lost, that is kept down, or that waits to be readmitted.
-        let is_one_away = self.replacing.or(self.voteless).is_some() || self.recovering.is_some();
+        let is_one_away = self.replacing.is_some() || self.voteless.is_some() || self.recovering.is_some();
         let limit = if is_one_away && self.power_lost.is_some() { limit + TORN_WAIT } else { limit };
         // An operator who is draining a node goes on, and ends its process then: the cluster has as long again after that.
-        let limit = if self.retiring.is_some() { limit * 2 } else { limit };
+        // Two brokers that come back empty get their copies one after the other.
+        let is_regrown = self.survivor.is_some() || self.former_survivor.is_some();
+        let limit = if self.retiring.is_some() || is_regrown { limit * 2 } else { limit };
         let end = begun + limit;
         let mut complaint = self.complaint();
         while let Some(what) = complaint.take() {

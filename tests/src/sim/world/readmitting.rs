@@ -4,41 +4,54 @@ use std::time::Duration;
 
 use raftline_broker::engine::readmission::{Readmission, Readmitted, ReplicaTerms, Survey, Unknown};
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_storage::{Disk, GroupState};
+use raftline_storage::{Disk, GroupState, log_dir, logs_dir};
 
 use super::{Step, World};
 use crate::sim::facts::Fact;
 use crate::sim::marks::Mark;
 use crate::sim::node::{Death, Node};
+use crate::sim::random::Odds;
 use crate::sim::trace::Place;
 
 impl World {
     /// The victim dies and loses its votes, if all others have theirs.
     pub(super) fn lose_votes(&mut self, victim: NodeId) {
+        if self.all_have_votes() && self.has_majorities_without(victim) {
+            self.voteless = Some((victim, None));
+            self.die(victim, Death::Kill);
+        }
+    }
+
+    /// Whom an operator is about to recover from may lose the votes of a shard as well, but not that about the metadata. Says whether.
+    pub(super) fn survivor_loses_votes(&mut self, survivor: NodeId, shard: usize) -> bool {
+        let loses = shard > 0 && self.all_have_votes() && self.rng.hit(Odds::percent(70));
+        if loses {
+            self.voteless = Some((survivor, u32::try_from(shard).ok()));
+            self.die(survivor, Death::Kill);
+            self.mark(Mark::SurvivorWithoutVotes);
+        }
+        loses
+    }
+
+    fn all_have_votes(&mut self) -> bool {
         let all_run = self.nodes.values().all(|node| node.process.is_some());
         let all_vote = self.views.keys().all(|(node, group)| {
             self.durable
                 .on_disk(&self.nodes[node], *group, self.plan.shards)
                 .is_ok_and(|found| !found.hard_state.joining)
         });
-        if all_run
+        all_run
             && self.unknown.is_none()
             && all_vote
             && self.nodes.values().all(|node| self.terms_of(node).is_some())
-            && self.has_majorities_without(victim)
-        {
-            self.voteless = Some(victim);
-            self.die(victim, Death::Kill);
-        }
     }
 
     /// Before a node starts. Says whether it may: one without its votes waits until enough others tell their terms.
     pub(super) fn readmit(&mut self, id: NodeId) -> bool {
-        if self.voteless != Some(id) {
-            return true;
-        }
+        let Some((_, of_survivor)) = self.voteless.filter(|(node, _)| *node == id) else { return true };
         let out_of_reach = self.rng.pick(&self.ids()).copied();
-        let (survey, node) = (self.survey(id, out_of_reach), &self.nodes[&id]);
+        let survey = of_survivor.map(|_| Survey::default()).or_else(|| self.survey(id, out_of_reach));
+        let node = &self.nodes[&id];
         let Some(survey) =
             survey.filter(|_| !node.is_full && (!node.sync_fails || self.calm_since.is_some()))
         else {
@@ -46,7 +59,15 @@ impl World {
             return false;
         };
         let shard = u32::try_from(self.rng.index_through(self.shards() - 1)).expect("few shards");
-        if self.rng.coin() {
+        let shard = of_survivor.unwrap_or(shard);
+        if of_survivor.is_some() {
+            // Those who knew its terms are gone.
+            for it in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
+                if self.shard_of(it.group) == shard as usize {
+                    self.judge.fact(&Fact::TermForgotten { node: id, group: it.group });
+                }
+            }
+        } else if self.rng.coin() {
             self.lose_logs(id, shard);
         }
         let readmitted = match shard {
@@ -101,19 +122,18 @@ impl World {
         });
     }
 
-    /// The shard's floors are gone as well, and its logs of partitions that have two more copies.
+    /// The shard's floors are gone as well, and its logs of partitions that have two more copies, and of the metadata.
     fn lose_logs(&mut self, id: NodeId, shard: u32) {
         let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
         self.with_node(id, |node| node.former_image = Some(disk.durable()));
         disk.remove(&dir.join(format!("shard-{shard}/floors"))).expect("it has run");
-        for it in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
-            let has_more = it.replicas.len() > 2 && !it.is_moving() && it.witnesses().is_empty();
-            if has_more
-                && self.shard_of(it.group) == shard as usize
-                && disk.remove_dir_all(&dir.join(format!("groups/{}", it.group))).is_ok()
-            {
-                disk.sync_dir(&dir.join("groups")).expect("the disk is well");
-                self.judge.fact(&Fact::Left { node: id, group: it.group });
+        let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
+        let have_more =
+            partitions.filter(|it| it.replicas.len() > 2 && !it.is_moving() && it.witnesses().is_empty());
+        for group in have_more.map(|it| it.group).chain([GroupId::COORDINATOR]) {
+            if self.shard_of(group) == shard as usize && disk.remove_dir_all(&log_dir(&dir, group)).is_ok() {
+                disk.sync_dir(&logs_dir(&dir)).expect("the disk is well");
+                self.judge.fact(&Fact::Left { node: id, group });
             }
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! The checkers allow no loss. So the survivor holds all that is committed, and the old replicas never meet each other.
 
+use raftline_broker::engine::readmission::WaitingLog;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::TopicImage;
@@ -10,7 +11,7 @@ use raftline_shard::types::CoordinatorCommand;
 use super::replacing::LOOK;
 use super::{Step, World};
 use crate::sim::marks::Mark;
-use crate::sim::node::Death;
+use crate::sim::node::{Death, Node};
 use crate::sim::trace::Place;
 
 /// A recovery under way.
@@ -27,12 +28,20 @@ pub(super) struct Recovering {
 impl World {
     /// The others of one of the survivor's partitions go away.
     pub(super) fn lose_majority(&mut self, survivor: NodeId) {
-        let Some(recovering) = self.recovery_by(survivor).filter(|_| self.recovering.is_none()) else {
+        let Some(mut recovering) = self.recovery_by(survivor).filter(|_| self.recovering.is_none()) else {
             return;
         };
         self.trace(Place::at(survivor, recovering.group), "survives", 0, || {
             format!("{:?}", recovering.command)
         });
+        if self.survivor_loses_votes(survivor, self.shard_of(recovering.group))
+            && let CoordinatorCommand::RecoverPartition { term, .. } = &mut recovering.command
+            && let Some(log) =
+                WaitingLog::read(&self.nodes[&survivor].disk, &Node::data_dir(), recovering.group)
+        {
+            // All that the operator is told of it.
+            *term = log.last.term;
+        }
         for node in recovering.away {
             self.die(node, Death::Kill);
         }

@@ -21,9 +21,12 @@ pub(super) struct Survivor {
 }
 
 impl World {
-    /// The others go for good, once in a run.
+    /// The others go for good, once in a run. After that, the survivor may lose its votes and its logs.
     pub(super) fn lose_brokers(&mut self, node: NodeId) {
         let image = self.users.image().clone();
+        if let Some(former) = self.former_survivor {
+            return self.lose_votes(former);
+        }
         let is_set_up = matches!(&self.clients()[0], Client::Admin(admin) if admin.is_done())
             && image.applied == self.judge.checks.ledger().last(GroupId::COORDINATOR);
         let groups = image.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.group);
@@ -35,6 +38,7 @@ impl World {
             return;
         }
         self.trace(Place::on(node), "survives", 0, String::new);
+        self.survivor_loses_votes(node, self.shards() - 1);
         let lost: Vec<_> =
             self.nodes.values().filter(|it| it.id != node).map(|it| (it.id, it.incarnation)).collect();
         for (other, _) in &lost {
@@ -68,7 +72,7 @@ impl World {
             self.admit_empty(*other);
             self.heap.push(again, Step::Regrow);
         } else {
-            self.survivor = None;
+            (self.survivor, self.former_survivor) = (None, Some(node));
             self.mark(Mark::MetadataRecovered);
         }
     }
