@@ -101,6 +101,12 @@ pub const PEER_CONTROL_BYTES_MAX: u64 = 4 << 20;
 /// What a message counts for beside its entries.
 pub const PEER_MESSAGE_OVERHEAD_BYTES: u64 = 128;
 
+/// So much that a turn has queued for a peer is written by the shard's own thread; more is left to the connection's task.
+pub const PEER_AT_ONCE_BYTES_MAX: u64 = 64 << 10;
+
+/// A hello or a verdict is a few fields and one text.
+pub const PEER_HANDSHAKE_BYTES_MAX: usize = 64 << 10;
+
 /// How long connecting to a peer, or its answer to a hello, may take.
 pub const PEER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 

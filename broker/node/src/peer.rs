@@ -1,10 +1,10 @@
-//! The transport between brokers, over tonic.
+//! The transport between brokers: frames on plain TCP, or streams of gRPC with a broker that knows no frames.
 //!
 //! Every node dials every other, twice (bulk and control), and sends only on what it dialled; the answering
 //! direction carries the verdict of the handshake and nothing else. Both ends know each other's cluster, node id
 //! and disk before the first message counts, and every batch names the disks again.
 //!
-//! In reading order: this file, `known` (who the others are), `handshake` (who may talk), `outbox` (what waits to leave), `dial` (the outgoing
+//! In reading order: this file, `known` (who the others are), `handshake` (who may talk), `outbox` (what waits to leave), `wire` (frames), `outflow` (who writes them), `dial` (the outgoing
 //! connections), `accept` (the incoming ones), `convert` and `coordinate` (messages and questions to protobuf and
 //! back), `forwarding` and `group_requests` (what else brokers ask each other).
 
@@ -17,8 +17,10 @@ pub(crate) mod group_requests;
 mod handshake;
 mod known;
 mod outbox;
+mod outflow;
 #[cfg(test)]
 mod tests;
+mod wire;
 
 use crate::clock::Clock;
 use crate::engine::handle::Shards;
@@ -42,6 +44,7 @@ use tokio_util::sync::CancellationToken;
 
 pub use accept::PeerService;
 pub use outbox::Outbox;
+pub(crate) use wire::FIRST_BYTE;
 
 /// All peers of this node. Cheap to clone.
 #[derive(Clone, Debug)]

@@ -2,6 +2,7 @@
 
 use crate::doors::wrong_door::{Caller, HTTP2_PREFACE, Signposts};
 use crate::limits;
+use crate::peer::FIRST_BYTE;
 use crate::services::connection_slots::{ConnectionSlot, ConnectionSlots};
 use std::future::poll_fn;
 use std::io;
@@ -155,6 +156,20 @@ impl Connection {
     /// # Errors
     /// It is closed, or has to make room for another one.
     pub(crate) async fn caller(&self) -> io::Result<Caller> {
+        self.peek(Caller::of).await
+    }
+
+    /// Whether it is another broker that sends frames. Then it need not begin as gRPC does.
+    ///
+    /// # Errors
+    /// As [`Connection::caller`].
+    pub(crate) async fn is_of_frames(&mut self) -> io::Result<bool> {
+        let is_of_frames = self.peek(|first| first[0] == FIRST_BYTE).await?;
+        self.preface.take_if(|_| is_of_frames);
+        Ok(is_of_frames)
+    }
+
+    async fn peek<T>(&self, judge: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
         let mut first = [0; 4];
         let mut first = ReadBuf::new(&mut first);
         let peeked = poll_fn(|context| match self.stream.poll_peek(context, &mut first) {
@@ -163,7 +178,7 @@ impl Connection {
         });
         match peeked.await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(Caller::of(first.filled())),
+            _ => Ok(judge(first.filled())),
         }
     }
 }

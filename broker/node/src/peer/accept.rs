@@ -5,6 +5,7 @@ use super::convert::{self, Cost, Inbound};
 use super::coordinate;
 use super::handshake::Remote;
 use super::outbox::ConnectionClass;
+use super::wire::{FrameReader, Outgoing};
 use crate::clock::Clock;
 use crate::engine::coordinator::{Coordinator, Reason, Refused};
 use crate::engine::handle::Shards;
@@ -23,8 +24,11 @@ use raftline_proto::peer::{
 };
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Event, FailureCause};
 use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -64,19 +68,62 @@ impl PeerService {
         Self { shared, shards, pulse, view, clock, coordinator, stop, streams, refused }
     }
 
-    async fn serve(
+    /// Serves a connection of frames until it ends. `is_allowed` is asked about the method of `peer.proto` that it stands for.
+    ///
+    /// # Errors
+    /// Why it has ended, unless this side has ended it.
+    pub(crate) async fn serve_frames(
+        &self,
+        socket: impl AsyncRead + AsyncWrite + Send + 'static,
+        address: Option<SocketAddr>,
+        is_allowed: impl FnOnce(&'static str) -> bool,
+    ) -> io::Result<()> {
+        let (from, mut to) = tokio::io::split(socket);
+        let mut reader = FrameReader::new(from);
+        let class = timeout(limits::PEER_HANDSHAKE_TIMEOUT, reader.preface()).await??;
+        // Without a preface the caller tries gRPC, which has words for this.
+        if !is_allowed(class.method()) {
+            return Ok(());
+        }
+        let (mut watch, mut outgoing) = (reader.watch(class), Outgoing::beginning(class));
+        let mut verdicts =
+            self.serve(class, address, Inlet::Plain(reader)).await.map_err(io::Error::other)?;
+        loop {
+            tokio::select! {
+                biased;
+                verdict = verdicts.recv() => match verdict {
+                    Some(Ok(verdict)) => outgoing.push_verdict(&verdict),
+                    Some(Err(_)) | None => return Ok(()),
+                },
+                due = watch.tick() => due.map(|()| outgoing.push_keep_alive())?,
+            }
+            timeout(class.ping_timeout(), poll_fn(|context| outgoing.poll_write(&mut to, context))).await??;
+        }
+    }
+
+    async fn serve_grpc(
         &self,
         class: ConnectionClass,
         request: Request<Streaming<PeerFrame>>,
     ) -> Result<Response<Verdicts>, Status> {
-        let address = request.remote_addr();
-        let mut frames = request.into_inner();
-        let hello = match timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.message()).await {
+        let verdicts =
+            self.serve(class, request.remote_addr(), Inlet::Grpc(request.into_inner().into())).await?;
+        Ok(Response::new(ReceiverStream::new(verdicts)))
+    }
+
+    /// Judges the hello, and has the rest read for as long as somebody takes the verdicts.
+    async fn serve(
+        &self,
+        class: ConnectionClass,
+        address: Option<SocketAddr>,
+        mut frames: Inlet,
+    ) -> Result<mpsc::Receiver<Result<PeerVerdict, Status>>, Status> {
+        let hello = match timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.next()).await {
             Ok(Ok(Some(PeerFrame { frame: Some(Frame::Hello(hello)) }))) => hello,
             Ok(Ok(_)) => {
                 return Err(Status::invalid_argument("the first frame of a peer's stream is a hello"));
             }
-            Ok(Err(status)) => return Err(status),
+            Ok(Err(why)) => return Err(Status::invalid_argument(why)),
             Err(_) => return Err(Status::deadline_exceeded("no hello in time")),
         };
         let (sender, verdicts) = mpsc::channel(2);
@@ -97,7 +144,7 @@ impl PeerService {
                 drop(sender.try_send(Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) })));
             }
         }
-        Ok(Response::new(ReceiverStream::new(verdicts)))
+        Ok(verdicts)
     }
 
     /// A refused peer dials twice a second, for ever: the same words are logged again only now and then.
@@ -153,11 +200,11 @@ impl Peer for PeerService {
     type ControlStream = Verdicts;
 
     async fn bulk(&self, request: Request<Streaming<PeerFrame>>) -> Result<Response<Verdicts>, Status> {
-        self.serve(ConnectionClass::Bulk, request).await
+        self.serve_grpc(ConnectionClass::Bulk, request).await
     }
 
     async fn control(&self, request: Request<Streaming<PeerFrame>>) -> Result<Response<Verdicts>, Status> {
-        self.serve(ConnectionClass::Control, request).await
+        self.serve_grpc(ConnectionClass::Control, request).await
     }
 
     async fn coordinate(
@@ -168,12 +215,34 @@ impl Peer for PeerService {
     }
 }
 
+/// What a peer sends, by either transport.
+enum Inlet {
+    Plain(FrameReader),
+    Grpc(Box<Streaming<PeerFrame>>),
+}
+
+impl Inlet {
+    /// `None` at the end, however that came. The error is a frame over the bound, or not of the schema.
+    async fn next(&mut self) -> Result<Option<PeerFrame>, String> {
+        match self {
+            Self::Plain(reader) => match reader.frame().await {
+                Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error.to_string()),
+                frame => Ok(frame.ok()),
+            },
+            Self::Grpc(stream) => match stream.message().await {
+                Err(status) if is_transport(&status) => Ok(None),
+                frame => frame.map_err(|status| status.message().to_owned()),
+            },
+        }
+    }
+}
+
 /// One stream that was let in.
 struct Inflow {
     service: PeerService,
     remote: Remote,
     class: ConnectionClass,
-    frames: Streaming<PeerFrame>,
+    frames: Inlet,
     verdicts: mpsc::Sender<Result<PeerVerdict, Status>>,
 }
 
@@ -213,20 +282,13 @@ async fn ended(gone: Option<CancellationToken>) {
 }
 
 /// Reads batches until the stream ends or the peer breaks the rules, which is the error.
-async fn receive(
-    service: &PeerService,
-    remote: Remote,
-    frames: &mut Streaming<PeerFrame>,
-) -> Result<(), String> {
+async fn receive(service: &PeerService, remote: Remote, frames: &mut Inlet) -> Result<(), String> {
     let dropped = OnceEach::new(limits::PEER_LINE_EVERY);
     loop {
-        let batch = match frames.message().await {
-            Ok(Some(PeerFrame { frame: Some(Frame::Batch(batch)) })) => batch,
-            Ok(Some(_)) => return Err("a frame that is no batch".to_owned()),
-            Ok(None) => return Ok(()),
-            // A message over the bound or not of the schema; a lost connection looks the same and nobody hears us.
-            Err(status) if is_transport(&status) => return Ok(()),
-            Err(status) => return Err(status.message().to_owned()),
+        let batch = match frames.next().await? {
+            Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
+            Some(_) => return Err("a frame that is no batch".to_owned()),
+            None => return Ok(()),
         };
         check_incarnations(service, remote, &batch)?;
         for message in batch.messages {

@@ -1,5 +1,7 @@
 //! The outgoing connections to one peer: kept up, made anew when they break, and reported to the pulse.
 
+mod line;
+
 use super::handshake::Remote;
 use super::known::KnownPeer;
 use super::outbox::{ConnectionClass, PeerQueue};
@@ -8,15 +10,12 @@ use crate::clock::Clock;
 use crate::engine::pulse::{PulseEvent, PulseLine};
 use crate::limits;
 use crate::log_limit::OnceEach;
+use line::{Line, Socket, Transport};
 use raftline_proto::ids::NodeId;
-use raftline_proto::limits::MESSAGE_BYTES_MAX;
-use raftline_proto::peer::peer_client::PeerClient;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{Batch, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason};
 use raftline_proto::time::Monotonic;
-use std::error::Error;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -24,8 +23,6 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::time::timeout;
 use tokio_stream::Stream;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Status, Streaming};
 
 /// Keeps the connections to one peer.
 pub(super) struct Dialler {
@@ -84,13 +81,15 @@ enum Found {
     ClosedPort,
     /// Something takes connections, and says nothing that makes sense.
     Listener,
+    /// Something has answered a connection of frames with other bytes, or closed it: an older broker, perhaps.
+    NoFrames,
 }
 
 impl Ended {
     /// Whether the peer has to be looked for elsewhere.
     fn is_vacant(&self) -> bool {
         match self {
-            Self::NotReached { found, .. } => *found != Found::Listener,
+            Self::NotReached { found, .. } => matches!(found, Found::Nothing | Found::ClosedPort),
             Self::Refused(refusal) => refusal.reason() == RefusalReason::NotTheReceiver,
             Self::Unfit(_) | Self::Broke(_) => false,
         }
@@ -162,16 +161,12 @@ impl Dialler {
 
     /// Connects, introduces itself, and returns when it is over.
     async fn session(&mut self) -> Ended {
-        let connections =
-            tokio::try_join!(self.connect(ConnectionClass::Bulk), self.connect(ConnectionClass::Control));
-        let (bulk, control) = match connections {
-            Ok(connections) => connections,
-            Err(ended) => return ended,
+        let (links, transport) = match self.links(Transport::Frames).await {
+            Err(Ended::NotReached { found: Found::NoFrames, .. }) => {
+                (self.links(Transport::Grpc).await, Transport::Grpc)
+            }
+            links => (links, Transport::Frames),
         };
-        let links = tokio::try_join!(
-            self.introduce(ConnectionClass::Control, control),
-            self.introduce(ConnectionClass::Bulk, bulk)
-        );
         let (mut control, mut bulk) = match links {
             Ok(links) => links,
             Err(ended) => return ended,
@@ -191,7 +186,7 @@ impl Dialler {
         self.reach = Reach::Was;
         tracing::info!(
             peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation,
-            boot = %control.remote.boot, protocol = control.remote.protocol, "connected to peer"
+            boot = %control.remote.boot, protocol = control.remote.protocol, ?transport, "connected to peer"
         );
         tokio::select! {
             ended = control.over() => ended,
@@ -199,33 +194,19 @@ impl Dialler {
         }
     }
 
-    async fn connect(&self, class: ConnectionClass) -> Result<Channel, Ended> {
-        let not_reached = |error: String, found| Ended::NotReached { error, found };
-        // A ping waits behind all that is on its way. That a host has gone silent shows on the other connection, too, which ends
-        // both.
-        let ping_timeout = match class {
-            ConnectionClass::Bulk => limits::PEER_BULK_PING_TIMEOUT,
-            ConnectionClass::Control => limits::PEER_PING_TIMEOUT,
-        };
-        let endpoint = Endpoint::from_shared(format!("http://{}", self.address))
-            .map_err(|error| not_reached(error.to_string(), Found::Nothing))?
-            .connect_timeout(limits::PEER_HANDSHAKE_TIMEOUT)
-            .tcp_nodelay(true)
-            .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW_BYTES)
-            .max_frame_size(limits::HTTP2_FRAME_BYTES)
-            .http2_keep_alive_interval(limits::PEER_PING_INTERVAL)
-            .keep_alive_timeout(ping_timeout)
-            .keep_alive_while_idle(true);
-        match timeout(limits::PEER_HANDSHAKE_TIMEOUT, endpoint.connect()).await {
-            Ok(Ok(channel)) => Ok(channel),
-            Ok(Err(error)) => Err(not_reached(chain(&error), found_by(&error))),
-            Err(_) => Err(not_reached("no answer in time".to_owned(), Found::Nothing)),
-        }
+    /// The connection for control and that for bulk, both welcomed.
+    async fn links(&self, transport: Transport) -> Result<(Link, Link), Ended> {
+        let connect = |class| Socket::connect(transport, &self.address, class);
+        let (bulk, control) =
+            tokio::try_join!(connect(ConnectionClass::Bulk), connect(ConnectionClass::Control))?;
+        tokio::try_join!(
+            self.introduce(ConnectionClass::Control, control),
+            self.introduce(ConnectionClass::Bulk, bulk)
+        )
     }
 
-    /// Says hello on a new stream and waits for the verdict.
-    async fn introduce(&self, class: ConnectionClass, channel: Channel) -> Result<Link, Ended> {
+    /// Says hello on a new connection and waits for the verdict.
+    async fn introduce(&self, class: ConnectionClass, socket: Socket) -> Result<Link, Ended> {
         let queue = self.shared.known.lend(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| Ended::Unfit("it is no peer of this node".to_owned()))?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
@@ -237,27 +218,13 @@ impl Dialler {
             connection: guard.connection,
             remote: Arc::clone(&remote),
         };
-        let mut client = PeerClient::new(channel).max_decoding_message_size(VERDICT_BYTES_MAX);
-        let call = async {
-            let response = match class {
-                ConnectionClass::Bulk => client.bulk(frames).await,
-                ConnectionClass::Control => client.control(frames).await,
-            };
-            let mut verdicts = response?.into_inner();
-            let verdict = verdicts.message().await?;
-            Ok::<_, Status>((verdicts, verdict))
+        let Ok(called) = timeout(limits::PEER_HANDSHAKE_TIMEOUT, Line::call(socket, class, frames)).await
+        else {
+            let error = "no answer to the handshake in time".to_owned();
+            return Err(Ended::NotReached { error, found: Found::Listener });
         };
-        let (verdicts, verdict) = match timeout(limits::PEER_HANDSHAKE_TIMEOUT, call).await {
-            Ok(Ok(answer)) => answer,
-            Ok(Err(status)) => {
-                return Err(Ended::NotReached { error: words(&status), found: Found::Listener });
-            }
-            Err(_) => {
-                let error = "no answer to the handshake in time".to_owned();
-                return Err(Ended::NotReached { error, found: Found::Listener });
-            }
-        };
-        let welcome = match verdict.and_then(|verdict| verdict.verdict) {
+        let (line, verdict) = called?;
+        let welcome = match verdict.verdict {
             Some(Verdict::Welcome(welcome)) => welcome,
             Some(Verdict::Refusal(refusal)) => return Err(Ended::Refused(refusal)),
             None => {
@@ -271,7 +238,7 @@ impl Dialler {
         let judged = tokio::task::spawn_blocking(move || shared.local.judge_welcome(peer, &welcome)).await;
         let judged = judged.unwrap_or_else(|error| Err(error.to_string()));
         let met = judged.map_err(Ended::Unfit)?;
-        Ok(Link { guard, verdicts, remote: met, frames_remote: remote, _channel: client })
+        Ok(Link { guard, line, remote: met, frames_remote: remote })
     }
 
     /// Tells the shards, the log and the status page.
@@ -365,10 +332,9 @@ impl Dialler {
 /// One welcomed connection.
 struct Link {
     guard: QueueGuard,
-    verdicts: Streaming<PeerVerdict>,
+    line: Line,
     remote: Remote,
     frames_remote: Arc<std::sync::OnceLock<Remote>>,
-    _channel: PeerClient<Channel>,
 }
 
 impl Link {
@@ -380,11 +346,10 @@ impl Link {
 
     /// Waits for the end.
     async fn over(&mut self) -> Ended {
-        match self.verdicts.message().await {
-            Ok(Some(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) })) => Ended::Refused(refusal),
-            Ok(Some(_)) => Ended::Broke("a second verdict on one connection".to_owned()),
-            Ok(None) => Ended::Broke("closed by the peer".to_owned()),
-            Err(status) => Ended::Broke(words(&status)),
+        match self.line.verdict().await {
+            Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }) => Ended::Refused(refusal),
+            Ok(_) => Ended::Broke("a second verdict on one connection".to_owned()),
+            Err(why) => Ended::Broke(why),
         }
     }
 }
@@ -432,40 +397,3 @@ impl Stream for Frames {
         Poll::Ready(Some(PeerFrame { frame: Some(Frame::Batch(batch)) }))
     }
 }
-
-/// A status without the debug form of its cause that its own display adds.
-fn words(status: &Status) -> String {
-    caused(status.message().to_owned(), status.source())
-}
-
-/// The message with everything that caused it.
-fn chain(error: &(dyn Error + 'static)) -> String {
-    caused(error.to_string(), error.source())
-}
-
-fn caused(mut text: String, mut source: Option<&(dyn Error + 'static)>) -> String {
-    while let Some(cause) = source {
-        let cause_text = cause.to_string();
-        if !text.contains(&cause_text) {
-            text.push_str(": ");
-            text.push_str(&cause_text);
-        }
-        source = cause.source();
-    }
-    text
-}
-
-/// What a connection that failed says of the address.
-fn found_by(error: &(dyn Error + 'static)) -> Found {
-    let mut causes = std::iter::successors(Some(error), |cause| (*cause).source());
-    match causes.find_map(|cause| cause.downcast_ref::<io::Error>()).map(io::Error::kind) {
-        Some(io::ErrorKind::ConnectionRefused) => Found::ClosedPort,
-        Some(io::ErrorKind::ConnectionReset | io::ErrorKind::BrokenPipe) | None => Found::Listener,
-        Some(_) => Found::Nothing,
-    }
-}
-
-/// A verdict is a few fields and one text.
-const VERDICT_BYTES_MAX: usize = 64 << 10;
-
-const _: () = assert!(VERDICT_BYTES_MAX < MESSAGE_BYTES_MAX);

@@ -4,7 +4,8 @@
 use super::known::KnownPeers;
 use crate::engine::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
 use crate::limits::{
-    PEER_BATCH_BYTES, PEER_BULK_BYTES_MAX, PEER_CONTROL_BYTES_MAX, PEER_MESSAGE_OVERHEAD_BYTES,
+    PEER_BATCH_BYTES, PEER_BULK_BYTES_MAX, PEER_BULK_PING_TIMEOUT, PEER_CONTROL_BYTES_MAX,
+    PEER_MESSAGE_OVERHEAD_BYTES, PEER_PING_TIMEOUT,
 };
 use parking_lot::Mutex;
 use raftline_proto::ids::NodeId;
@@ -12,6 +13,7 @@ use raftline_raft::types::Message;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 
 /// What travels on which connection, so that a vote never waits behind megabytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +25,22 @@ pub(super) enum ConnectionClass {
 }
 
 impl ConnectionClass {
+    /// A ping waits behind all that is on its way. That a host has gone silent shows on the other connection, too, which ends both.
+    pub(super) const fn ping_timeout(self) -> Duration {
+        match self {
+            Self::Bulk => PEER_BULK_PING_TIMEOUT,
+            Self::Control => PEER_PING_TIMEOUT,
+        }
+    }
+
+    /// Its method in `peer.proto`.
+    pub(super) const fn method(self) -> &'static str {
+        match self {
+            Self::Bulk => "Bulk",
+            Self::Control => "Control",
+        }
+    }
+
     const fn of(body: &PeerBody) -> Self {
         match body {
             PeerBody::Raft { message: Message::Append { .. } | Message::Reset { .. }, .. } => Self::Bulk,
@@ -57,7 +75,7 @@ impl PeerQueues {
 
     /// What waits in both.
     pub(super) fn bytes(&self) -> u64 {
-        [&self.bulk, &self.control].iter().map(|queue| queue.state.lock().bytes).sum()
+        [&self.bulk, &self.control].iter().map(|queue| queue.bytes()).sum()
     }
 
     pub(super) const fn queue(&self, class: ConnectionClass) -> &Arc<PeerQueue> {
@@ -128,6 +146,11 @@ impl PeerQueue {
             drop(state);
             waker.into_iter().for_each(Waker::wake);
         }
+    }
+
+    /// How much waits.
+    pub(super) fn bytes(&self) -> u64 {
+        self.state.lock().bytes
     }
 
     fn push(&self, message: PeerMessage) -> SendOutcome {

@@ -18,11 +18,10 @@ use raftline_raft::types::{AckWanted, Message, Round};
 use raftline_shard::pulse::Sign;
 use raftline_shard::types::Event;
 use std::time::Duration;
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Server;
-use tonic::transport::server::TcpIncoming;
 
 /// Nothing here takes long; a test that waits for this has failed.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -92,6 +91,33 @@ fn shards() -> (Shards, PulseLine, mpsc::UnboundedReceiver<Heard>) {
     (Shards::new(vec![sender]), pulse, events_here)
 }
 
+/// What a node's listener understands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Version {
+    Present,
+    WithoutFrames,
+}
+
+/// As a broker's listener does it.
+async fn sort(
+    listener: TcpListener,
+    version: Version,
+    service: PeerService,
+    for_grpc: mpsc::Sender<std::io::Result<TcpStream>>,
+) {
+    let mut connections = JoinSet::new();
+    while let Ok((stream, address)) = listener.accept().await {
+        let (service, for_grpc, mut first) = (service.clone(), for_grpc.clone(), [0]);
+        connections.spawn(async move {
+            if stream.peek(&mut first).await.is_ok() && first == [FIRST_BYTE] && version == Version::Present {
+                drop(service.serve_frames(stream, Some(address), |_| true).await);
+            } else {
+                drop(for_grpc.send(Ok(stream)).await);
+            }
+        });
+    }
+}
+
 impl Node {
     fn start(node: u32, cluster: &str, addresses: &Addresses, listener: TcpListener) -> Self {
         let directory = tempfile::tempdir().unwrap();
@@ -105,6 +131,16 @@ impl Node {
         addresses: &Addresses,
         listener: TcpListener,
     ) -> Self {
+        Self::start_as(Version::Present, directory, (node, cluster), addresses, listener)
+    }
+
+    fn start_as(
+        version: Version,
+        directory: tempfile::TempDir,
+        (node, cluster): (u32, &str),
+        addresses: &Addresses,
+        listener: TcpListener,
+    ) -> Self {
         let drawn = Incarnation(rand::random());
         let identity = Identity::claim(directory.path(), NodeId(node), cluster, drawn).unwrap();
         let peers = Peers::new(Arc::new(identity), BootId(rand::random()), addresses);
@@ -113,19 +149,13 @@ impl Node {
         let clock = Clock::start();
         let view: Arc<NodeView> = Arc::default();
         let mut tasks = JoinSet::new();
-        let service = PeerServer::new(peers.service(
-            shards.clone(),
-            pulse.clone(),
-            Arc::clone(&view),
-            clock,
-            stop.clone(),
-        ));
-        let ends = stop.clone().cancelled_owned();
-        tasks.spawn(async move {
-            let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-            let server = Server::builder().add_service(service).serve_with_incoming_shutdown(incoming, ends);
-            server.await.unwrap();
-        });
+        let service = peers.service(shards.clone(), pulse.clone(), Arc::clone(&view), clock, stop.clone());
+        let (for_grpc, incoming) = mpsc::channel(8);
+        let server = Server::builder()
+            .add_service(PeerServer::new(service.clone()))
+            .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stop.clone().cancelled_owned());
+        tasks.spawn(async move { server.await.unwrap() });
+        tasks.spawn(sort(listener, version, service, for_grpc));
         peers.dial(&pulse, &view, clock, &stop, &mut tasks);
         Self { peers, shards, pulse, events, stop, tasks, clock, view, directory: Some(directory) }
     }
@@ -229,6 +259,51 @@ async fn nodes_meet_and_messages_arrive_whole() {
             _ => {}
         }
     }
+}
+
+/// Small turns are written by who queues them and large ones by the task; from time to time the socket is full.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn appends_of_all_sizes_arrive_in_order_by_either_transport() {
+    for version in [Version::Present, Version::WithoutFrames] {
+        let (addresses, one, two) = listeners().await;
+        let mut one = Node::start(1, "c", &addresses, one);
+        let mut two = Node::start_as(version, tempfile::tempdir().unwrap(), (2, "c"), &addresses, two);
+        one.connected().await;
+        let counts: Vec<u64> = [1, 1, 20, 1, 5000, 2, 1000].repeat(30);
+        let mut outbox = one.peers.outbox();
+        for (group, count) in (1..).zip(&counts) {
+            let entries: Bytes = (5..5 + count).flat_map(|index| entry(group, index)).collect();
+            assert_eq!(outbox.send(NodeId(2), append(group, vec![entries])), SendOutcome::Sent);
+            outbox.flush();
+        }
+        for sent in (1..).zip(counts) {
+            let heard = two.event(|told| matches!(told, Heard::Shard(Event::Peer { .. }))).await;
+            let Heard::Shard(Event::Peer { group, entries, .. }) = heard else { unreachable!("filtered") };
+            assert_eq!((group.0, entries.len() as u64), sent);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_frame_that_is_none_is_refused_in_words() {
+    let (addresses, one, _two) = listeners().await;
+    let _one = Node::start(1, "c", &addresses, one);
+    let directory = tempfile::tempdir().unwrap();
+    let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
+    let hello = Peers::new(Arc::new(identity), BootId(5), &addresses).shared.local.hello(NodeId(1));
+    let (from, mut to) = TcpStream::connect(&addresses[&NodeId(1)]).await.unwrap().into_split();
+    let mut outgoing = wire::Outgoing::beginning(outbox::ConnectionClass::Bulk);
+    outgoing.push_frame(PeerFrame { frame: Some(Frame::Hello(hello)) });
+    std::future::poll_fn(|context| outgoing.poll_write(&mut to, context)).await.unwrap();
+    let mut reader = wire::FrameReader::new(from);
+    reader.preface().await.unwrap();
+    assert!(matches!(reader.verdict().await.unwrap().verdict, Some(Verdict::Welcome(_))));
+    tokio::io::AsyncWriteExt::write_all(&mut to, &[0xff; 4]).await.unwrap();
+    let verdict = reader.verdict().await.unwrap().verdict;
+    assert!(
+        matches!(&verdict, Some(Verdict::Refusal(it)) if it.message.contains("a frame of")),
+        "{verdict:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

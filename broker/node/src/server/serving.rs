@@ -6,6 +6,7 @@ use crate::ballast;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::doors::brokers::ForwardingService;
+use crate::doors::frames::ForGrpc;
 use crate::doors::grpc::{BrokerService, HealthService, gated::Gated};
 use crate::doors::incoming::Incoming;
 use crate::doors::wrong_door::Signposts;
@@ -158,14 +159,15 @@ fn grpc(
     let forwarding = ForwardingServer::new(ForwardingService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let peers = PeerServer::new(peers.service(
+    let peers = peers.service(
         engine.shards().clone(),
         engine.pulse().clone(),
         Arc::clone(engine.view()),
         clock,
         stop.clone(),
-    ))
-    .max_decoding_message_size(MESSAGE_BYTES_MAX);
+    );
+    let incoming = ForGrpc::new(incoming, Arc::clone(broker), peers.clone());
+    let peers = PeerServer::new(peers).max_decoding_message_size(MESSAGE_BYTES_MAX);
     Server::builder()
         .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW_BYTES)

@@ -32,6 +32,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::codegen::{Service, http};
 
 /// Lets nobody in, and remembers who came.
@@ -358,5 +359,18 @@ async fn whoever_may_change_nothing_makes_no_topic_by_asking_for_it() {
     assert!(told.topics[0].error.as_ref().unwrap().message.contains("you may not make one"), "{told:?}");
     let all = MetadataRequest::default().with_topics(None);
     assert_eq!(connection.ask(9, &all).await.topics, []);
+    running.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_of_frames_passes_the_gate() {
+    let directory = tempfile::tempdir().unwrap();
+    let (gate, running) = closed(directory.path()).await;
+    for preface in [b"\xb7RAFTL1B", b"\xb7RAFTL1C"] {
+        let mut stream = tokio::net::TcpStream::connect(running.address.to_string()).await.unwrap();
+        stream.write_all(preface).await.unwrap();
+        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "it is closed without a word");
+    }
+    assert!(gate.asked_by(BROKERS).into_iter().eq(["Bulk", "Control"]));
     running.stop().await.unwrap();
 }

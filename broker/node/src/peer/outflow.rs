@@ -1,0 +1,104 @@
+//! The writing side of a connection of frames. Whoever has queued little writes it at once, on its own thread: waking the
+//! connection's task for that would cost more than the write.
+
+use super::outbox::PeerQueue;
+use super::wire::Outgoing;
+use crate::limits;
+use parking_lot::Mutex;
+use raftline_proto::peer::PeerFrame;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Wake, Waker, ready};
+use tokio::io::AsyncWrite;
+use tokio_stream::Stream;
+
+/// Carries frames from a queue to a stream. As a [`Waker`] it is what the queue wakes; the stream wakes the task.
+pub(super) struct Outflow {
+    queue: Arc<PeerQueue>,
+    writing: Mutex<Writing>,
+    /// Of the task that runs it.
+    task: Mutex<Waker>,
+}
+
+struct Writing {
+    frames: Pin<Box<dyn Stream<Item = PeerFrame> + Send>>,
+    outgoing: Outgoing,
+    to: Box<dyn AsyncWrite + Send + Unpin>,
+    /// Why it has ended, until the task has heard that.
+    failure: Option<io::Error>,
+}
+
+impl Outflow {
+    /// `frames` come out of `queue`, and follow what is `outgoing`.
+    pub(super) fn new(
+        queue: Arc<PeerQueue>,
+        frames: impl Stream<Item = PeerFrame> + Send + 'static,
+        outgoing: Outgoing,
+        to: impl AsyncWrite + Send + Unpin + 'static,
+    ) -> Arc<Self> {
+        let writing = Writing { frames: Box::pin(frames), outgoing, to: Box::new(to), failure: None };
+        Arc::new(Self { queue, writing: Mutex::new(writing), task: Mutex::new(Waker::noop().clone()) })
+    }
+
+    /// Writes until that fails, or the queue has another connection.
+    pub(super) async fn run(self: &Arc<Self>) -> io::Error {
+        let own = Waker::from(Arc::clone(self));
+        std::future::poll_fn(|context| {
+            self.task.lock().clone_from(context.waker());
+            let mut writing = self.writing.lock();
+            if let Some(failure) = writing.failure.take() {
+                return Poll::Ready(failure);
+            }
+            loop {
+                if let Err(failure) = ready!(writing.poll_step(context.waker(), &own)) {
+                    return Poll::Ready(failure);
+                }
+            }
+        })
+        .await
+    }
+
+    /// Has the other side hear something, unless something is on its way.
+    pub(super) fn keep_alive(&self) {
+        let mut writing = self.writing.lock();
+        if writing.outgoing.is_empty() {
+            writing.outgoing.push_keep_alive();
+            self.task.lock().wake_by_ref();
+        }
+    }
+}
+
+impl Wake for Outflow {
+    fn wake(self: Arc<Self>) {
+        let task = self.task.lock().clone();
+        if self.queue.bytes() <= limits::PEER_AT_ONCE_BYTES_MAX
+            && let Some(mut writing) = self.writing.try_lock()
+            && writing.failure.is_none()
+        {
+            // One step takes a batch, and the next one writes it. What has come meanwhile is for the task.
+            let own = Waker::from(Arc::clone(&self));
+            for _ in 0..2 {
+                match writing.poll_step(&task, &own) {
+                    Poll::Pending => return,
+                    Poll::Ready(Ok(())) => {}
+                    Poll::Ready(Err(failure)) => {
+                        writing.failure = Some(failure);
+                        break;
+                    }
+                }
+            }
+        }
+        task.wake();
+    }
+}
+
+impl Writing {
+    /// Writes what waits, and then takes the next frame: so a slow stream leaves the rest in the queue, which is bounded.
+    fn poll_step(&mut self, of_stream: &Waker, of_queue: &Waker) -> Poll<io::Result<()>> {
+        ready!(self.outgoing.poll_write(&mut self.to, &mut Context::from_waker(of_stream)))?;
+        let frame = ready!(self.frames.as_mut().poll_next(&mut Context::from_waker(of_queue)));
+        self.outgoing.push_frame(frame.ok_or_else(|| io::Error::other("given up for another connection"))?);
+        Poll::Ready(Ok(()))
+    }
+}
