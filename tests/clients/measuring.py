@@ -94,6 +94,11 @@ class Process:
         """What came from the disk and not from the page cache, also through mappings."""
         return self._field("io", "read_bytes")
 
+    def voluntary_switches(self):
+        """Of the threads that there are now."""
+        threads = os.listdir(f"/proc/{self.pid}/task")
+        return sum(self._field(f"task/{thread}/status", "voluntary_ctxt_switches") for thread in threads)
+
     def descriptors(self):
         return len(os.listdir(f"/proc/{self.pid}/fd"))
 
