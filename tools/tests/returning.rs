@@ -255,3 +255,45 @@ fn the_plan_of_a_recovery_counts_the_logs_of_a_shard_without_votes() {
         cluster.text(&["cluster", "recover", "--dry-run"])
     });
 }
+
+#[test]
+fn a_founder_that_has_lost_its_log_does_not_go_on_alone() {
+    let mut cluster = Three::start(1);
+    cluster.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
+    cluster.write("one", "1\n");
+    let placed = cluster.run(&["partition", "list", "--topic", "one"]).1;
+    let [founder]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
+    assert_eq!(cluster.run(&["topic", "alter", "one", "--replication", "2"]).0, Some(0));
+    cluster.write("one", "2\n");
+    cluster.kill(founder);
+    std::fs::remove_file(cluster.data_dir(founder).join("shard-0/floors")).expect("removed");
+    std::fs::remove_dir_all(cluster.data_dir(founder).join("groups/2")).expect("removed");
+    cluster.start_one(founder, &[]);
+    until_said("readmitted: each", || cluster.log(founder));
+    cluster.until_named(&["one/0 has no leader"], &["one/0"]);
+    until_said("recovered: 1 of 1", || {
+        cluster.typing(&["partition", "recover", "one/0"], "accept data loss")
+    });
+    cluster.until_healthy();
+    assert!(cluster.text(&["consume", "one", "--until-end"]).starts_with("1\n2\n"));
+}
+
+#[test]
+fn a_copy_that_was_left_behind_is_not_elected_by_one_that_has_lost_its_log() {
+    let mut cluster = Three::start(1);
+    cluster.join(4, 1);
+    until_said(" now", || cluster.text(&["partition", "move", "t/0", "--replicas", "1,2", "--witness", "4"]));
+    cluster.write("t", "1\n");
+    cluster.kill(2);
+    cluster.write("t", "2\n");
+    cluster.kill(1);
+    std::fs::remove_file(cluster.data_dir(1).join("shard-0/floors")).expect("removed");
+    std::fs::remove_dir_all(cluster.data_dir(1).join("groups/1")).expect("removed");
+    [2, 1].into_iter().for_each(|node| cluster.start_one(node, &[]));
+    until_said("readmitted: each", || cluster.log(1));
+    let written = cluster.typing(&["--timeout", "3", "produce", "t"], "3");
+    assert!(written.contains("no acknowledgement"), "{written}");
+    until_said("node 2 has the offsets from 0 up to", || {
+        cluster.text(&["partition", "recover", "t/0", "--dry-run"])
+    });
+}

@@ -325,6 +325,12 @@ impl<D: Disk> StateFile<D> {
         floors::look(disk, dir)
     }
 
+    /// The floors that this file tells, whatever has become of the state file. None of a file that is missing or damaged.
+    #[must_use]
+    pub fn floors(disk: &D, dir: &Path) -> BTreeMap<GroupId, Position> {
+        floors::read(disk, dir).map(|found| found.floors).unwrap_or_default()
+    }
+
     /// What opening found.
     #[must_use]
     pub fn recovery(&self) -> StateRecovery {

@@ -200,9 +200,11 @@ impl Readmission<'_> {
                         && disk.list(&dir_of(it.group)).is_ok()
             }
         };
+        let floors = floors_of(disk, data_dir, shard);
+        let has_floor = |group| floors.get(&group).is_some_and(|floor| *floor > Position::ZERO);
         let states = partitions(image)
             .filter(is_unknown)
-            .map(|it| (it.group, self.state_of(it, disk, &dir_of(it.group))));
+            .map(|it| (it.group, self.state_of(it, has_floor(it.group), disk, &dir_of(it.group))));
         let mut groups: BTreeMap<GroupId, GroupState> = states.collect();
         if shard == 0 && *unknown == Unknown::Groups {
             let term = survey.highest(GroupId::COORDINATOR).next();
@@ -212,29 +214,38 @@ impl Readmission<'_> {
         Readmitted { groups, followed: image.applied }
     }
 
-    /// What the node's replica of a partition begins with, whose log is in `dir`.
-    fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
+    /// What the node's replica of a partition begins with, whose log is in `dir`. With its floor, a log that has lost entries does not open.
+    fn state_of(
+        &self,
+        partition: &PartitionRecord,
+        has_floor: bool,
+        disk: &impl Disk,
+        dir: &Path,
+    ) -> GroupState {
         let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
         let lacks_terms = self.survey.awaited(partition, own).is_some();
         if lacks_terms && !self.survey.is_in_vain(partition, own) {
             return GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() };
         }
         let is_held = partition.replicas.contains(&own);
-        // Nobody is elected without one of two. But the other one holds all that is committed, and votes for no shorter log.
         let is_one_of_two = partition.quorums().any(|voters| voters.len() <= 2 && voters.contains(&own))
             // Beside a witness a copy becomes a learner, of which the metadata say nothing.
             || is_held && !partition.witnesses().is_empty()
                 && partition.replicas.iter().any(|other| self.survey.partners.get(&(group, *other)) == Some(&own));
-        // Where terms are lost for good it counts for nothing, and is open for an operator to recover the partition from.
-        let joining = lacks_terms || !is_one_of_two;
+        // Nobody is elected without one of two, so it counts at once. But only with all of its log, which has the members, too:
+        // 1. a partition begins on this node alone, and gets a second replica;
+        // 2. the log here is lost, or is being copied anew, and says that this node is the only voter;
+        // 3. it would elect itself, and give the offsets out again.
+        let is_untouched = changes.is_none() && self.survey.highest(group) == Term::ZERO;
+        let is_whole = has_floor && !partition.adding().any(|node| node == own) || is_untouched;
+        let is_only_copy = partition.replicas == [own];
+        // Else it counts for nothing, as where terms are lost for good, and an operator may have to recover the partition.
+        let joining = lacks_terms || !(is_only_copy || is_one_of_two && is_whole);
         let floor = match joining {
             true => Position::ZERO,
             // An only copy that is gone stays closed: it would give out its offsets again. Nothing here tells it from one that was made
             // a moment ago: the node's own metadata may be lost too, or end before it.
-            false => {
-                let is_only_copy = partition.replicas == [own];
-                cautious_floor(disk, dir, group).unwrap_or(Position(is_only_copy.into()))
-            }
+            false => cautious_floor(disk, dir, group).unwrap_or(Position(is_only_copy.into())),
         };
         let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();
         GroupState {
@@ -259,6 +270,11 @@ impl WaitingLog {
         let log = Log::inspect(disk.clone(), &log_dir(data_dir, group), group, Position::ZERO).ok()?;
         Some(Self { last: log.last(), offsets: log.start().1..log.next_offset() })
     }
+}
+
+/// How far the logs of a shard were durable, as far as that is still known.
+pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<GroupId, Position> {
+    StateFile::floors(disk, &data_dir.join(format!("shard-{shard}")))
 }
 
 fn sync_logs(disk: &impl Disk, logs: &Path) -> io::Result<()> {
