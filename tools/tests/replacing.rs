@@ -3,6 +3,9 @@
 mod common;
 
 use common::three::{Three, until_said};
+use raftline_broker::engine::readmission::{WaitingLog, floors_of};
+use raftline_client::proto::ids::GroupId;
+use raftline_storage::RealDisk;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
 
@@ -347,6 +350,25 @@ fn replicas_that_are_all_damaged_at_different_places_repair_each_other() {
     three.until_healthy();
     assert!(three.numbers().into_iter().eq(7_000_000..7_000_012));
     assert!((1..=3).all(|node| three.log(node).contains("replica repaired")));
+}
+
+#[test]
+fn a_damaged_log_that_waits_for_terms_is_not_offered_as_sound() {
+    let mut three = Three::start(1);
+    three.join(4, 1);
+    until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,4"]));
+    ["first\n", "second\n", "third\n"].into_iter().for_each(|line| three.write("t", line));
+    [4, 1].into_iter().for_each(|node| three.kill(node));
+    flip(&three, 1, "shard-0/state", |_| Some(20));
+    let segment = "groups/1/0000000000000001.segment";
+    flip(&three, 1, segment, |bytes| bytes.windows(6).position(|it| it == b"second"));
+    let dir = three.data_dir(1);
+    let disk = RealDisk::new(&dir).expect("a disk");
+    let (read, floors) =
+        (|floor| WaitingLog::read(&disk, &dir, GroupId(1), floor), floors_of(&disk, &dir, 0));
+    assert!(read(Some(floors[&GroupId(1)])).is_none() && read(None).is_none());
+    three.start_one(1, &[]);
+    until_said("CLOSED COPY ON NODE 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
 }
 
 #[test]

@@ -264,10 +264,14 @@ pub struct WaitingLog {
 }
 
 impl WaitingLog {
-    /// Reads all of the log, which must not be open.
+    /// Reads all of the log, which must not be open. `None` if it would not open: it ends below its `floor`, or has none and is torn.
     #[must_use]
-    pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId) -> Option<Self> {
-        let log = Log::inspect(disk.clone(), &log_dir(data_dir, group), group, Position::ZERO).ok()?;
+    pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId, floor: Option<Position>) -> Option<Self> {
+        let log =
+            Log::inspect(disk.clone(), &log_dir(data_dir, group), group, floor.unwrap_or_default()).ok()?;
+        if floor.is_none() && goes_on(&log) {
+            return None;
+        }
         Some(Self { last: log.last(), offsets: log.start().1..log.next_offset() })
     }
 }
@@ -299,10 +303,15 @@ fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
 /// `None` without a log that holds something.
 fn cautious_floor(disk: &impl Disk, dir: &Path, group: GroupId) -> Option<Position> {
     let log = Log::inspect(disk.clone(), dir, group, Position::ZERO).ok()?;
-    let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
-    let goes_on = log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }));
+    let is_used = log.recovery().segments.iter().any(|segment| !segment.blank);
     // A sound log gets none: its end may be in the page cache alone, and opening syncs only what is above the floor.
-    if goes_on { Some(log.durable_position() + 1) } else { last_used.map(|_| Position::ZERO) }
+    if goes_on(&log) { Some(log.durable_position() + 1) } else { is_used.then_some(Position::ZERO) }
+}
+
+/// Whether the files have more than could be read.
+fn goes_on<D: Disk>(log: &Log<D>) -> bool {
+    let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
+    log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }))
 }
 
 #[cfg(test)]

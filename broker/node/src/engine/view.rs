@@ -38,8 +38,8 @@ pub struct NodeView {
     pub(crate) were_metadata_damaged: AtomicBool,
     leaderships: RwLock<Leaderships>,
     failures: RwLock<HashMap<GroupId, String>>,
-    /// Of the replicas that are closed until others have told their terms.
-    pub(crate) waiting_logs: RwLock<BTreeMap<GroupId, WaitingLog>>,
+    /// Of the replicas that are closed until others have told their terms; `None` of a damaged one.
+    pub(crate) waiting_logs: RwLock<BTreeMap<GroupId, Option<WaitingLog>>>,
     /// The closed replicas of each peer, as it said last.
     closed_elsewhere: RwLock<BTreeMap<NodeId, BTreeSet<GroupId>>>,
     /// Through which entry each peer's doors know the metadata, as it said last.

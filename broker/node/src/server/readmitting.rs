@@ -9,7 +9,9 @@ use super::joining::Arrival;
 use crate::config::Config;
 use crate::engine::EngineError;
 use crate::engine::handle::Shards;
-use crate::engine::readmission::{Readmission, Readmitted, ReplicaTerms, Survey, Unknown, WaitingLog};
+use crate::engine::readmission::{
+    Readmission, Readmitted, ReplicaTerms, Survey, Unknown, WaitingLog, floors_of,
+};
 use crate::engine::view::NodeView;
 use crate::identity::Identity;
 use crate::peer::Peers;
@@ -54,7 +56,7 @@ pub(super) async fn replace_states(
                 readmitted
             } else {
                 tracing::error!(
-                    "not readmitted: the other brokers are no majority. Start them, or see `raftline cluster recover`"
+                    "not readmitted: the other brokers are no majority. Start them; if they are gone for good, see `raftline cluster restore`"
                 );
                 break;
             };
@@ -126,13 +128,14 @@ async fn show_waiting_logs(
                 groups_on(disk, data_dir)
             }
         };
+        let floors = floors_of(disk, data_dir, shard);
         for group in groups.into_iter().filter(|group| group.0 % u64::from(shards) == u64::from(shard)) {
             if view.waiting_logs.read().contains_key(&group) {
                 continue;
             }
-            let (disk, data_dir) = (disk.clone(), data_dir.to_owned());
-            if let Ok(Some(log)) =
-                tokio::task::spawn_blocking(move || WaitingLog::read(&disk, &data_dir, group)).await
+            let (disk, data_dir, floor) = (disk.clone(), data_dir.to_owned(), floors.get(&group).copied());
+            if let Ok(log) =
+                tokio::task::spawn_blocking(move || WaitingLog::read(&disk, &data_dir, group, floor)).await
             {
                 view.waiting_logs.write().insert(group, log);
             }

@@ -3,7 +3,7 @@
 //! The checkers allow no loss. So the survivor holds all that is committed, and the old replicas never meet each other.
 
 use raftline_broker::engine::readmission::WaitingLog;
-use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex, Position};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::CoordinatorCommand;
@@ -36,8 +36,12 @@ impl World {
         });
         if self.survivor_loses_votes(survivor, self.shard_of(recovering.group))
             && let CoordinatorCommand::RecoverPartition { term, .. } = &mut recovering.command
-            && let Some(log) =
-                WaitingLog::read(&self.nodes[&survivor].disk, &Node::data_dir(), recovering.group)
+            && let Some(log) = WaitingLog::read(
+                &self.nodes[&survivor].disk,
+                &Node::data_dir(),
+                recovering.group,
+                Some(Position::ZERO),
+            )
         {
             // All that the operator is told of it.
             *term = log.last.term;

@@ -117,7 +117,7 @@ async fn replica(broker: &Broker, group: GroupId, (topic, partition): &(String, 
     if let Some(failure) = broker.view.failure(group) {
         status.failure = failure;
     }
-    if let Some(WaitingLog { last, offsets }) = broker.view.waiting_logs.read().get(&group) {
+    if let Some(Some(WaitingLog { last, offsets })) = broker.view.waiting_logs.read().get(&group) {
         "voteless".clone_into(&mut status.role);
         (status.term, status.last_term, status.last_index) = (last.term.0, last.term.0, last.index.0);
         (status.start_offset, status.high_watermark, status.end_offset) =
