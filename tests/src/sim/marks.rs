@@ -129,6 +129,8 @@ pub enum Mark {
     ReadmittedByFewer,
     /// The replica that was to be recovered from had lost its votes.
     SurvivorWithoutVotes,
+    /// One of two replicas, with which the partition began, had lost its log.
+    FounderLost,
     /// Terms were told to a node that ran already.
     ReadmittedLater,
     /// A partition went on without its majority, and an old replica made way for a new one.
@@ -154,7 +156,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 73] = [
+pub const ALL: [Mark; 74] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -217,6 +219,7 @@ pub const ALL: [Mark; 73] = [
     Mark::MetadataRecovered,
     Mark::ReadmittedByFewer,
     Mark::SurvivorWithoutVotes,
+    Mark::FounderLost,
     Mark::ReadmittedLater,
     Mark::Recovered,
     Mark::Readmitted,

@@ -124,6 +124,8 @@ pub enum Fault {
     LostMajority,
     /// All nodes but one lose their disks. An operator recovers the metadata and each partition, and the others come back empty.
     LostBrokers,
+    /// A partition of one replica gets a second one. The first loses its votes and its log, and an operator recovers it.
+    LostFounder,
     /// A process can open few files more for a while, or none.
     FewDescriptors,
     /// A running node is drained and removed, and joins again with an empty disk.

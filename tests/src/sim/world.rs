@@ -10,6 +10,7 @@ mod coordinating;
 mod disks;
 mod ending;
 mod faults;
+mod founding;
 mod growing;
 mod inquiries;
 mod links;
@@ -77,8 +78,10 @@ pub struct World {
     replacing: Option<NodeId>,
     /// The node that is being drained, until it is removed.
     retiring: Option<NodeId>,
-    /// The node whose state file is damaged, until it is readmitted; with the shard, if it has to do without the others.
-    voteless: Option<(NodeId, Option<u32>)>,
+    /// The node whose state file is damaged, until it is readmitted.
+    voteless: Option<(NodeId, readmitting::Loss)>,
+    /// The founder that has lost its log, and the other replica, until the operator has seen it.
+    stranded: Option<(NodeId, NodeId)>,
     /// The node and the shard that may have replicas which wait for terms.
     unknown: Option<(NodeId, u32)>,
     recovering: Option<recovering::Recovering>,
@@ -189,6 +192,8 @@ pub(super) enum Step {
     Recover,
     /// An operator takes the next step from one node to a whole cluster.
     Regrow,
+    /// An operator finds a partition without a leader, whose founder has lost its log.
+    Rescue,
     /// A node asks for terms that it lacks.
     Readmit,
     /// A process starts.
@@ -233,6 +238,7 @@ impl World {
             survivor: None,
             former_survivor: None,
             voteless: None,
+            stranded: None,
             unknown: None,
         };
         for id in ids {
@@ -309,6 +315,7 @@ impl World {
             Step::Replace => self.replace(),
             Step::Retire => self.retire(),
             Step::Recover => self.recover(),
+            Step::Rescue => self.rescue(),
             Step::Regrow => self.regrow(),
             Step::Readmit => self.readmit_the_rest(),
             Step::Start(node) => self.start(node),

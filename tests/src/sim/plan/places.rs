@@ -82,6 +82,10 @@ impl Plan {
             // The survivor can lose the votes of a shard that has not the metadata.
             self.shards = self.shards.max(2);
         }
+        if fault == Fault::LostMajority && rng.hit(Odds::percent(30)) {
+            self.faults.last_mut().expect("just drawn").0 = Fault::LostFounder;
+            self.topics[0] = 1;
+        }
     }
 
     /// In some runs partitions move between the nodes.

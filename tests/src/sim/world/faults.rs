@@ -80,6 +80,7 @@ impl World {
             Fault::LostVotes => self.lose_votes(victim),
             Fault::LostMajority => self.lose_majority(victim),
             Fault::LostBrokers => self.lose_brokers(victim),
+            Fault::LostFounder => self.lose_founder(victim),
         }
     }
 

@@ -13,11 +13,22 @@ use crate::sim::node::{Death, Node};
 use crate::sim::random::Odds;
 use crate::sim::trace::Place;
 
+/// What a node has lost.
+#[derive(Clone, Copy)]
+pub(super) enum Loss {
+    /// The votes of any shard, and perhaps the logs that the others can do without.
+    Any,
+    /// The votes of this shard, which nobody is left to make up for.
+    OfSurvivor(u32),
+    /// This log, with the votes and floors of its shard.
+    Log(GroupId),
+}
+
 impl World {
     /// The victim dies and loses its votes, if all others have theirs.
     pub(super) fn lose_votes(&mut self, victim: NodeId) {
         if self.all_have_votes() && self.has_majorities_without(victim) {
-            self.voteless = Some((victim, None));
+            self.voteless = Some((victim, Loss::Any));
             self.die(victim, Death::Kill);
         }
     }
@@ -26,14 +37,14 @@ impl World {
     pub(super) fn survivor_loses_votes(&mut self, survivor: NodeId, shard: usize) -> bool {
         let loses = shard > 0 && self.all_have_votes() && self.rng.hit(Odds::percent(70));
         if loses {
-            self.voteless = Some((survivor, u32::try_from(shard).ok()));
+            self.voteless = Some((survivor, Loss::OfSurvivor(u32::try_from(shard).expect("few shards"))));
             self.die(survivor, Death::Kill);
             self.mark(Mark::SurvivorWithoutVotes);
         }
         loses
     }
 
-    fn all_have_votes(&mut self) -> bool {
+    pub(super) fn all_have_votes(&mut self) -> bool {
         let all_run = self.nodes.values().all(|node| node.process.is_some());
         let all_vote = self.views.keys().all(|(node, group)| {
             self.durable
@@ -48,9 +59,12 @@ impl World {
 
     /// Before a node starts. Says whether it may: one without its votes waits until enough others tell their terms.
     pub(super) fn readmit(&mut self, id: NodeId) -> bool {
-        let Some((_, of_survivor)) = self.voteless.filter(|(node, _)| *node == id) else { return true };
+        let Some((_, loss)) = self.voteless.filter(|(node, _)| *node == id) else { return true };
         let out_of_reach = self.rng.pick(&self.ids()).copied();
-        let survey = of_survivor.map(|_| Survey::default()).or_else(|| self.survey(id, out_of_reach));
+        let survey = match loss {
+            Loss::OfSurvivor(_) => Some(Survey::default()),
+            Loss::Any | Loss::Log(_) => self.survey(id, out_of_reach),
+        };
         let node = &self.nodes[&id];
         let Some(survey) =
             survey.filter(|_| !node.is_full && (!node.sync_fails || self.calm_since.is_some()))
@@ -58,18 +72,7 @@ impl World {
             self.heap.push(self.heap.now() + Duration::from_millis(10), Step::Start(id));
             return false;
         };
-        let shard = u32::try_from(self.rng.index_through(self.shards() - 1)).expect("few shards");
-        let shard = of_survivor.unwrap_or(shard);
-        if of_survivor.is_some() {
-            // Those who knew its terms are gone.
-            for it in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
-                if self.shard_of(it.group) == shard as usize {
-                    self.judge.fact(&Fact::TermForgotten { node: id, group: it.group });
-                }
-            }
-        } else if self.rng.coin() {
-            self.lose_logs(id, shard);
-        }
+        let shard = self.suffer(id, loss);
         let readmitted = match shard {
             0 => self.readmitted(id, shard, &Unknown::Groups, &survey),
             _ => Readmitted::nothing(),
@@ -83,6 +86,28 @@ impl World {
         self.heap.push(self.heap.now() + ASK_EVERY, Step::Readmit);
         self.mark(Mark::Readmitted);
         true
+    }
+
+    /// Says of which shard.
+    fn suffer(&mut self, id: NodeId, loss: Loss) -> u32 {
+        let any = self.rng.index_through(self.shards() - 1);
+        let shard = if let Loss::Log(group) = loss { self.shard_of(group) } else { any };
+        let shard = u32::try_from(shard).expect("few shards");
+        match loss {
+            Loss::OfSurvivor(shard) => {
+                // Those who knew its terms are gone.
+                for it in self.users.image().topics.iter().flat_map(|topic| &topic.partitions) {
+                    if self.shard_of(it.group) == shard as usize {
+                        self.judge.fact(&Fact::TermForgotten { node: id, group: it.group });
+                    }
+                }
+                return shard;
+            }
+            Loss::Log(group) => self.lose_logs(id, shard, Some(group)),
+            Loss::Any if self.rng.coin() => self.lose_logs(id, shard, None),
+            Loss::Any => {}
+        }
+        shard
     }
 
     /// A running node asks for the terms that it lacks, until its disk says that it has all.
@@ -122,15 +147,15 @@ impl World {
         });
     }
 
-    /// The shard's floors are gone as well, and its logs of partitions that have two more copies, and of the metadata.
-    fn lose_logs(&mut self, id: NodeId, shard: u32) {
+    /// The shard's floors are gone as well, and its logs of partitions that have two more copies, of the metadata, and one `more`.
+    fn lose_logs(&mut self, id: NodeId, shard: u32, more: Option<GroupId>) {
         let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
         self.with_node(id, |node| node.former_image = Some(disk.durable()));
         disk.remove(&dir.join(format!("shard-{shard}/floors"))).expect("it has run");
         let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
         let have_more =
             partitions.filter(|it| it.replicas.len() > 2 && !it.is_moving() && it.witnesses().is_empty());
-        for group in have_more.map(|it| it.group).chain([GroupId::COORDINATOR]) {
+        for group in have_more.map(|it| it.group).chain([GroupId::COORDINATOR]).chain(more) {
             if self.shard_of(group) == shard as usize && disk.remove_dir_all(&log_dir(&dir, group)).is_ok() {
                 disk.sync_dir(&logs_dir(&dir)).expect("the disk is well");
                 self.judge.fact(&Fact::Left { node: id, group });

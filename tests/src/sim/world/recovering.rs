@@ -54,6 +54,12 @@ impl World {
         self.recovering = Some(recovering);
     }
 
+    /// The operator has a partition go on without its founder, which runs.
+    pub(super) fn recover_without(&mut self, founder: NodeId, group: GroupId, command: CoordinatorCommand) {
+        self.have_decided(command.clone(), Step::Recover);
+        self.recovering = Some(Recovering { group, command, epoch: 0, away: [founder; 2] });
+    }
+
     fn recovery_by(&mut self, survivor: NodeId) -> Option<Recovering> {
         let topic = self.users.image().topics.named("topic-1")?.clone();
         let partition = topic.partitions.first().filter(|it| !it.is_moving() && it.replicas.len() == 3)?;

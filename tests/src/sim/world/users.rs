@@ -197,7 +197,11 @@ impl World {
                 id: TopicId(u128::from(number)),
                 name: format!("topic-{number}"),
                 partitions: Some(*partitions),
-                replication: Some(replication),
+                replication: Some(if number == 1 && self.plan.has(Fault::LostFounder) {
+                    1
+                } else {
+                    replication
+                }),
                 configs: upkeep.chain([segment]).collect(),
                 assignment: Vec::new(),
             }
@@ -231,7 +235,7 @@ impl World {
             }
         }
         self.add_members();
-        if [Fault::LostDisk, Fault::LostMajority, Fault::LostBrokers]
+        if [Fault::LostDisk, Fault::LostMajority, Fault::LostBrokers, Fault::LostFounder]
             .into_iter()
             .any(|fault| self.plan.has(fault))
         {
