@@ -97,7 +97,7 @@ pub enum SendOutcome {
 pub trait PeerSender: Send + 'static {
     /// Queues a message. Never blocks.
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome;
-    /// The turn is over: wake each socket that got something.
+    /// The turn is over: what was queued leaves now. Never blocks.
     fn flush(&mut self);
 }
 
