@@ -1347,6 +1347,9 @@ pub struct ReadTermsReply {
     /// The groups in which this broker has lost its votes, too, and tells no term.
     #[prost(uint64, repeated, tag = "3")]
     pub voteless: ::prost::alloc::vec::Vec<u64>,
+    /// By group, the last entry of each replica that is open. Older brokers tell none: nobody takes a log for whole by their word.
+    #[prost(btree_map = "uint64, message", tag = "4")]
+    pub ends: ::prost::alloc::collections::BTreeMap<u64, EntryId>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotMetadata {}

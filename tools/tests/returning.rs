@@ -297,3 +297,18 @@ fn a_copy_that_was_left_behind_is_not_elected_by_one_that_has_lost_its_log() {
         cluster.text(&["partition", "recover", "t/0", "--dry-run"])
     });
 }
+
+#[test]
+fn an_old_copy_of_a_shard_is_not_readmitted_for_lack_of_its_state_file() {
+    let mut cluster = Three::start(1);
+    cluster.write("t", "1\n");
+    cluster.kill(3);
+    let shard = cluster.data_dir(3).join("shard-0");
+    std::fs::copy(shard.join("floors"), shard.join("copy")).expect("copied");
+    std::fs::rename(shard.join("copy"), shard.join("floors")).expect("renamed");
+    std::fs::remove_file(shard.join("state")).expect("removed");
+    cluster.start_one(3, &[]);
+    until_said("shard-0/state", || cluster.log(3));
+    assert!(!cluster.log(3).contains("votes are damaged"), "{}", cluster.log(3));
+    assert!(!cluster.brokers[2].take().expect("started").wait().expect("ended").success());
+}

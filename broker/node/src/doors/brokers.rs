@@ -9,7 +9,7 @@ use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::peer::forwarding_server::Forwarding;
 use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{
-    ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply, DescribeMembersRequest,
+    ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply, DescribeMembersRequest, EntryId,
     ListConsumerGroupsReply, ListConsumerGroupsRequest, MetadataPart, ReadEndsReply, ReadEndsRequest,
     ReadMetadataRequest, ReadTermsReply, ReadTermsRequest, TransferLeadershipReply,
     TransferLeadershipRequest,
@@ -103,6 +103,11 @@ impl Forwarding for ForwardingService {
             .ok_or_else(|| Status::unavailable("it lacks those metadata"))?;
         Ok(Response::new(ReadTermsReply {
             partners: told.partners.into_iter().map(|(group, node)| (group.0, node.0)).collect(),
+            ends: told
+                .ends
+                .into_iter()
+                .map(|(group, end)| (group.0, EntryId { term: end.term.0, index: end.index.0 }))
+                .collect(),
             voteless: told.voteless.into_iter().map(|group| group.0).collect(),
             terms: told.terms.into_iter().map(|(group, term)| (group.0, term.0)).collect(),
         }))

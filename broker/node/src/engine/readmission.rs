@@ -25,6 +25,7 @@ pub struct Survey {
     /// Where one of them and one other are the only voters: that other one.
     partners: BTreeMap<(GroupId, NodeId), NodeId>,
     voteless: BTreeSet<(GroupId, NodeId)>,
+    ends: BTreeMap<(GroupId, NodeId), EntryId>,
 }
 
 /// One broker's part of a [`Survey`].
@@ -35,6 +36,8 @@ pub struct ReplicaTerms {
     pub partners: Vec<(GroupId, NodeId)>,
     /// The groups in which it has lost its votes, too.
     pub voteless: Vec<GroupId>,
+    /// The last entry of each log that is open.
+    pub ends: Vec<(GroupId, EntryId)>,
 }
 
 impl ReplicaTerms {
@@ -44,6 +47,7 @@ impl ReplicaTerms {
             return self.voteless.push(group);
         }
         self.terms.push((group, replica.term));
+        self.ends.extend(replica.failure.is_none().then_some((group, replica.last)));
         let Membership { voters, outgoing, .. } = &replica.membership;
         if voters.len() == 2 && outgoing.is_empty() && voters.contains(&own) {
             self.partners.extend(voters.iter().filter(|node| **node != own).map(|node| (group, *node)));
@@ -56,6 +60,7 @@ impl Survey {
     pub fn add(&mut self, from: NodeId, told: ReplicaTerms) {
         self.partners.extend(told.partners.into_iter().map(|(group, partner)| ((group, from), partner)));
         self.voteless.extend(told.voteless.into_iter().map(|group| (group, from)));
+        self.ends.extend(told.ends.into_iter().map(|(group, end)| ((group, from), end)));
         for (group, term) in told.terms {
             self.terms.entry(group).or_default().insert(from, term);
         }
@@ -68,7 +73,7 @@ impl Survey {
         let spared = match partition.replicas.len() {
             _ if !partition.replicas.contains(&own) => return None,
             // It is to begin a new epoch, above all terms that there were.
-            _ if partition.recovery().is_some_and(|recovery| recovery.survivor == Some(own)) => return None,
+            _ if is_survivor(partition, own) => return None,
             _ if partition.is_moving() || !partition.witnesses().is_empty() => 0,
             ..=2 => 0,
             // Nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And one that
@@ -84,6 +89,13 @@ impl Survey {
     #[must_use]
     pub fn covers(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         self.silent(partition, own).next().is_none()
+    }
+
+    /// Whether a log that ends with `last` is known to be as up to date as all others of the partition (Raft §5.4.1). Then it holds whatever
+    /// was committed on one of them.
+    fn is_up_to_date(&self, partition: &PartitionRecord, own: NodeId, last: EntryId) -> bool {
+        let mut others = partition.replicas.iter().filter(|node| **node != own);
+        others.all(|node| self.ends.get(&(partition.group, *node)).is_some_and(|end| *end <= last))
     }
 
     /// Whether nobody is left to wait for: who tells no term has forgotten it.
@@ -200,11 +212,9 @@ impl Readmission<'_> {
                         && disk.list(&dir_of(it.group)).is_ok()
             }
         };
-        let floors = floors_of(disk, data_dir, shard);
-        let has_floor = |group| floors.get(&group).is_some_and(|floor| *floor > Position::ZERO);
         let states = partitions(image)
             .filter(is_unknown)
-            .map(|it| (it.group, self.state_of(it, has_floor(it.group), disk, &dir_of(it.group))));
+            .map(|it| (it.group, self.state_of(it, disk, &dir_of(it.group))));
         let mut groups: BTreeMap<GroupId, GroupState> = states.collect();
         if shard == 0 && *unknown == Unknown::Groups {
             let term = survey.highest(GroupId::COORDINATOR).next();
@@ -214,14 +224,8 @@ impl Readmission<'_> {
         Readmitted { groups, followed: image.applied }
     }
 
-    /// What the node's replica of a partition begins with, whose log is in `dir`. With its floor, a log that has lost entries does not open.
-    fn state_of(
-        &self,
-        partition: &PartitionRecord,
-        has_floor: bool,
-        disk: &impl Disk,
-        dir: &Path,
-    ) -> GroupState {
+    /// What the node's replica of a partition begins with, whose log is in `dir`.
+    fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
         let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
         let lacks_terms = self.survey.awaited(partition, own).is_some();
         if lacks_terms && !self.survey.is_in_vain(partition, own) {
@@ -234,19 +238,22 @@ impl Readmission<'_> {
                 && partition.replicas.iter().any(|other| self.survey.partners.get(&(group, *other)) == Some(&own));
         // Nobody is elected without one of two, so it counts at once. But only with all of its log, which has the members, too:
         // 1. a partition begins on this node alone, and gets a second replica;
-        // 2. the log here is lost, or is being copied anew, and says that this node is the only voter;
+        // 2. the log here is lost, cut, or half copied, and says that this node is the only voter;
         // 3. it would elect itself, and give the offsets out again.
-        let is_untouched = changes.is_none() && self.survey.highest(group) == Term::ZERO;
-        let is_whole = has_floor && !partition.adding().any(|node| node == own) || is_untouched;
-        let is_only_copy = partition.replicas == [own];
+        // No floor proves a log whole: it may be an old one, or that of such a copy.
+        let may_count = is_one_of_two && !lacks_terms;
+        let log = may_count.then(|| Log::inspect(disk.clone(), dir, group, Position::ZERO).ok()).flatten();
+        let last = log.as_ref().map_or(EntryId::ZERO, Log::last);
+        let is_whole = is_survivor(partition, own) || self.survey.is_up_to_date(partition, own, last);
         // Else it counts for nothing, as where terms are lost for good, and an operator may have to recover the partition.
-        let joining = lacks_terms || !(is_only_copy || is_one_of_two && is_whole);
-        let floor = match joining {
-            true => Position::ZERO,
-            // An only copy that is gone stays closed: it would give out its offsets again. Nothing here tells it from one that was made
-            // a moment ago: the node's own metadata may be lost too, or end before it.
-            false => cautious_floor(disk, dir, group).unwrap_or(Position(is_only_copy.into())),
-        };
+        let joining = !(may_count && is_whole);
+        // An only copy that is gone stays closed: it would give out its offsets again. Nothing here tells it from one that was made
+        // a moment ago: the node's own metadata may be lost too, or end before it.
+        let is_only_copy = !joining && partition.quorums().any(|voters| voters == [own]);
+        let floor = log
+            .filter(|_| !joining)
+            .and_then(|log| cautious_floor(&log))
+            .unwrap_or(Position(is_only_copy.into()));
         let term = self.survey.highest(group).max(changes.map_or(Term::ZERO, |it| it.settled)).next();
         GroupState {
             hard_state: HardState { term, voted_for: None, joining },
@@ -295,17 +302,20 @@ fn sync_logs(disk: &impl Disk, logs: &Path) -> io::Result<()> {
     })
 }
 
+fn is_survivor(partition: &PartitionRecord, own: NodeId) -> bool {
+    partition.recovery().is_some_and(|recovery| recovery.survivor == Some(own))
+}
+
 fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
     image.topics.iter().flat_map(|topic| &topic.partitions)
 }
 
 /// The floor of a log that counts at once, should its own be lost too. Damage cannot be told from a torn tail then, so nothing is cut.
 /// `None` without a log that holds something.
-fn cautious_floor(disk: &impl Disk, dir: &Path, group: GroupId) -> Option<Position> {
-    let log = Log::inspect(disk.clone(), dir, group, Position::ZERO).ok()?;
+fn cautious_floor<D: Disk>(log: &Log<D>) -> Option<Position> {
     let is_used = log.recovery().segments.iter().any(|segment| !segment.blank);
     // A sound log gets none: its end may be in the page cache alone, and opening syncs only what is above the floor.
-    if goes_on(&log) { Some(log.durable_position() + 1) } else { is_used.then_some(Position::ZERO) }
+    if goes_on(log) { Some(log.durable_position() + 1) } else { is_used.then_some(Position::ZERO) }
 }
 
 /// Whether the files have more than could be read.
@@ -331,6 +341,19 @@ mod tests {
             survey.add(NodeId(*node), ReplicaTerms { terms, ..ReplicaTerms::default() });
         }
         survey.awaited(&partition, NodeId(1)).map(|node| node.0)
+    }
+
+    #[test]
+    fn a_log_is_whole_only_if_no_other_is_known_to_have_more() {
+        let (group, id) = (GroupId(1), |term, index| EntryId::new(Term(term), Index(index)));
+        let partition = PartitionRecord { group, replicas: [1, 2, 3].map(NodeId).into(), changes: None };
+        let mut survey = Survey::default();
+        survey.add(NodeId(2), ReplicaTerms { ends: vec![(group, id(2, 5))], ..ReplicaTerms::default() });
+        assert!(!survey.is_up_to_date(&partition, NodeId(1), id(9, 9)), "one has told nothing");
+        survey.add(NodeId(3), ReplicaTerms { ends: vec![(group, id(1, 7))], ..ReplicaTerms::default() });
+        let judged = [id(2, 5), id(3, 5), id(2, 4), id(1, 9)]
+            .map(|last| survey.is_up_to_date(&partition, NodeId(1), last));
+        assert_eq!(judged, [true, true, false, false]);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use raftline_machines::consumer_groups::types::{
 };
 use raftline_proto::api::ListConsumerGroupsRequest;
 use raftline_proto::api::broker_client::BrokerClient;
-use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
+use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Offset, Term};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::peer as pb;
@@ -193,6 +193,11 @@ impl OtherBroker {
         let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
         Ok(ReplicaTerms {
             terms: reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect(),
+            ends: reply
+                .ends
+                .into_iter()
+                .map(|(group, end)| (GroupId(group), EntryId::new(Term(end.term), Index(end.index))))
+                .collect(),
             voteless: reply.voteless.into_iter().map(GroupId).collect(),
             partners: reply
                 .partners

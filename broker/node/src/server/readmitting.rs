@@ -13,7 +13,7 @@ use crate::engine::readmission::{
     Readmission, Readmitted, ReplicaTerms, Survey, Unknown, WaitingLog, floors_of,
 };
 use crate::engine::view::NodeView;
-use crate::identity::Identity;
+use crate::identity::{Copies, Identity};
 use crate::peer::Peers;
 use crate::peer::forwarding::OtherBroker;
 use raftline_proto::ids::{GroupId, Index, NodeId};
@@ -45,7 +45,7 @@ pub(super) async fn replace_states(
     let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
     let mut pending = Pending::new();
     for (shard, generation) in (0..).zip(generations) {
-        if let Some(file) = lost_file(disk, data_dir, shard).filter(|_| may_ask) {
+        if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
             tracing::warn!(file = %file.display(), "votes are damaged: look at the disk. The other brokers are asked for their terms");
             let readmitted = if shard > 0 {
                 Readmitted::nothing()
@@ -161,10 +161,13 @@ fn say_how_far(shard: u32, unknown: Option<&Unknown>) {
     }
 }
 
-/// The file of a shard's promises that is damaged or missing. Not in a directory that was emptied: that may be the wrong one.
-fn lost_file(disk: &RealDisk, data_dir: &Path, shard: u32) -> Option<PathBuf> {
+/// The file of a shard's promises that is damaged or missing. Not in a directory that was emptied: that may be the wrong one. Nor beside
+/// floors that are a copy: the logs may be as old, and the engine refuses that.
+fn lost_file(disk: &RealDisk, config: &Config, shard: u32) -> Option<PathBuf> {
+    let data_dir = &config.data_dir;
     let dir = data_dir.join(format!("shard-{shard}"));
     let name = match (StateFile::generation_of(disk, &dir, shard), StateFile::floors_file(disk, &dir)) {
+        (_, Ok(FloorsFile::Copied)) if config.copies == Copies::Refused => return None,
         (
             Err(
                 StateError::Damaged { file, .. }
