@@ -129,8 +129,11 @@ impl Copy {
             let debug = copy.target.join("debug");
             said(Command::new("cp").arg("-al").arg(root.join("target/debug")).arg(&debug))?;
             said(Command::new("rm").arg("-rf").arg(debug.join("incremental")))?;
-            let ours = ["-depth", "-name", "*raftline*", "-exec", "rm", "-rf", "{}", "+"];
-            said(Command::new("find").arg(&debug).args(ours))?;
+            // Nor may cargo's locks be shared: a test that waits for another build would pass for one that does not end.
+            for name in ["*raftline*", ".cargo*lock"] {
+                let remove = ["-depth", "-name", name, "-exec", "rm", "-rf", "{}", "+"];
+                said(Command::new("find").arg(&debug).args(remove))?;
+            }
         }
         Ok(copy)
     }
