@@ -22,6 +22,8 @@ pub struct RealDisk {
     /// The data directory, open, if it has a file system of its own. Held open for the life of the process: `syncfs`
     /// reports an error of the past only to descriptors that were open when it happened.
     own_filesystem: Option<Arc<File>>,
+    /// Whether a `syncfs` has failed. Locked for each: the kernel tells an error once, and the other of two would come back as if all were well.
+    syncfs_failed: Arc<Mutex<bool>>,
     /// It has one, and this kernel's `syncfs` is not to be relied on.
     kernel_is_too_old: bool,
     held: BytesInMemory,
@@ -41,6 +43,7 @@ impl RealDisk {
         let own_filesystem = (own && tells).then(|| Arc::new(directory));
         Ok(Self {
             own_filesystem,
+            syncfs_failed: Arc::default(),
             kernel_is_too_old: own && !tells,
             held: BytesInMemory::default(),
             dirs: Arc::default(),
@@ -131,7 +134,12 @@ impl Disk for RealDisk {
     }
 
     fn sync_filesystem(&self) -> Option<io::Result<()>> {
-        self.own_filesystem.as_ref().map(|directory| Ok(rustix::fs::syncfs(directory)?))
+        let directory = self.own_filesystem.as_ref()?;
+        let mut failed = self.syncfs_failed.lock();
+        if *failed {
+            return Some(Err(io::Error::other("an earlier sync of the file system failed")));
+        }
+        Some(rustix::fs::syncfs(directory).inspect_err(|_| *failed = true).map_err(io::Error::from))
     }
 
     fn can_sync_filesystem(&self) -> bool {
