@@ -9,10 +9,13 @@
 //! 3. the sync completes: the last entry at or below its position is now 3, and only 3 counts as durable.
 
 use crate::disk::{DirHold, Disk};
+use crate::journal::{REDO_BYTES_MAX, Redo};
 use crate::log::{Durability, Log};
+use crate::segment::SegmentHeader;
 use crate::sync::{SyncPoint, SyncTicket};
 use crate::trim::Beginning;
 use raftline_proto::ids::{EntryId, Position};
+use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -32,22 +35,29 @@ impl<D: Disk> Log<D> {
         {
             files.push(Arc::clone(file));
         }
+        // It has to begin where a sync is confirmed: the ticket before may have been dropped.
+        let is_all = |redo: &Redo| {
+            (redo.base_position + redo.at, redo.base_position + redo.end()) == (durability.through, through)
+        };
+        let is_one_append = files.len() == 1 && durability.dirs.is_empty() && self.beginning.is_none();
         Some(SyncTicket {
+            redo: durability.redo.take().filter(|redo| is_one_append && is_all(redo)),
             disk: self.files.disk.clone(),
             files,
             _holds: durability.dirs.iter().map(|(_, _, hold)| Arc::clone(hold)).collect(),
             dirs: durability.dirs.iter().map(|(dir, ..)| dir.clone()).collect(),
-            through: SyncPoint { position: through, ticket: durability.tickets },
+            through: SyncPoint { position: through, ticket: durability.tickets, is_journaled: false },
         })
     }
 
     /// A ticket was run with success: says through which entry the log, as it is now, is durable. Removes segments that
     /// have been waiting for the durability of those in their place, and of the log's new beginning.
-    pub fn durable_through(&mut self, SyncPoint { position, ticket }: SyncPoint) -> EntryId {
+    pub fn durable_through(&mut self, SyncPoint { position, ticket, is_journaled }: SyncPoint) -> EntryId {
         let written = self.written_position();
         assert!(position <= written, "a sync through {position}, but nothing was written above {written}");
         let durability = &mut self.durability;
         durability.through = durability.through.max(position);
+        durability.is_journaled = is_journaled;
         durability.files.retain(|(_, through)| *through > position);
         durability.dirs.retain(|(_, through, _)| *through > position);
         while let Some((end, id)) = durability.marks.front().copied()
@@ -80,6 +90,20 @@ impl<D: Disk> Durability<D> {
         self.ticketed = through;
         self.tickets += 1;
         self.sync_bytes_mean = self.sync_bytes_mean - self.sync_bytes_mean / 8 + bytes / 8;
+    }
+
+    /// Entries were written into a segment, from `at` on.
+    pub(crate) fn note_appended(&mut self, header: &SegmentHeader, at: u64, parts: &[IoSlice<'_>]) {
+        let SegmentHeader { group, sequence, base_position, .. } = *header;
+        let before = self.redo.take().filter(|redo| (redo.sequence, redo.end()) == (sequence, at));
+        let bytes: usize = parts.iter().map(|part| part.len()).sum();
+        if (before.as_ref().map_or(0, |redo| redo.bytes.len()) + bytes) as u64 <= REDO_BYTES_MAX {
+            let mut redo = before
+                .unwrap_or_else(|| Box::new(Redo { group, sequence, base_position, at, bytes: Vec::new() }));
+            redo.bytes.reserve(bytes);
+            parts.iter().for_each(|part| redo.bytes.extend_from_slice(part));
+            self.redo = Some(redo);
+        }
     }
 
     /// A file was written up to a position.

@@ -4,13 +4,14 @@
 //!
 //! To drive it: [`Log::open`], then per turn any number of [`Log::append`] and one [`Log::write`]; then
 //! [`Log::begin_sync`], run the ticket on any thread, and [`Log::durable_through`] with what it covered. Hard states go
-//! the same way through [`StateFile`]. [`SyncSet`] merges the tickets of many logs into one round. A failed sync is
+//! the same way through [`StateFile`]. [`SyncSet`] merges the tickets of many logs into one round, and the
+//! [`SharedJournal`] carries the small ones in one write. A failed sync is
 //! final: stop the process.
 //!
 //! [`compact`] makes a log smaller the same way: a job to run, and its result to adopt.
 //!
 //! In reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`, `recover`, [`log`],
-//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`state`], [`error`]. The
+//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`journal`], [`state`], [`error`]. The
 //! byte layouts are in `FORMAT.md`.
 mod allocate;
 mod bytes_in_memory;
@@ -23,6 +24,7 @@ pub mod error;
 mod files;
 mod footer;
 mod index;
+pub mod journal;
 pub mod log;
 mod map;
 mod memberships;
@@ -51,6 +53,7 @@ pub use disk::{DirHold, Disk, DiskFile, is_bad_sector, is_shortage};
 pub use error::{AdoptError, AppendError, CompactionError, Damage, OpenError, PUT_IT_BACK, ReadError};
 pub use files::{OPEN_FILES_MAX, log_dir, logs_dir};
 pub use footer::FooterJob;
+pub use journal::{JournalJob, JournalJobDone, JournalWrite, LapLimits, Overlay, SharedJournal};
 pub use log::{Log, LogOptions};
 pub use map::pages_lost;
 pub use mend::{Mended, mend};

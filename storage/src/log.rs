@@ -8,6 +8,7 @@ use crate::compact::{self, TempFiles};
 use crate::disk::{DirHold, Disk, DiskFile};
 use crate::error::{AppendError, OpenError};
 use crate::files::OpenFiles;
+use crate::journal::Redo;
 use crate::memberships::Memberships;
 use crate::outline::Outline;
 use crate::recover::{self, Footers, Recovery};
@@ -92,6 +93,10 @@ pub(crate) struct Durability<D: Disk> {
     pub(crate) dead: Vec<(u64, Position)>,
     /// How many tickets went out.
     pub(crate) tickets: u64,
+    /// A copy of the last bytes written since the last ticket, as long as they are few and in one piece.
+    pub(crate) redo: Option<Box<Redo>>,
+    /// Whether the journal carried the last ticket that was confirmed.
+    pub(crate) is_journaled: bool,
 }
 
 impl<D: Disk> Log<D> {
@@ -188,6 +193,8 @@ impl<D: Disk> Log<D> {
                 sync_bytes_mean: 0,
                 dead: Vec::new(),
                 tickets: 0,
+                redo: None,
+                is_journaled: false,
             },
             owed: None,
             beginning: None,
@@ -454,13 +461,15 @@ impl<D: Disk> Log<D> {
         let run = self.write_buffer.run(free_bytes, active.index.time_first(), segment_ms, base_offset);
         grow(&self.files, active, &mut self.filling, active.end + run.bytes, segment_bytes)?;
         let file = self.files.get(active.header.sequence)?;
-        if let Err(error) = file.write_at(&self.write_buffer.slices(&run), active.end) {
+        let slices = self.write_buffer.slices(&run);
+        if let Err(error) = file.write_at(&slices, active.end) {
             // Some of the bytes may be there. Were they written over by other entries, what remains of them behind
             // those could be taken for entries by a later scan.
             self.sealed = true;
             active.written = active.end + run.bytes;
             return Err(error);
         }
+        self.durability.note_appended(&active.header, active.end, &slices);
         active.is_snapshot = self.write_buffer.begins_in_snapshot();
         for (header, time_max, membership) in self.write_buffer.take(&run) {
             if let Some(payload) = membership {

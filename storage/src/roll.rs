@@ -193,9 +193,13 @@ impl<D: Disk> Log<D> {
         Some(Allocation::new(Work::Grow { file, progress, made }))
     }
 
-    /// How room is best made for rounds as large as the log's.
+    /// How room is best made for rounds as large as the log's. Behind the journal the file itself is synced seldom.
     pub(crate) fn suited(&self) -> Made {
-        if self.durability.sync_bytes_mean > SYNC_BYTES_WORTH_FILLING { Made::Reserved } else { Made::Filled }
+        if self.durability.is_journaled || self.durability.sync_bytes_mean > SYNC_BYTES_WORTH_FILLING {
+            Made::Reserved
+        } else {
+            Made::Filled
+        }
     }
 
     /// A log with records has the file of its next segment ready, however little it holds: it may be full soon, or be cut,

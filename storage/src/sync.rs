@@ -1,6 +1,7 @@
 //! Making things durable: what one log wants synced, and the rounds in which many are synced together.
 
 use crate::disk::{DirHold, Disk, DiskFile};
+use crate::journal::{JournalWrite, Redo};
 use crate::state::{Rewrite, StateTicket, StateWork};
 use raftline_proto::ids::Position;
 use std::collections::BTreeSet;
@@ -16,6 +17,8 @@ pub struct SyncTicket<D: Disk> {
     /// Of these directories: a sync needs no descriptor more.
     pub(crate) _holds: Vec<DirHold>,
     pub(crate) through: SyncPoint,
+    /// All that it is for, if that is one small append to its only file: the journal may carry it.
+    pub(crate) redo: Option<Box<Redo>>,
 }
 
 /// What a ticket makes durable. Later tickets of a log have greater ones.
@@ -25,6 +28,8 @@ pub struct SyncPoint {
     pub(crate) position: Position,
     /// Counts the log's tickets: what was changed without moving the end is in those that came after.
     pub(crate) ticket: u64,
+    /// Whether the journal carries it.
+    pub(crate) is_journaled: bool,
 }
 
 impl<D: Disk> SyncTicket<D> {
@@ -63,6 +68,7 @@ pub struct SyncSet<D: Disk> {
     files: Vec<Arc<D::File>>,
     dirs: BTreeSet<PathBuf>,
     rewrites: Vec<Arc<Rewrite<D>>>,
+    journal: Option<Arc<JournalWrite<D>>>,
 }
 
 /// With more files and directories than this, one `syncfs` is cheaper than one sync each (docs/benchmarks.md).
@@ -72,7 +78,7 @@ impl<D: Disk> SyncSet<D> {
     /// An empty round.
     #[must_use]
     pub fn new(disk: D) -> Self {
-        Self { disk, files: Vec::new(), dirs: BTreeSet::new(), rewrites: Vec::new() }
+        Self { disk, files: Vec::new(), dirs: BTreeSet::new(), rewrites: Vec::new(), journal: None }
     }
 
     /// Adds a log's ticket.
@@ -94,10 +100,15 @@ impl<D: Disk> SyncSet<D> {
         }
     }
 
+    /// Adds the write that stands in for the tickets which the journal carries.
+    pub fn add_journal(&mut self, write: &Arc<JournalWrite<D>>) {
+        self.journal = Some(Arc::clone(write));
+    }
+
     /// How many files and directories there are to sync, and state files to be written anew.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.files.len() + self.dirs.len() + self.rewrites.len()
+        self.files.len() + self.dirs.len() + self.rewrites.len() + usize::from(self.journal.is_some())
     }
 
     /// Whether there is nothing to sync.
@@ -121,9 +132,11 @@ impl<D: Disk> SyncSet<D> {
                 files: Vec::new(),
                 dirs: Vec::new(),
                 rewrites: Vec::new(),
+                journal: None,
             })
             .collect();
         let width = split.len();
+        split[self.files.len() % width].journal = self.journal;
         for (nth, file) in self.files.into_iter().enumerate() {
             split[nth % width].files.push(file);
         }
@@ -151,6 +164,7 @@ pub struct SyncPart<D: Disk> {
     files: Vec<Arc<D::File>>,
     dirs: Vec<PathBuf>,
     rewrites: Vec<Arc<Rewrite<D>>>,
+    journal: Option<Arc<JournalWrite<D>>>,
 }
 
 impl<D: Disk> SyncPart<D> {
@@ -159,15 +173,16 @@ impl<D: Disk> SyncPart<D> {
     /// # Errors
     /// The first failure, which names the file. Never try again: stop the process.
     pub fn run(&self) -> io::Result<()> {
-        if self.files.len() + self.dirs.len() > SYNC_EACH_MAX
-            && let Some(result) = self.disk.sync_filesystem()
-        {
-            result?;
-        } else {
-            sync_each(&self.disk, &self.files, &self.dirs)?;
-        }
+        self.journal.iter().try_for_each(|write| write.run())?;
+        sync_files(&self.disk, &self.files, &self.dirs)?;
         self.rewrites.iter().try_for_each(|rewrite| rewrite.run())
     }
+}
+
+/// By one `syncfs` if that is possible and there are many, else one by one.
+pub(crate) fn sync_files<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
+    let at_once = (files.len() + dirs.len() > SYNC_EACH_MAX).then(|| disk.sync_filesystem());
+    at_once.flatten().unwrap_or_else(|| sync_each(disk, files, dirs))
 }
 
 fn sync_each<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {

@@ -10,6 +10,7 @@ mod compacting_crash;
 mod crash;
 mod footers;
 mod full;
+mod journal;
 mod keyed;
 mod mending;
 mod model;

@@ -1,0 +1,166 @@
+//! A data directory as a start would leave it, for those who may change nothing: segments read as if the journals were replayed.
+
+use super::layout::{JournalContent, Redo, open_segment, unless_lost};
+use super::path;
+use crate::allocate::whole_pages;
+use crate::disk::{Disk, DiskFile};
+use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A disk that can only be read.
+#[derive(Clone, Debug)]
+pub struct Overlay<D> {
+    disk: D,
+    /// By the file that they belong in, ascending.
+    records: Arc<BTreeMap<PathBuf, Arc<[Redo]>>>,
+    damaged: Arc<[PathBuf]>,
+}
+
+/// An open file of an [`Overlay`].
+pub struct OverlayFile<F> {
+    file: Arc<F>,
+    records: Arc<[Redo]>,
+}
+
+impl<D: Disk> Overlay<D> {
+    /// Reads the journals of all shards in `data_dir`. Paths have to begin with just that.
+    ///
+    /// # Errors
+    /// One may not be read, or is of a newer version.
+    pub fn of(disk: D, data_dir: &Path) -> io::Result<Self> {
+        let (mut by_file, mut damaged) = (BTreeMap::<PathBuf, Vec<Redo>>::new(), Vec::new());
+        let names = unless_lost(disk.list(data_dir))?.unwrap_or_default();
+        for name in names.iter().filter(|name| name.starts_with("shard-")) {
+            let path = path(&data_dir.join(name));
+            let Some(file) = unless_lost(disk.open(&path))? else { continue };
+            let JournalContent { headers, records, .. } = JournalContent::read(&*file, &path)?;
+            damaged.extend(headers.is_none().then_some(path));
+            records.into_iter().for_each(|redo| by_file.entry(redo.path(data_dir)).or_default().push(redo));
+        }
+        let sorted = |(path, mut records): (PathBuf, Vec<Redo>)| {
+            records.sort_by_key(|redo| redo.at);
+            (path, records.into())
+        };
+        Ok(Self {
+            disk,
+            records: Arc::new(by_file.into_iter().map(sorted).collect()),
+            damaged: damaged.into(),
+        })
+    }
+
+    /// The disk as it is, for logs that lie in no data directory.
+    #[must_use]
+    pub fn bare(disk: D) -> Self {
+        Self { disk, records: Arc::default(), damaged: Arc::default() }
+    }
+
+    /// The journals' records for a file, ascending.
+    #[must_use]
+    pub fn records_of(&self, file: &Path) -> &[Redo] {
+        self.records.get(file).map_or(&[], |records| records)
+    }
+
+    /// The journals that are not as they were written. What is sound of them counts.
+    #[must_use]
+    pub fn damaged(&self) -> &[PathBuf] {
+        &self.damaged
+    }
+}
+
+fn refused<T>() -> io::Result<T> {
+    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "a directory is only looked at here"))
+}
+
+impl<D: Disk> Disk for Overlay<D> {
+    type File = OverlayFile<D::File>;
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.disk.list(dir)
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Arc<Self::File>> {
+        if let Some(records) = self.records.get(path)
+            && let Some((file, Some(header))) = open_segment(&self.disk, path)?
+            && records.iter().all(|redo| redo.belongs_to(&header))
+        {
+            return Ok(Arc::new(OverlayFile { file, records: Arc::clone(records) }));
+        }
+        Ok(Arc::new(OverlayFile { file: self.disk.open(path)?, records: Arc::default() }))
+    }
+
+    fn create_dir_all(&self, _: &Path) -> io::Result<()> {
+        refused()
+    }
+
+    fn create(&self, _: &Path) -> io::Result<Arc<Self::File>> {
+        refused()
+    }
+
+    fn rename(&self, _: &Path, _: &Path) -> io::Result<()> {
+        refused()
+    }
+
+    fn remove(&self, _: &Path) -> io::Result<()> {
+        refused()
+    }
+
+    fn remove_dir_all(&self, _: &Path) -> io::Result<()> {
+        refused()
+    }
+
+    fn sync_dir(&self, _: &Path) -> io::Result<()> {
+        refused()
+    }
+
+    fn free_bytes(&self, _: &Path) -> io::Result<u64> {
+        refused()
+    }
+}
+
+impl<F: DiskFile> DiskFile for OverlayFile<F> {
+    fn len(&self) -> io::Result<u64> {
+        let (len, end) = (self.file.len()?, self.records.last().map_or(0, Redo::end));
+        Ok(if len < end { whole_pages(end) } else { len })
+    }
+
+    fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()> {
+        let up_to = at + into.len() as u64;
+        if self.records.is_empty() || up_to > self.len()? {
+            return self.file.read_at(into, at);
+        }
+        let count = |bytes: u64| usize::try_from(bytes).unwrap_or(usize::MAX);
+        let (there, beyond) = into.split_at_mut(count(self.file.len()?.clamp(at, up_to) - at));
+        if !there.is_empty() {
+            self.file.read_at(there, at)?;
+        }
+        beyond.fill(0);
+        let first = self.records.partition_point(|redo| redo.end() <= at);
+        for redo in self.records[first..].iter().take_while(|redo| redo.at < up_to) {
+            let (from, end) = (redo.at.max(at), redo.end().min(up_to));
+            into[count(from - at)..count(end - at)]
+                .copy_from_slice(&redo.bytes[count(from - redo.at)..count(end - redo.at)]);
+        }
+        Ok(())
+    }
+
+    fn read(&self, from: u64, up_to: u64) -> io::Result<Bytes> {
+        let mut bytes = vec![0; usize::try_from(up_to.saturating_sub(from)).map_err(io::Error::other)?];
+        self.read_at(&mut bytes, from)?;
+        Ok(bytes.into())
+    }
+
+    fn write_at(&self, _: &[IoSlice<'_>], _: u64) -> io::Result<()> {
+        refused()
+    }
+
+    fn allocate(&self, _: u64, _: u64) -> io::Result<()> {
+        refused()
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        refused()
+    }
+}

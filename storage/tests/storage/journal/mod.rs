@@ -1,0 +1,300 @@
+//! The shared journal: what it spares, and that nothing is lost by it.
+
+mod rig;
+
+use crate::common::{Random, contents, random};
+use raftline_proto::ids::{GroupId, Index};
+use raftline_storage::journal::replay;
+use raftline_storage::segment::file_name;
+use raftline_storage::sim::Rot;
+use raftline_storage::{Disk, DiskFile, Log, Overlay, SimDisk};
+use rand::Rng;
+use rig::{LIMITS, LOGS, RECORD_HEAD_BYTES, RECORDS_AT, Rig, data, dir, file, flip, shard};
+use std::io::{self, IoSlice};
+
+const SEGMENT_BYTES: u64 = 1 << 20;
+
+#[test]
+fn a_round_of_many_logs_is_one_write_and_one_sync() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    rig.append_to_all(100);
+    let before = rig.disk.counters();
+    assert_eq!(rig.sync(), LOGS);
+    let after = rig.disk.counters();
+    assert_eq!((after.writes - before.writes, after.file_syncs - before.file_syncs), (1, 1));
+    let cut = rig.disk.durable();
+    assert!(Log::inspect(cut.clone(), &dir(0), GroupId(0), rig.floors[0]).is_err(), "its segment lacks it");
+    rig.restart(cut);
+}
+
+#[test]
+fn a_log_alone_or_with_much_or_with_a_new_file_syncs_its_own() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    rig.append(0, 1, 100);
+    assert_eq!(rig.sync(), 0, "alone");
+    rig.append_to_all(100);
+    rig.append(0, 1, 200 << 10);
+    rig.append(0, 1, 100);
+    rig.logs[1].truncate(Index(2)).unwrap();
+    rig.append(1, 2, 100);
+    assert_eq!(rig.sync(), 2);
+    rig.append(0, 1, 100);
+    assert_eq!(rig.sync(), 1, "alone, while a lap is open");
+    rig.restart(rig.disk.durable());
+}
+
+#[test]
+fn what_a_dropped_ticket_was_for_is_not_left_out() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    rig.append_to_all(100);
+    drop(rig.logs[0].begin_sync());
+    rig.append_to_all(100);
+    assert_eq!(rig.sync(), LOGS - 1);
+    rig.restart(rig.disk.durable());
+}
+
+#[test]
+fn a_lap_ends_by_age_size_or_files_and_then_holds_none() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    rig.append_to_all(100);
+    rig.sync();
+    rig.logs.iter_mut().for_each(Log::rest);
+    assert_eq!((rig.disk.descriptors(), rig.journal.deadline()), (1 + LOGS, Some(rig.now + LIMITS.age)));
+    rig.now = rig.now + LIMITS.age;
+    rig.work().unwrap();
+    assert_eq!((rig.disk.descriptors(), rig.journal.deadline()), (1, None));
+    let round = |rig: &mut Rig| {
+        rig.append_to_all(1500);
+        rig.sync()
+    };
+    assert_eq!([(); 3].map(|()| round(&mut rig)), [LOGS, LOGS, 0], "both halves wait for their checkpoints");
+    rig.work().unwrap();
+    rig.journal.limits.files = 3;
+    assert_eq!(round(&mut rig), 3);
+    rig.restart(rig.disk.durable());
+}
+
+#[test]
+fn an_old_lap_never_passes_for_a_new_one() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    for rounds in [3, 1] {
+        rig.checkpoint();
+        for _ in 0..rounds {
+            rig.append_to_all(100);
+            rig.sync();
+        }
+    }
+    // The old records begin just where the new ones end.
+    assert_eq!(replay(&rig.disk.durable(), data(), shard()).unwrap().records, LOGS);
+    let again = rig.restart(rig.disk.durable());
+    assert_eq!(replay(&again.disk.durable(), data(), shard()).unwrap().records, 0);
+}
+
+#[test]
+fn a_group_is_released_only_by_the_checkpoint_of_its_records() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    rig.append(0, 1, 100);
+    rig.append(1, 1, 100);
+    rig.sync();
+    assert!(rig.journal.release(GroupId(2)) && rig.journal.next_job().is_none());
+    assert!(!rig.journal.release(GroupId(1)));
+    let job = rig.journal.next_job().unwrap();
+    assert!(!rig.journal.release(GroupId(1)));
+    rig.journal.done(rig.now, job.run()).unwrap();
+    assert!(rig.journal.release(GroupId(1)));
+    let (replayed, damaged) = rig.damaged(&rig.disk.durable());
+    assert_eq!((replayed.records, damaged), (0, vec![]));
+}
+
+/// Two rounds, each of whose records takes so many bytes.
+fn two_rounds() -> (Rig, u64) {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    for _ in 0..2 {
+        rig.append_to_all(96);
+        rig.sync();
+    }
+    (rig, RECORD_HEAD_BYTES + 48 + 96)
+}
+
+#[test]
+fn a_damaged_record_below_the_floor_is_damage_of_its_log_alone() {
+    let (rig, record) = two_rounds();
+    for at in 0..2 * LOGS as u64 * record {
+        let cut = rig.disk.durable();
+        flip(&cut, RECORDS_AT + at);
+        let (replayed, damaged) = rig.damaged(&cut);
+        let nth = usize::try_from(at / record).unwrap();
+        assert_eq!((damaged, replayed.was_damaged), (vec![nth % LOGS], nth < LOGS), "byte {at}");
+        let is_in_last_lap_number = nth == 2 * LOGS - 1 && (8..16).contains(&(at % record));
+        assert_eq!(replayed.is_torn, !is_in_last_lap_number, "byte {at}");
+    }
+}
+
+#[test]
+fn a_damaged_record_above_the_floor_is_a_torn_tail() {
+    let (mut rig, record) = two_rounds();
+    rig.append_to_all(96);
+    rig.begin_round().set.run().unwrap();
+    let cut = rig.disk.durable();
+    flip(&cut, RECORDS_AT + 2 * LOGS as u64 * record + 70);
+    let lengths: Vec<usize> = rig.restart(cut).durable.iter().map(Vec::len).collect();
+    assert_eq!(lengths, [3, 4, 4, 4]);
+}
+
+#[test]
+fn a_damaged_journal_loses_nothing_that_the_page_cache_has() {
+    for at in [0, 20, 4096 + 20, RECORDS_AT + 70] {
+        let (rig, _) = two_rounds();
+        let killed = rig.disk.kill();
+        flip(&killed, at);
+        assert_eq!(Overlay::of(killed.clone(), data()).unwrap().damaged(), [file()]);
+        let (replayed, damaged) = rig.damaged(&killed);
+        assert_eq!((replayed.was_damaged, damaged), (true, vec![]), "byte {at}");
+        let mut next = rig.restart(killed);
+        for journaled in [0, LOGS] {
+            next.append_to_all(10);
+            assert_eq!(next.sync(), journaled, "another one is made");
+            next.work().unwrap();
+        }
+    }
+}
+
+#[test]
+fn the_floors_tell_of_a_journal_that_is_gone_and_the_journal_of_a_log() {
+    let (rig, _) = two_rounds();
+    let cut = rig.disk.durable();
+    cut.remove(&file()).unwrap();
+    assert_eq!(rig.damaged(&cut).1, [0, 1, 2, 3]);
+    let cut = rig.disk.durable();
+    cut.remove_dir_all(&dir(2)).unwrap();
+    assert_eq!(rig.damaged(&cut).0.homeless, [GroupId(2)]);
+}
+
+#[test]
+fn another_file_of_the_same_name_is_not_written_to() {
+    let (rig, _) = two_rounds();
+    let (cut, segment) = (rig.disk.durable(), dir(0).join(file_name(1)));
+    cut.rename(&dir(1).join(file_name(1)), &segment).unwrap();
+    let before = cut.read(&segment).unwrap();
+    replay(&cut, data(), shard()).unwrap();
+    assert!(cut.read(&segment).unwrap() == before);
+}
+
+#[test]
+fn what_is_left_of_a_shortened_journal_counts() {
+    let (rig, record) = two_rounds();
+    let cut = rig.disk.durable();
+    assert!(
+        cut.rot(&file(), Rot::Shortened { len: RECORDS_AT + 4096 }).unwrap()
+            && 2 * LOGS as u64 * record < 4096
+    );
+    let (replayed, damaged) = rig.damaged(&cut);
+    assert_eq!((replayed.was_damaged, damaged), (true, vec![]));
+}
+
+#[test]
+fn the_journal_of_a_newer_version_is_refused_and_kept() {
+    let (rig, _) = two_rounds();
+    let mut header = rig.disk.read(&file()).unwrap()[..64].to_vec();
+    header[8] = 2;
+    let crc = crc32fast::hash(&header[4..]);
+    header[..4].copy_from_slice(&crc.to_le_bytes());
+    rig.disk.open(&file()).unwrap().write_at(&[IoSlice::new(&header)], 0).unwrap();
+    let before = rig.disk.read(&file()).unwrap();
+    let error = replay(&rig.disk, data(), shard()).unwrap_err();
+    assert!(error.to_string().contains("run a newer Raftline"), "{error}");
+    assert!(rig.disk.read(&file()).unwrap() == before);
+}
+
+#[test]
+fn logs_go_on_where_the_disk_refuses_the_journal() {
+    let mut rig = Rig::without_journal(SEGMENT_BYTES);
+    rig.disk.set_capacity(Some(rig.disk.used_bytes() + 10 * LIMITS.bytes));
+    rig.work().unwrap();
+    assert!(rig.disk.list(shard()).unwrap().is_empty(), "records need the room more");
+    rig.disk.set_capacity(None);
+    rig.now = rig.now + LIMITS.age;
+    for journaled in [0, LOGS] {
+        rig.work().unwrap();
+        rig.append_to_all(10);
+        assert_eq!(rig.sync(), journaled);
+    }
+    rig.append_to_all(10);
+    rig.disk.fail_next_write(70);
+    rig.sync();
+    rig.restart(rig.disk.durable());
+    rig.append_to_all(10);
+    assert_eq!(rig.sync(), LOGS);
+    assert!(!rig.damaged(&rig.disk.durable()).0.was_damaged, "nothing is written behind the hole");
+    rig.disk.fail_next_write(0);
+    rig.checkpoint();
+    assert!(!rig.journal.release(GroupId(0)), "its header is as it was");
+    rig.now = rig.journal.deadline().unwrap();
+    rig.work().unwrap();
+    assert!(rig.journal.release(GroupId(0)));
+}
+
+/// Appends, cuts, rounds and checkpoints beside each other, until a sync fails or chance has it.
+fn live(rig: &mut Rig, rng: &mut Random, term: &mut u64) -> io::Result<usize> {
+    let (mut journaled, mut job) = (0, None);
+    for _ in 0..rng.random_range(1..25) {
+        match rng.random_range(0..30) {
+            0 => rig.disk.fail_next_sync(),
+            1 => rig.disk.set_capacity(Some(rig.disk.used_bytes())),
+            2..=5 => rig.disk.set_capacity(None),
+            6..=8 => rig.journal.end_lap(),
+            9 | 10 => {
+                let log = rng.random_range(0..LOGS);
+                let from = rig.logs[log].last().index;
+                rig.logs[log].truncate(from.max(Index(1))).unwrap();
+                rig.durable[log].retain(|(header, _)| header.id.index < from);
+                *term += 1;
+            }
+            _ => {}
+        }
+        job = job.or_else(|| rig.journal.next_job());
+        (0..rng.random_range(0..8))
+            .for_each(|_| _ = rig.append(rng.random_range(0..LOGS), *term, rng.random_range(1..900)));
+        let round = rig.begin_round();
+        rig.append(rng.random_range(0..LOGS), *term, 30);
+        if let Some(job) = job.take_if(|_| rng.random()) {
+            rig.journal.done(rig.now, job.run())?;
+        }
+        journaled += rig.end_round(round)?;
+    }
+    Ok(journaled)
+}
+
+fn end(disk: &SimDisk, rng: &mut Random) -> SimDisk {
+    let next = if rng.random() { disk.kill() } else { disk.crash(rng.random()) };
+    next.set_capacity(None);
+    next
+}
+
+#[test]
+fn nothing_durable_is_lost_by_any_crash_and_an_overlay_shows_what_a_start_finds() {
+    let mut journaled = 0;
+    for seed in 0..300 {
+        println!("seed {seed}");
+        let mut rng = random(seed);
+        let (mut rig, mut term) = (Rig::new([3000, 20_000, SEGMENT_BYTES][rng.random_range(0..3)]), 1);
+        for _ in 0..5 {
+            journaled += live(&mut rig, &mut rng, &mut term).unwrap_or(0);
+            let mut disk = end(&rig.disk, &mut rng);
+            if rng.random_ratio(1, 3) {
+                // The start dies, too.
+                disk.fail_next_sync();
+                drop(replay(&disk, data(), shard()));
+                disk = end(&disk, &mut rng);
+            }
+            let overlay = Overlay::of(disk.kill(), data()).unwrap();
+            assert!(overlay.damaged().is_empty());
+            rig = rig.restart(disk);
+            for (log, found) in rig.durable.iter().enumerate() {
+                let seen = Log::inspect(overlay.clone(), &dir(log), GroupId(log as u64), rig.floors[log]);
+                assert!(contents(&seen.unwrap()) == *found, "log {log}");
+            }
+        }
+    }
+    assert!(journaled > 10_000, "{journaled}");
+}

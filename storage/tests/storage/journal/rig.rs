@@ -1,0 +1,166 @@
+//! A few logs behind one journal, driven as a shard drives them.
+
+use crate::common::{Entry, contents, disk, options, random};
+use bytes::Bytes;
+use raftline_proto::entry::{EntryHeader, EntryKind};
+use raftline_proto::ids::{EntryId, GroupId, Position, Term};
+use raftline_proto::time::Monotonic;
+use raftline_storage::journal::{self, Replayed};
+use raftline_storage::{
+    Disk, LapLimits, Log, OpenError, SharedJournal, SimDisk, SyncSet, SyncTicket, log_dir,
+};
+use rand::Rng;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+pub const LOGS: usize = 4;
+pub const LIMITS: LapLimits = LapLimits { bytes: 8192, age: Duration::from_secs(10), files: 100 };
+/// Where the first half begins in the file, and how much of a record is not entries.
+pub const RECORDS_AT: u64 = 8192;
+pub const RECORD_HEAD_BYTES: u64 = 56;
+
+pub fn data() -> &'static Path {
+    Path::new("/data")
+}
+
+pub fn shard() -> &'static Path {
+    Path::new("/data/shard-0")
+}
+
+pub fn file() -> PathBuf {
+    journal::path(shard())
+}
+
+pub fn dir(log: usize) -> PathBuf {
+    log_dir(data(), GroupId(log as u64))
+}
+
+pub struct Rig {
+    pub disk: SimDisk,
+    pub journal: SharedJournal<SimDisk>,
+    pub logs: Vec<Log<SimDisk>>,
+    pub now: Monotonic,
+    /// What was vouched for, log by log.
+    pub durable: Vec<Vec<Entry>>,
+    pub floors: Vec<Position>,
+    segment_bytes: u64,
+}
+
+/// A round that has not been run.
+pub struct Round {
+    pub set: SyncSet<SimDisk>,
+    pub tickets: Vec<(usize, SyncTicket<SimDisk>)>,
+    pub journaled: usize,
+}
+
+impl Rig {
+    /// Each log has an entry in its own file, and there is no journal yet.
+    pub fn without_journal(segment_bytes: u64) -> Self {
+        let disk = disk();
+        disk.create_dir_all(shard()).unwrap();
+        disk.sync_dir(data()).unwrap();
+        let mut rig = Self::start(disk, segment_bytes, vec![Position::ZERO; LOGS]).unwrap();
+        rig.append_to_all(10);
+        rig.sync();
+        rig
+    }
+
+    /// The same with an empty journal.
+    pub fn new(segment_bytes: u64) -> Self {
+        let mut rig = Self::without_journal(segment_bytes);
+        rig.work().unwrap();
+        rig
+    }
+
+    fn start(disk: SimDisk, segment_bytes: u64, floors: Vec<Position>) -> Result<Self, OpenError> {
+        let (journal, _) = SharedJournal::open(disk.clone(), data(), shard(), LIMITS).unwrap();
+        let open = |log| {
+            Log::open(disk.clone(), &dir(log), GroupId(log as u64), options(segment_bytes), floors[log])
+        };
+        let logs = (0..LOGS).map(open).collect::<Result<Vec<_>, _>>()?;
+        let (durable, floors) = logs.iter().map(|log| (contents(log), log.durable_position())).unzip();
+        Ok(Self { disk, journal, logs, now: Monotonic::ZERO, durable, floors, segment_bytes })
+    }
+
+    /// The next process, on this disk, has all that was vouched for.
+    pub fn restart(&self, disk: SimDisk) -> Self {
+        let next = Self::start(disk, self.segment_bytes, self.floors.clone()).unwrap();
+        for (before, after) in self.durable.iter().zip(&next.durable) {
+            assert!(after.starts_with(before), "{} entries of {} are left", after.len(), before.len());
+        }
+        next
+    }
+
+    /// Replays the journal on this disk, and says which logs are damaged then.
+    pub fn damaged(&self, disk: &SimDisk) -> (Replayed, Vec<usize>) {
+        let replayed = journal::replay(disk, data(), shard()).unwrap();
+        let inspect = |log| Log::inspect(disk.durable(), &dir(log), GroupId(log as u64), self.floors[log]);
+        (replayed, (0..LOGS).filter(|log| matches!(inspect(*log), Err(OpenError::Corrupt { .. }))).collect())
+    }
+
+    pub fn append(&mut self, log: usize, term: u64, bytes: usize) -> bool {
+        let log = &mut self.logs[log];
+        let id = EntryId::new(Term(term).max(log.last().term), log.last().index.next());
+        let mut payload = vec![0; bytes];
+        random(id.term.0 << 40 | id.index.0 << 8 | log.group().0).fill(&mut payload[..]);
+        let (group, base_offset, payload_bytes) = (log.group(), log.next_offset(), bytes.try_into().unwrap());
+        let header =
+            EntryHeader { group, id, kind: EntryKind::Data, base_offset, record_count: 1, payload_bytes };
+        log.append(header, [payload.into(), Bytes::new()]);
+        log.write().is_ok()
+    }
+
+    pub fn append_to_all(&mut self, bytes: usize) {
+        (0..LOGS).for_each(|log| assert!(self.append(log, 1, bytes)));
+    }
+
+    pub fn begin_round(&mut self) -> Round {
+        let ticket = |(nth, log): (usize, &mut Log<SimDisk>)| Some((nth, log.begin_sync()?));
+        let mut tickets: Vec<_> = self.logs.iter_mut().enumerate().filter_map(ticket).collect();
+        let write = self.journal.carry(self.now, tickets.iter_mut().map(|(_, ticket)| ticket), || true);
+        let (mut set, journaled) =
+            (SyncSet::new(self.disk.clone()), write.as_ref().map_or(0, |write| write.logs()));
+        tickets.iter().for_each(|(_, ticket)| set.add(ticket));
+        write.into_iter().for_each(|write| set.add_journal(&Arc::new(write)));
+        Round { set, tickets, journaled }
+    }
+
+    /// Says how many logs the journal carried.
+    pub fn end_round(&mut self, Round { set, tickets, journaled }: Round) -> io::Result<usize> {
+        set.run()?;
+        for (nth, ticket) in tickets {
+            let log = &mut self.logs[nth];
+            let last = log.durable_through(ticket.through());
+            self.floors[nth] = log.durable_position();
+            self.durable[nth] =
+                contents(log).into_iter().filter(|(it, _)| it.id.index <= last.index).collect();
+        }
+        Ok(journaled)
+    }
+
+    pub fn sync(&mut self) -> usize {
+        let round = self.begin_round();
+        self.end_round(round).unwrap()
+    }
+
+    /// Does what the journal wants done.
+    pub fn work(&mut self) -> io::Result<()> {
+        self.journal.tick(self.now);
+        while let Some(job) = self.journal.next_job() {
+            self.journal.done(self.now, job.run())?;
+        }
+        Ok(())
+    }
+
+    pub fn checkpoint(&mut self) {
+        self.journal.end_lap();
+        self.work().unwrap();
+    }
+}
+
+pub fn flip(disk: &SimDisk, at: u64) {
+    let byte = disk.read(&file()).unwrap()[usize::try_from(at).unwrap()];
+    disk.damage(&file(), at, &[byte ^ 1]).unwrap();
+}
