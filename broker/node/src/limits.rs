@@ -27,6 +27,15 @@ pub const REPLAY_ENTRIES_MAX: usize = 4096;
 /// Payload bytes read for one `Replay` event.
 pub const REPLAY_BYTES_MAX: u64 = 8 << 20;
 
+/// How much a shard's thread gives way to others once it serves nobody any more: about a tenth of a core that they want.
+pub const STOP_NICENESS: i32 = 10;
+
+/// One half of a shard's journal. A start replays two at most.
+pub const LAP_BYTES: u64 = 16 << 20;
+
+/// Entries are durable in the journal alone for about so long at most. Well below [`REST_INTERVAL`]: it holds their files open.
+pub const LAP_AGE: Duration = Duration::from_secs(10);
+
 /// Durable floors and commit hints are written at least this often while they change.
 pub const LAZY_FLUSH_INTERVAL: Duration = Duration::from_secs(1);
 

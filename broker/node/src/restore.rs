@@ -15,7 +15,10 @@ use raftline_shard::coordinator::recovery::unused_producer_id;
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
-use raftline_storage::{Disk, GroupState, Log, LogOptions, RealDisk, Replacement, StateFile, log_dir};
+use raftline_storage::journal::{Redo, write_back};
+use raftline_storage::{
+    Disk, GroupState, Log, LogOptions, Overlay, RealDisk, Replacement, StateFile, log_dir,
+};
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
@@ -59,6 +62,8 @@ pub struct BestLog {
     last: EntryId,
     end: Position,
     files: Vec<PathBuf>,
+    /// What the copy's journal has for these files.
+    journaled: Vec<Redo>,
 }
 
 /// Why there is no new cluster.
@@ -75,6 +80,9 @@ pub enum RestoreError {
         "no directory has a copy of the metadata that can be read: `raftline log verify DIR` says what is wrong"
     )]
     NoMetadata,
+    /// A copy's journal may not be read, or is of a newer version.
+    #[error("the journals in {} hold its last records, and cannot be read: {error}", directory.display())]
+    Journal { directory: PathBuf, error: io::Error },
     /// Nothing is ever written over.
     #[error("{} is there already: remove it, or restore to another place", .0.display())]
     Exists(PathBuf),
@@ -85,7 +93,7 @@ pub enum RestoreError {
 
 /// One of the directories.
 pub struct Backup<'p, D> {
-    disk: D,
+    disk: Overlay<D>,
     directory: &'p Path,
     shards: u32,
     states: BTreeMap<GroupId, GroupState>,
@@ -93,10 +101,15 @@ pub struct Backup<'p, D> {
 
 impl<'p, D: Disk> Backup<'p, D> {
     /// Of a broker with so many shards. State files that cannot be read are done without.
-    pub fn new(disk: D, directory: &'p Path, shards: u32) -> Self {
+    ///
+    /// # Errors
+    /// [`RestoreError::Journal`].
+    pub fn new(disk: D, directory: &'p Path, shards: u32) -> Result<Self, RestoreError> {
+        let disk = Overlay::of(disk, directory)
+            .map_err(|error| RestoreError::Journal { directory: directory.to_owned(), error })?;
         let states = (0..shards)
             .flat_map(|shard| StateFile::inspect(&disk, &directory.join(format!("shard-{shard}")), shard));
-        Self { states: states.flatten().collect(), disk, directory, shards }
+        Ok(Self { states: states.flatten().collect(), disk, directory, shards })
     }
 }
 
@@ -113,7 +126,7 @@ impl Restore {
             if *cluster.get_or_insert(id) != id || backups.contains_key(&node) {
                 return Err(RestoreError::Misfit(directory.clone()));
             }
-            backups.insert(node, Backup::new(disk.clone(), directory, shards));
+            backups.insert(node, Backup::new(disk.clone(), directory, shards)?);
         }
         Self::of_backups(&backups, ClusterId(rand::random()))
     }
@@ -228,6 +241,7 @@ impl Restore {
             for file in &source.files {
                 copy(source.node, file, &dir.join(file.file_name().unwrap_or_default()))?;
             }
+            write_back(disk, directory, &source.journaled)?;
             let members = EntryBody::Membership(Membership {
                 wish: changes.wish,
                 ..Membership::of_voters(record.replicas.clone())
@@ -285,12 +299,12 @@ fn best_log<D: Disk>(
     backups: &BTreeMap<NodeId, Backup<'_, D>>,
     group: GroupId,
     witnesses: &[NodeId],
-) -> Option<(Log<D>, BestLog)> {
+) -> Option<(Log<Overlay<D>>, BestLog)> {
     let read = |(node, backup): (&NodeId, &Backup<'_, D>)| {
         let log = Log::inspect(backup.disk.clone(), &log_dir(backup.directory, group), group, Position::ZERO)
             .ok()?;
         let (last, end) = (log.last(), log.durable_position());
-        let files = log
+        let files: Vec<PathBuf> = log
             .recovery()
             .segments
             .iter()
@@ -305,6 +319,7 @@ fn best_log<D: Disk>(
             passed_over: Vec::new(),
             last,
             end,
+            journaled: files.iter().flat_map(|file| backup.disk.records_of(file)).cloned().collect(),
             files,
         };
         (last != EntryId::ZERO).then_some((log, best))

@@ -153,10 +153,14 @@ pub enum Mark {
     LeaseRead,
     /// A consumer got records from a replica that does not lead.
     FollowerServed,
+    /// One write of the journal made several logs durable.
+    Journaled,
+    /// A power cut left entries in the journal alone.
+    OnlyInJournal,
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 74] = [
+pub const ALL: [Mark; 76] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -231,6 +235,8 @@ pub const ALL: [Mark; 74] = [
     Mark::FollowerReadIndex,
     Mark::LeaseRead,
     Mark::FollowerServed,
+    Mark::Journaled,
+    Mark::OnlyInJournal,
 ];
 
 /// How often each mark was hit.

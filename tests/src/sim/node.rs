@@ -172,6 +172,10 @@ pub struct Unit {
 /// From so many records on a shard's state file is written anew: some seconds' worth.
 const STATE_RECORDS: u64 = 32;
 
+/// The least size and age at which the journal's laps end. Runs differ by up to 16 times that.
+const LAP_BYTES: u64 = 1024;
+const LAP_MILLIS: u64 = 200;
+
 /// A sync round in flight.
 pub struct SyncInFlight {
     /// The whole, to be given back.
@@ -251,6 +255,7 @@ impl Node {
                 .holding(plan.files_open_max)
                 .rewriting_state_from(STATE_RECORDS)
                 .with_footers_from(0)
+                .with_laps_of(LAP_BYTES << (plan.seed % 5), Duration::from_millis(LAP_MILLIS << (seed % 5)))
                 .shipping_from(if plan.seed.is_multiple_of(3) { u64::MAX } else { 1 });
             promised.push(executor.state_generation());
             let config = ShardConfig {

@@ -3,7 +3,7 @@
 //! Replicas compact when they find the time. So where one is compacted the entries have to be the same but for records
 //! that one of them has dropped.
 
-use super::disk::ReadOnlyDisk;
+use super::place::OfflineDisk;
 use super::place::{LogPlace, find};
 use super::verify::WHERE;
 use crate::cli::Common;
@@ -51,7 +51,7 @@ pub fn compare(places: &[Option<LogPlace>]) -> Comparison {
         let opened = place.open().with_context(|| place.dir.display().to_string());
         opened.map_err(|error| damage.push(format!("{error:#}"))).ok()
     };
-    let logs: Vec<Option<Log<ReadOnlyDisk>>> =
+    let logs: Vec<Option<Log<OfflineDisk>>> =
         places.iter().map(|place| place.as_ref().and_then(&mut open)).collect();
     let mut comparison = Comparison {
         last: logs.iter().map(|log| log.as_ref().map(|log| log.last().index)).collect(),
@@ -67,8 +67,8 @@ pub fn compare(places: &[Option<LogPlace>]) -> Comparison {
 
 /// # Errors
 /// One of them is damaged or cannot be read.
-fn compare_entries(logs: &[Option<Log<ReadOnlyDisk>>], comparison: &mut Comparison) -> anyhow::Result<()> {
-    let mut held: Vec<(usize, &Log<ReadOnlyDisk>)> =
+fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Comparison) -> anyhow::Result<()> {
+    let mut held: Vec<(usize, &Log<OfflineDisk>)> =
         (1..).zip(logs).filter_map(|(copy, log)| Some((copy, log.as_ref()?))).collect();
     // The others are compared with the first.
     held.sort_by_cached_key(|(_, log)| is_of_witness(log));
@@ -102,7 +102,7 @@ fn compare_entries(logs: &[Option<Log<ReadOnlyDisk>>], comparison: &mut Comparis
 }
 
 /// Whether the log holds no batch, and its group has a witness.
-fn is_of_witness(log: &Log<ReadOnlyDisk>) -> bool {
+fn is_of_witness(log: &Log<OfflineDisk>) -> bool {
     let names_one = |payload: &Bytes| decode_membership(payload).is_ok_and(|it| !it.witnesses.is_empty());
     let mut has_one = log.start_membership().is_some_and(names_one);
     for (header, payload) in log.replay(Index::ZERO).map_while(Result::ok) {

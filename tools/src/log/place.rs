@@ -6,13 +6,16 @@ use raftline_broker::engine::shard_dirs::check_promised;
 use raftline_broker::identity::{Copies, Identity};
 use raftline_client::proto::ids::{GroupId, Position};
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
-use raftline_storage::{Disk, DiskFile, Log, OpenError, StateFile};
+use raftline_storage::{Disk, DiskFile, Log, OpenError, Overlay, StateFile, log_dir};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
+/// Logs as the next start of their broker would find them.
+pub type OfflineDisk = Overlay<ReadOnlyDisk>;
+
 /// One group's log on disk.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct LogPlace {
     pub group: GroupId,
     /// Where its segments are.
@@ -20,6 +23,8 @@ pub struct LogPlace {
     /// What was known to be durable. `None` where no state file says so: then a log that lost its end looks like one
     /// that never had it.
     pub floor: Option<Position>,
+    /// Where its last entries may be in a journal alone.
+    disk: OfflineDisk,
 }
 
 impl LogPlace {
@@ -27,8 +32,8 @@ impl LogPlace {
     ///
     /// # Errors
     /// It is damaged below its floor, or cannot be read.
-    pub fn open(&self) -> Result<Log<ReadOnlyDisk>, OpenError> {
-        Log::inspect(ReadOnlyDisk, &self.dir, self.group, self.floor.unwrap_or_default())
+    pub fn open(&self) -> Result<Log<OfflineDisk>, OpenError> {
+        Log::inspect(self.disk.clone(), &self.dir, self.group, self.floor.unwrap_or_default())
     }
 }
 
@@ -51,22 +56,27 @@ pub fn find(path: &Path, wanted: Option<GroupId>) -> anyhow::Result<Vec<LogPlace
 }
 
 fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogPlace>> {
-    let mut vouched = Vouched::read(path)?;
+    let (mut vouched, disk) = (Vouched::read(path)?, journals(path)?);
     let mut places = Vec::new();
     for name in ReadOnlyDisk.list(groups).with_context(|| format!("cannot list {}", groups.display()))? {
         // Other names are deleted groups on their way out.
         if let Ok(group) = name.parse().map(GroupId) {
             let floor = vouched.take(group);
-            places.push(LogPlace { group, dir: groups.join(name), floor });
+            places.push(LogPlace { group, dir: groups.join(name), floor, disk: disk.clone() });
         }
     }
     // A group whose directory is gone has lost all that was durable of it. Of a group that was deleted nothing is kept.
     let gone = vouched.floors.into_iter().filter(|(_, floor)| *floor > Position::ZERO);
     places.extend(gone.map(|(group, floor)| {
         let dir = groups.join(group.to_string());
-        LogPlace { group, dir, floor: Some(floor) }
+        LogPlace { group, dir, floor: Some(floor), disk: disk.clone() }
     }));
     Ok(places)
+}
+
+fn journals(data_dir: &Path) -> anyhow::Result<OfflineDisk> {
+    Overlay::of(ReadOnlyDisk, data_dir)
+        .with_context(|| format!("the journals in {} cannot be read", data_dir.display()))
 }
 
 /// What a broker's state files say was durable.
@@ -101,11 +111,11 @@ impl Vouched {
     }
 }
 
-/// What is wrong with the broker's data directory that holds these logs, but for the logs: a broker does not start on it, and
+/// What is wrong with the broker's data directory that holds these logs, but for the logs: a broker may not start on it, and
 /// a log that lost its end may look whole. `None` if nothing is, or if they lie elsewhere.
 ///
 /// # Errors
-/// The directory's identity cannot be read.
+/// The directory's identity, or a journal, cannot be read.
 pub fn lost_part(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>> {
     let data_dir = match home(path) {
         _ if path.join("groups").is_dir() => path.to_owned(),
@@ -114,7 +124,11 @@ pub fn lost_part(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>> {
     };
     let promised = Identity::promised(&data_dir)?;
     let checked = check_promised(&ReadOnlyDisk, &data_dir, &promised, Copies::Taken);
-    Ok(checked.err().map(|error| (data_dir, error.to_string())))
+    let of_journal = |file: &PathBuf| {
+        format!("{} is not as it was written: logs may lack their last entries", file.display())
+    };
+    let damaged = journals(&data_dir)?.damaged().first().map(of_journal);
+    Ok(checked.err().map(|error| error.to_string()).or(damaged).map(|damage| (data_dir, damage)))
 }
 
 /// One group's directory. Where it lies in a broker's data directory, its shard's state file says what was durable, and
@@ -128,7 +142,12 @@ fn of_group(path: &Path) -> anyhow::Result<LogPlace> {
         if let Some(floor) =
             vouched.take(group).filter(|floor| !segments.is_empty() || *floor > Position::ZERO)
         {
-            return Ok(LogPlace { group, dir: path.to_owned(), floor: Some(floor) });
+            return Ok(LogPlace {
+                group,
+                dir: log_dir(&data_dir, group),
+                floor: Some(floor),
+                disk: journals(&data_dir)?,
+            });
         }
     }
     if segments.is_empty() {
@@ -139,7 +158,12 @@ fn of_group(path: &Path) -> anyhow::Result<LogPlace> {
     }
     for name in &segments {
         if let Ok(Ok(header)) = head(&path.join(name)).map(|head| SegmentHeader::decode(&head)) {
-            return Ok(LogPlace { group: header.group, dir: path.to_owned(), floor: None });
+            return Ok(LogPlace {
+                group: header.group,
+                dir: path.to_owned(),
+                floor: None,
+                disk: Overlay::bare(ReadOnlyDisk),
+            });
         }
     }
     bail!("{}: none of the segment files has a header that can be read", path.display())

@@ -17,6 +17,8 @@ pub(crate) struct EngineCounts {
     pub(crate) syncs: Distribution,
     /// Files that were synced.
     pub(crate) synced_files: Count,
+    /// How often the journal spared a log the sync of its own file.
+    pub(crate) journaled_appends: Count,
     /// Written to logs, as leaders and as followers, in bytes.
     pub(crate) appended_bytes: Count,
     /// Elections that replicas here began, and those that they won or were handed.

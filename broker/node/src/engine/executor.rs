@@ -24,7 +24,9 @@ use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::payload::encode_membership;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::{Effect, Event, FailureCause, LogConfig};
-use raftline_storage::{Allocation, Disk, Lazy, Log, LogOptions, StateError, StateFile, logs_dir};
+use raftline_storage::{
+    Allocation, Disk, Lazy, Log, LogOptions, SharedJournal, StateError, StateFile, logs_dir,
+};
 
 use crate::engine::payload::{OutReply, Payload};
 use crate::limits;
@@ -34,6 +36,7 @@ mod admitting;
 mod appending;
 mod compacting;
 mod filing;
+mod journaling;
 mod opening;
 mod outside;
 mod repairing;
@@ -53,6 +56,7 @@ use compacting::Compactions;
 pub use compacting::{CompactionDone, CompactionJob};
 use filing::{Departure, FootersDue};
 pub use filing::{FileWork, FileWorkDone};
+pub use journaling::open_journal;
 pub use opening::{OpenJob, OpenedLog};
 pub use outside::{Lacks, Outside};
 use repairing::DamagedLog;
@@ -68,6 +72,11 @@ pub struct Executor<D: Disk> {
     disk: D,
     groups_dir: PathBuf,
     state: StateFile<D>,
+    journal: SharedJournal<D>,
+    /// Logs that count as torn when they are opened, since the journal was.
+    torn: BTreeSet<GroupId>,
+    /// When the last turn ended.
+    now: Monotonic,
     groups: BTreeMap<GroupId, Box<Group<D>>>,
     damaged: BTreeMap<GroupId, DamagedLog<D>>,
     voteless: Voteless,
@@ -161,15 +170,20 @@ impl<D: Disk> Executor<D> {
     /// An executor for one shard of the broker at `data_dir`, which exists.
     ///
     /// # Errors
-    /// If the shard's state file cannot be read, or a sync fails: then nothing here may vote or lead.
+    /// If the shard's state file cannot be read, its journal cannot be replayed, or a sync fails: then nothing here may vote or lead.
     pub fn new(disk: D, data_dir: &Path, shard: u32) -> Result<Self, StateError> {
-        let state = StateFile::open(disk.clone(), &data_dir.join(format!("shard-{shard}")), shard)?;
-        let spare = Spare::new(disk.clone(), data_dir.join(format!("shard-{shard}/state")));
+        let dir = data_dir.join(format!("shard-{shard}"));
+        let state = StateFile::open(disk.clone(), &dir, shard)?;
+        let (journal, replayed) = journaling::open_journal(&disk, data_dir, shard)?;
+        let spare = Spare::new(disk.clone(), dir.join("state"));
         let mut executor = Self {
+            torn: journaling::torn_by(replayed, &state),
             voteless: Voteless::of(&state),
             disk,
             groups_dir: logs_dir(data_dir),
             state,
+            journal,
+            now: Monotonic::ZERO,
             groups: BTreeMap::new(),
             damaged: BTreeMap::new(),
             being_opened: BTreeMap::new(),
@@ -216,7 +230,9 @@ impl<D: Disk> Executor<D> {
 
     /// Logs have at most about so many files open between turns, a few that are being written aside.
     #[must_use]
-    pub fn holding(self, files_max: usize) -> Self {
+    pub fn holding(mut self, files_max: usize) -> Self {
+        // Most of what the journal's two laps hold open, logs do as well.
+        self.journal.limits.files = (files_max / 4).max(2);
         Self { resting: Resting::new(files_max), ..self }
     }
 
@@ -246,7 +262,9 @@ impl<D: Disk> Executor<D> {
         if self.sync == SyncState::Failed {
             return;
         }
+        self.now = now.monotonic;
         self.write_all();
+        self.journal.tick(self.now);
         self.tell_refused(answers);
         self.spare.take_back();
         self.open_again(outside, answers);
@@ -264,6 +282,9 @@ impl<D: Disk> Executor<D> {
         {
             self.sync = SyncState::InFlight;
             outside.start_sync(round);
+        }
+        if self.lacks.descriptors {
+            self.journal.end_lap();
         }
         if self.sync == SyncState::Idle {
             // The state file had nothing to say about them.
@@ -348,7 +369,8 @@ impl<D: Disk> Executor<D> {
             // A round that comes back makes a turn of its own.
             (SyncState::Idle | SyncState::InFlight, _) => None,
         };
-        let others = [self.resting.deadline(), self.short_until, self.held_back.deadline()];
+        let others =
+            [self.resting.deadline(), self.short_until, self.held_back.deadline(), self.journal.deadline()];
         flush.into_iter().chain(others.into_iter().flatten()).min()
     }
 
@@ -394,6 +416,7 @@ impl<D: Disk> Executor<D> {
             self.sync_done(round, &result, outside, &mut Vec::new());
             result?;
         }
+        self.empty_journal()?;
         // What is under way elsewhere ends there, or at the next start.
         if let Some(work) = self.next_file_work() {
             self.files_done(work.run(), outside, &mut Vec::new());

@@ -4,12 +4,12 @@ use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;
+use raftline_storage::journal::sync_logs;
 use raftline_storage::{
-    Disk, DiskFile, GROUPS_UNKNOWN, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile,
-    log_dir, logs_dir,
+    Disk, GROUPS_UNKNOWN, GroupState, Log, Replacement, SegmentFacts, StateError, StateFile, log_dir,
+    logs_dir,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
 use std::ops::Range;
 use std::path::Path;
 
@@ -144,8 +144,7 @@ impl Readmitted {
         (generation, starts): (u64, u64),
     ) -> Result<(), StateError> {
         // Logs may stay closed for long. Without their floors, a tail that a power cut tears meanwhile would look like damage.
-        let logs = logs_dir(data_dir);
-        sync_logs(disk, &logs).map_err(|source| StateError::Io { file: logs, source })?;
+        sync_logs(disk, data_dir).map_err(|source| StateError::Io { file: logs_dir(data_dir), source })?;
         let Self { groups, followed } = self;
         // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
         let recorded = starts.saturating_mul(1 << 40).min(u64::MAX >> 8);
@@ -286,20 +285,6 @@ impl WaitingLog {
 /// How far the logs of a shard were durable, as far as that is still known.
 pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<GroupId, Position> {
     StateFile::floors(disk, &data_dir.join(format!("shard-{shard}")))
-}
-
-fn sync_logs(disk: &impl Disk, logs: &Path) -> io::Result<()> {
-    disk.sync_filesystem().unwrap_or_else(|| {
-        for dir in disk.list(logs).unwrap_or_default().into_iter().map(|name| logs.join(name)) {
-            // What cannot be opened here is told of when its log is.
-            let names = disk.list(&dir).unwrap_or_default();
-            names
-                .iter()
-                .filter_map(|name| disk.open(&dir.join(name)).ok())
-                .try_for_each(|file| file.sync_data())?;
-        }
-        Ok(())
-    })
 }
 
 fn is_survivor(partition: &PartitionRecord, own: NodeId) -> bool {

@@ -1,7 +1,7 @@
 //! A shard's thread: the turn loop, and the world as its executor sees it.
 //!
 //! A turn: a bounded batch from the inbox → read the clock once → answers of the last turn → completions → the batch → due deadlines
-//! → effects in order → one write a group, one sync round, one wake a socket → park until the inbox rings or the next
+//! → effects in order → one write a group, one sync round, one write a peer, one wake a client's socket → park until the inbox rings or the next
 //! deadline. If a turn gave answers, the next one follows without parking.
 
 use crate::engine::readmission::Readmitted;
@@ -18,6 +18,7 @@ use raftline_raft::types::Role;
 use raftline_shard::Shard;
 use raftline_shard::config::ShardConfig;
 use raftline_shard::image::MetadataImage;
+use raftline_shard::limits::JOURNAL_LEVEL;
 use raftline_shard::shard::Counters;
 use raftline_shard::types::{CoordinatorCommand, Effect, Event, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, RealDisk, Suspect};
@@ -150,6 +151,8 @@ impl<S: PeerSender> ShardThread<S> {
                 self.park();
             }
         }
+        // Nobody waits for the journal's last checkpoint, and clients wait for the heirs: these may share the machine.
+        let _ = rustix::process::nice(limits::STOP_NICENESS);
         let result = self.executor.shutdown(&mut self.world);
         self.world.flush();
         result
@@ -317,8 +320,13 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         let now = self.clock.monotonic();
         self.sync_began = now;
         self.links.view.counts.synced_files.add(round.files());
+        self.links.view.counts.journaled_appends.add(round.journaled());
         self.links.busy.begin_sync(self.links.shard, now);
         self.links.pool.submit(self.links.shard, round);
+    }
+
+    fn may_journal(&self) -> bool {
+        self.links.view.image().feature_level >= JOURNAL_LEVEL
     }
 
     fn open_log(&mut self, job: OpenJob<RealDisk>) -> Option<OpenJob<RealDisk>> {

@@ -8,6 +8,7 @@ use super::ServeError;
 use super::joining::Arrival;
 use crate::config::Config;
 use crate::engine::EngineError;
+use crate::engine::executor::open_journal;
 use crate::engine::handle::Shards;
 use crate::engine::readmission::{
     Readmission, Readmitted, ReplicaTerms, Survey, Unknown, WaitingLog, floors_of,
@@ -47,6 +48,7 @@ pub(super) async fn replace_states(
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
             tracing::warn!(file = %file.display(), "votes are damaged: look at the disk. The other brokers are asked for their terms");
+            open_journal(disk, data_dir, shard).map_err(EngineError::from)?;
             let readmitted = if shard > 0 {
                 Readmitted::nothing()
             } else if let Ok((image, survey)) = timeout(OTHERS_WAIT, ask_all(identity, peers, None)).await {

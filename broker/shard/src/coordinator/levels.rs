@@ -143,7 +143,7 @@ mod tests {
         assert!(refused.contains("broker 2, 3 knows none above 1"), "{refused}");
         let refused = asked(1, &[Some(2), None], 0).unwrap_err();
         assert!(refused.contains("what broker 2 knows is not known"), "{refused}");
-        let refused = asked(1, &[Some(9)], 9).unwrap_err();
+        let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
         let newest = format!("its coordinator knows none above {FEATURE_LEVEL_MAX}");
         assert!(refused.contains(&newest), "{refused}");
         assert!(asked(2, &[Some(2)], 1).unwrap_err().contains("the cluster is at 2"));

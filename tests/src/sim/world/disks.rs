@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use raftline_proto::entry::{EntryHeader, HEADER_BYTES};
 use raftline_proto::ids::{EntryId, GroupId, Incarnation, Index, NodeId, Position};
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, SegmentStart, file_name, sequence_of};
-use raftline_storage::{Disk, DiskFile, GroupState, SimDisk, StateFile};
+use raftline_storage::{Disk, DiskFile, GroupState, Overlay, SimDisk, StateFile};
 
 use super::watch::hash;
 use super::{Step, World};
@@ -36,7 +36,7 @@ struct DurableNode {
     /// Crashes of the disk so far.
     crashes: u64,
     /// What is durable, taken once for each version.
-    image: Option<(Version, SimDisk)>,
+    image: Option<(Version, Overlay<SimDisk>)>,
     /// Each with the version of the disk that it was read from.
     logs: BTreeMap<GroupId, (Version, DurableLog)>,
     states: BTreeMap<u64, (Version, States)>,
@@ -136,11 +136,11 @@ impl DurableNode {
         (self.crashes, counters.file_syncs + counters.dir_syncs)
     }
 
-    fn image(&mut self, node: &Node, version: Version) -> SimDisk {
+    fn image(&mut self, node: &Node, version: Version) -> Overlay<SimDisk> {
         match &self.image {
             Some((seen, image)) if *seen == version => image.clone(),
             Some(_) | None => {
-                let image = node.disk.durable();
+                let image = with_journals(&node.disk.durable());
                 self.image = Some((version, image.clone()));
                 image
             }
@@ -151,12 +151,31 @@ impl DurableNode {
 /// No disk's version.
 const NEVER: Version = (u64::MAX, u64::MAX);
 
+/// Segments with what the journals have for them.
+pub(super) fn with_journals(image: &SimDisk) -> Overlay<SimDisk> {
+    Overlay::of(image.clone(), &Node::data_dir()).expect("an image can be read")
+}
+
+/// Whether a segment lacks something that a journal has.
+fn needs_journal(disk: &SimDisk) -> bool {
+    let (overlay, logs) = (with_journals(disk), Node::data_dir().join("groups"));
+    let within =
+        |dir: PathBuf| disk.list(&dir).unwrap_or_default().into_iter().map(move |name| dir.join(name));
+    within(logs).flat_map(within).any(|path| {
+        let Ok(file) = disk.open(&path) else { return false };
+        overlay
+            .records_of(&path)
+            .iter()
+            .any(|redo| !file.read(redo.at, redo.end()).is_ok_and(|bytes| bytes == redo.bytes))
+    })
+}
+
 fn group_dir(group: GroupId) -> PathBuf {
     Node::data_dir().join("groups").join(group.to_string())
 }
 
 /// The states that a process started after a power cut would find.
-fn read_states(image: &SimDisk, group: GroupId, shards: u32) -> Result<States, String> {
+fn read_states(image: &impl Disk, group: GroupId, shards: u32) -> Result<States, String> {
     let shard = u32::try_from(group.0 % u64::from(shards)).expect("few shards");
     let dir = Node::data_dir().join(format!("shard-{shard}"));
     StateFile::inspect(image, &dir, shard).map_err(|error| format!("a power cut now would leave {error}"))
@@ -167,7 +186,7 @@ impl DurableLog {
     #[must_use]
     pub fn of(image: &SimDisk, group: GroupId) -> Self {
         let mut log = Self::default();
-        log.refresh(image, &group_dir(group));
+        log.refresh(&with_journals(image), &group_dir(group));
         log
     }
 
@@ -233,7 +252,7 @@ impl DurableLog {
     }
 
     /// Reads what is new, and puts the segments together. Returns how many new ones there are beside others.
-    fn refresh(&mut self, disk: &SimDisk, dir: &Path) -> u64 {
+    fn refresh(&mut self, disk: &impl Disk, dir: &Path) -> u64 {
         let before = self.segments.len();
         let names = disk.list(dir).unwrap_or_default();
         let sequences: Vec<u64> = names.iter().filter_map(|name| sequence_of(name)).collect();
@@ -247,7 +266,7 @@ impl DurableLog {
         if before == 0 { 0 } else { self.segments.len().saturating_sub(before) as u64 }
     }
 
-    fn read_segment(&mut self, disk: &SimDisk, path: &Path, sequence: u64) {
+    fn read_segment(&mut self, disk: &impl Disk, path: &Path, sequence: u64) {
         let Ok(file) = disk.open(path) else { return };
         let Ok(length) = file.len() else { return };
         let mut head = vec![0; usize::try_from(length.min(HEAD_BYTES_MAX)).expect("small")];
@@ -355,6 +374,9 @@ impl World {
         });
         if lost {
             self.mark(Mark::PowerLossWithUnsynced);
+        }
+        if self.nodes.get(&id).is_some_and(|node| needs_journal(&node.disk)) {
+            self.mark(Mark::OnlyInJournal);
         }
     }
 

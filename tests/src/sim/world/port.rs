@@ -84,6 +84,10 @@ impl Outside<SimDisk> for Port<'_> {
         self.out.push(Out::Round(round));
     }
 
+    fn may_journal(&self) -> bool {
+        true
+    }
+
     fn sync_failed(&mut self, error: &io::Error) {
         self.out.push(Out::SyncFailed(error.to_string()));
     }

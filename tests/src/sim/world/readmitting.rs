@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raftline_broker::engine::executor::open_journal;
 use raftline_broker::engine::readmission::{Readmission, Readmitted, ReplicaTerms, Survey, Unknown};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_storage::{Disk, GroupState, log_dir, logs_dir};
@@ -73,6 +74,7 @@ impl World {
             return false;
         };
         let shard = self.suffer(id, loss);
+        open_journal(&self.nodes[&id].disk, &Node::data_dir(), shard).expect("the disk is well");
         let readmitted = match shard {
             0 => self.readmitted(id, shard, &Unknown::Groups, &survey),
             _ => Readmitted::nothing(),

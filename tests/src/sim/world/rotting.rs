@@ -14,7 +14,7 @@ use raftline_storage::{Disk, Scrub, SimDisk, StateFile};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use super::disks::{DurableLog, Tail};
+use super::disks::{DurableLog, Tail, with_journals};
 use super::users::REPORTER;
 use super::watch::View;
 use super::{Step, World};
@@ -236,6 +236,10 @@ impl World {
     ) -> Option<(SimDisk, Tail)> {
         let disk = self.nodes.get(&victim).filter(|node| node.wrong.is_none())?.disk.clone();
         let tail = DurableLog::of(&disk, group).tail(group)?;
+        if with_journals(&disk).records_of(&tail.file).iter().any(|redo| redo.end() > tail.last_byte) {
+            // The start would write it anew.
+            return None;
+        }
         let floor = self.floor_of(&disk, group)?;
         let others = voters.iter().filter(|voter| **voter != victim);
         let mut others = others.filter_map(|voter| self.nodes.get(voter));

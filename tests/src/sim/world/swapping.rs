@@ -6,6 +6,7 @@
 
 use std::path::{Path, PathBuf};
 
+use raftline_broker::engine::executor::open_journal;
 use raftline_broker::identity::{Outdated, Start};
 use raftline_proto::ids::{GroupId, NodeId, Position};
 use raftline_storage::{Disk, SimDisk, StateFile};
@@ -109,6 +110,12 @@ impl World {
             _ => vec![groups.join(self.rng.pick(&vouched)?.to_string())],
         };
         let lost: Vec<PathBuf> = lost.into_iter().filter(|path| disk.list(path).is_ok()).collect();
+        for shard in 0..self.plan.shards {
+            // A start without a log's folder drops what the journal has for it (docs/failures.md).
+            if lost.iter().any(|path| path.starts_with(Node::data_dir().join("groups"))) {
+                open_journal(&disk, &Node::data_dir(), shard).ok()?;
+            }
+        }
         for path in &lost {
             move_dir(&disk, path, &aside(path)).ok()?;
         }

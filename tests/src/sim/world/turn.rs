@@ -237,6 +237,9 @@ impl World {
         shard: usize,
         round: raftline_broker::engine::executor::SyncRound<SimDisk>,
     ) {
+        if round.journaled() > 1 {
+            self.mark(Mark::Journaled);
+        }
         let parts = round.split(self.rng.index_through(4) + 1);
         let left = parts.len();
         let early: Vec<bool> = (0..left).map(|_| self.rng.coin()).collect();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use raftline_proto::ids::{GroupId, Index};
 use raftline_shard::types::{Event, FailureCause, LogConfig};
-use raftline_storage::{AdoptError, Disk, FooterJob, Placement, is_shortage};
+use raftline_storage::{AdoptError, Disk, FooterJob, JournalJob, JournalJobDone, Placement, is_shortage};
 
 use super::repairing::{RepairJob, RepairJobDone};
 use super::shipping::{StagingJob, StagingJobDone};
@@ -21,6 +21,7 @@ use crate::limits;
 pub struct FileWork<D: Disk> {
     disk: D,
     footer: Option<FooterJob<D>>,
+    journal: Option<JournalJob<D>>,
     repair: Option<RepairJob<D>>,
     staging: Vec<StagingJob<D>>,
     /// A compacted segment that is to take its place.
@@ -40,6 +41,7 @@ pub struct FileWorkDone<D: Disk> {
     placed: Option<Placed<D>>,
     repaired: Option<RepairJobDone<D>>,
     stored: Vec<StagingJobDone>,
+    journal: Option<JournalJobDone<D>>,
     groups: Vec<(GroupId, io::Result<()>)>,
     synced: io::Result<()>,
 }
@@ -68,6 +70,7 @@ impl<D: Disk> FileWork<D> {
         let Self {
             disk,
             footer,
+            journal,
             repair,
             staging,
             placement,
@@ -77,6 +80,7 @@ impl<D: Disk> FileWork<D> {
             files,
             nameless,
         } = self;
+        let journal = journal.map(JournalJob::run);
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
             tracing::debug!(%error, "a segment got no footer: the next start reads it");
         }
@@ -128,7 +132,14 @@ impl<D: Disk> FileWork<D> {
                 }
             }
         }
-        FileWorkDone { stored, placed, repaired: repair.map(RepairJob::run), groups: outcomes, synced }
+        FileWorkDone {
+            stored,
+            journal,
+            placed,
+            repaired: repair.map(RepairJob::run),
+            groups: outcomes,
+            synced,
+        }
     }
 }
 
@@ -190,6 +201,7 @@ impl<D: Disk> Executor<D> {
     pub(super) fn delete(&mut self, group: GroupId, followed: Index) {
         self.state.remove(group, followed);
         self.voteless.groups.remove(&group);
+        self.torn.remove(&group);
         if let Some(departure) = self.departures.get_mut(&group) {
             // It has come back, and goes again before it was there.
             departure.opens_again = None;
@@ -228,7 +240,9 @@ impl<D: Disk> Executor<D> {
 
     /// Opens what has come back since it was deleted, where nothing is left of what was there before.
     pub(super) fn open_again(&mut self, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
-        let is_over = |_: &GroupId, departure: &mut Departure| departure.is_renamed && departure.jobs == 0;
+        let is_over = |group: &GroupId, departure: &mut Departure| {
+            departure.is_renamed && departure.jobs == 0 && self.journal.release(*group)
+        };
         for (group, departure) in self.departures.extract_if(.., is_over).collect::<Vec<_>>() {
             if let Some(config) = departure.opens_again {
                 self.open(group, config, outside, answers);
@@ -261,23 +275,26 @@ impl<D: Disk> Executor<D> {
             return None;
         }
         let (footer, repair) = (self.next_footer(), self.next_repair());
+        // The files of a log that is being compacted are read by their names. It comes back, and then they go.
+        let (now, later): (Vec<_>, Vec<_>) =
+            std::mem::take(&mut self.forgotten).into_iter().partition(|group| !self.is_compacting(*group));
+        self.forgotten = later;
+        let journal = self.journal.next_job();
         let has_files = footer.is_some()
+            || journal.is_some()
             || repair.is_some()
             || !(self.old_files.is_empty() && self.nameless.is_empty() && self.arrivals.jobs.is_empty());
-        let is_idle = self.forgotten.is_empty() && self.trash.is_empty() && !has_files;
+        let is_idle = now.is_empty() && self.trash.is_empty() && !has_files;
         if is_idle && !self.compactions.places() {
             return None;
         }
-        // The files of a log that is being compacted are read by their names. It comes back, and then they go.
-        let (later, now): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.forgotten).into_iter().partition(|group| self.is_compacting(*group));
-        self.forgotten = later;
         let placement = self.compactions.take_placement();
         let groups = now.into_iter().map(|group| (group, self.group_dir(group), self.trash_dir(group)));
         let work = FileWork {
             disk: self.disk.clone(),
             repair,
             footer,
+            journal,
             placement,
             groups_dir: self.groups_dir.clone(),
             groups: groups.collect(),
@@ -303,6 +320,10 @@ impl<D: Disk> Executor<D> {
         }
         if self.sync == SyncState::Failed {
             return;
+        }
+        if let Some(Err(error)) = done.journal.map(|done| self.journal.done(self.now, done)) {
+            self.sync = SyncState::Failed;
+            return outside.sync_failed(&error);
         }
         if let Some(placed) = done.placed {
             self.footers.look_at(placed.group);

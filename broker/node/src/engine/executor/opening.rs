@@ -180,7 +180,7 @@ impl<D: Disk> Executor<D> {
             && let Some((group, from)) = self.opening.pop_front()
         {
             // Deleted or failed while it was being opened.
-            let state = self.state.get(group);
+            let (state, is_torn) = (self.state.get(group), self.torn.contains(&group));
             let Some(open) = self.touch(group) else { continue };
             let last = open.log.last();
             let outline = open.log.take_outline(from);
@@ -219,9 +219,10 @@ impl<D: Disk> Executor<D> {
                         start: LogStart { previous, offset },
                         start_membership,
                         last,
-                        torn: open.log.recovery().torn,
+                        torn: open.log.recovery().torn || is_torn,
                         term_starts: open.log.term_starts(),
                     };
+                    self.torn.remove(&group);
                     answers.push(Event::Opened { group, recovered });
                 }
                 // Its files went to rest, or were never opened. Nothing is wrong with the log.

@@ -29,6 +29,9 @@ pub trait Outside<D: Disk> {
     /// it comes back through [`super::Executor::sync_done`].
     fn start_sync(&mut self, round: SyncRound<D>);
 
+    /// Whether a journal may be made: no version that knows of none will start on this disk again.
+    fn may_journal(&self) -> bool;
+
     /// Opens a log on another thread ([`OpenJob::run`]); it comes back through [`super::Executor::log_opened`]. Giving
     /// the job back, as a world without threads does, has it run at once.
     fn open_log(&mut self, job: OpenJob<D>) -> Option<OpenJob<D>> {

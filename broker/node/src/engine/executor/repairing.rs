@@ -165,10 +165,12 @@ impl<D: Disk> Executor<D> {
 
     /// Between two sync rounds. The hard state has to be durable: a log that is opened again vouches for it.
     pub(super) fn next_repair(&mut self) -> Option<RepairJob<D>> {
-        let (&group, _) = self.damaged.iter().find(|(group, damaged)| {
+        let ready = self.damaged.iter().filter(|(group, damaged)| {
             let is_quiet = damaged.allocations == 0 && !self.is_compacting(**group);
             !damaged.orders.is_empty() && is_quiet && !self.state.is_due_for(**group)
-        })?;
+        });
+        let ready: Vec<GroupId> = ready.map(|(group, _)| *group).collect();
+        let group = ready.into_iter().find(|group| self.journal.release(*group))?;
         let (disk, dir, floor) = (self.disk.clone(), self.group_dir(group), self.state.get(group).floor);
         let damaged = self.damaged.get_mut(&group)?;
         let (_, order) = damaged.orders.pop_first()?;

@@ -97,6 +97,7 @@ impl<D: Disk> Executor<D> {
 
     /// Closes what logs have open, but for what is still to be synced: something has to be opened that cannot wait.
     pub(super) fn close_files(&mut self) {
+        self.journal.end_lap();
         for open in self.groups.values_mut() {
             open.log.rest();
         }

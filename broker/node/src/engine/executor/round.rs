@@ -1,12 +1,13 @@
 //! A sync round: everything that a shard wrote since its last one, made durable together.
 
 use std::io;
+use std::sync::Arc;
 
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use raftline_shard::types::Event;
-use raftline_storage::{Disk, Lazy, StateTicket, SyncPart, SyncSet, SyncTicket, is_shortage};
+use raftline_storage::{Disk, JournalWrite, Lazy, StateTicket, SyncPart, SyncSet, SyncTicket, is_shortage};
 
 use super::{Executor, LazyState, Outside, SyncState};
 use crate::engine::payload::Payload;
@@ -16,13 +17,22 @@ pub struct SyncRound<D: Disk> {
     pub(super) disk: D,
     pub(super) logs: Vec<(GroupId, SyncTicket<D>)>,
     pub(super) state: Option<StateTicket<D>>,
+    journal: Option<Arc<JournalWrite<D>>>,
 }
 
 impl<D: Disk> SyncRound<D> {
-    /// How many files are to be synced: one of each log, and that of the hard states.
+    /// How many files are to be synced: the journal, one of each log that it does not carry, and that of the hard states.
     #[must_use]
     pub fn files(&self) -> u64 {
-        self.logs.len() as u64 + u64::from(self.state.is_some())
+        self.logs.len() as u64 - self.journaled()
+            + u64::from(self.journal.is_some())
+            + u64::from(self.state.is_some())
+    }
+
+    /// How many logs the journal carries.
+    #[must_use]
+    pub fn journaled(&self) -> u64 {
+        self.journal.as_ref().map_or(0, |write| write.logs() as u64)
     }
 
     /// Splits the work into at most `parts` that may run side by side. The round has succeeded when all of them have.
@@ -34,6 +44,9 @@ impl<D: Disk> SyncRound<D> {
         }
         if let Some(state) = &self.state {
             set.add_state(state);
+        }
+        if let Some(write) = &self.journal {
+            set.add_journal(write);
         }
         set.split(parts)
     }
@@ -83,7 +96,9 @@ impl<D: Disk> Executor<D> {
             self.forgotten.append(&mut self.forgetting);
             return None;
         }
-        Some(SyncRound { disk: self.disk.clone(), logs, state })
+        let tickets = logs.iter_mut().map(|(_, ticket)| ticket);
+        let journal = self.journal.carry(now, tickets, || outside.may_journal()).map(Arc::new);
+        Some(SyncRound { disk: self.disk.clone(), logs, state, journal })
     }
 
     /// A round came back.

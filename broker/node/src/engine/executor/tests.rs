@@ -14,6 +14,7 @@ use std::time::Duration;
 mod admitting;
 mod deleting;
 mod descriptors;
+mod journaling;
 mod reading;
 mod rotting;
 mod states;

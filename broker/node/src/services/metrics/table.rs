@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// In the order in which they are told.
-pub(crate) const METRICS: [MetricKey; 60] = [
+pub(crate) const METRICS: [MetricKey; 61] = [
     key("raftline_build_info", Gauge, &["version"], "1, with the version of the broker."),
     key(
         "raftline_brokers",
@@ -112,7 +112,18 @@ pub(crate) const METRICS: [MetricKey; 60] = [
         &[],
         "How long the disk took to sync what a shard had written, all its partitions together.",
     ),
-    key("raftline_synced_files", Counter, &[], "Files that were synced."),
+    key(
+        "raftline_synced_files",
+        Counter,
+        &[],
+        "Files that were synced while entries or votes waited. The journal is one.",
+    ),
+    key(
+        "raftline_journaled_appends",
+        Counter,
+        &[],
+        "How often a log's appends were made durable by the journal, in place of a sync of its own file.",
+    ),
     key(
         "raftline_log_appended_bytes",
         Counter,

@@ -31,6 +31,7 @@ pub struct World {
     pub opens: Vec<OpenJob<SimDisk>>,
     pub compactions: Vec<CompactionJob<SimDisk>>,
     pub removes_elsewhere: bool,
+    pub may_journal: bool,
     pub removals: Vec<FileWork<SimDisk>>,
 }
 
@@ -50,6 +51,10 @@ impl Outside<SimDisk> for World {
 
     fn start_sync(&mut self, round: SyncRound<SimDisk>) {
         self.rounds.push(round);
+    }
+
+    fn may_journal(&self) -> bool {
+        self.may_journal
     }
 
     fn report(&mut self, command: CoordinatorCommand) {

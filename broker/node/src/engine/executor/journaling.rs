@@ -1,0 +1,63 @@
+//! The shard's journal: replayed before any log is opened, and kept short. What goes through it, storage decides.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use raftline_proto::ids::{GroupId, Position};
+use raftline_storage::journal::{self, Replayed};
+use raftline_storage::{Disk, LapLimits, SharedJournal, StateError, StateFile};
+
+use super::Executor;
+use crate::limits;
+
+/// Opens a shard's journal. From then on the segments of its logs hold all that was durable, so this comes before anything reads them.
+///
+/// # Errors
+/// As the disk says. The journal holds as much as before.
+pub fn open_journal<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    shard: u32,
+) -> Result<(SharedJournal<D>, Replayed), StateError> {
+    let dir = data_dir.join(format!("shard-{shard}"));
+    let limits = LapLimits { bytes: limits::LAP_BYTES, age: limits::LAP_AGE, files: usize::MAX };
+    let (opened, file) = (SharedJournal::open(disk.clone(), data_dir, &dir, limits), journal::path(&dir));
+    let (opened, replayed) = opened.map_err(|source| StateError::Io { file: file.clone(), source })?;
+    let Replayed { records, was_damaged, is_torn, .. } = replayed;
+    if was_damaged {
+        tracing::warn!(file = %file.display(), records, "the journal was damaged: look at the disk. A replica that lacks entries for it is closed, and heals");
+    } else if records > 0 || is_torn {
+        tracing::info!(shard, records, is_torn, "journal replayed");
+    }
+    Ok((opened, replayed))
+}
+
+/// The logs that may have lost their ends with records of the journal.
+pub(super) fn torn_by<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
+    let Replayed { is_torn, mut homeless, .. } = replayed;
+    homeless.retain(|group| state.get(*group).floor > Position::ZERO);
+    if !homeless.is_empty() {
+        tracing::warn!(groups = ?homeless, "the journal had entries of logs whose directories are missing: after a power cut, these lack them if they are put back");
+    }
+    state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
+}
+
+impl<D: Disk> Executor<D> {
+    /// The journal's laps are so large, and end at this age: for worlds that write little and do not last.
+    #[must_use]
+    pub fn with_laps_of(mut self, bytes: u64, age: Duration) -> Self {
+        self.journal.limits = LapLimits { bytes, age, ..self.journal.limits };
+        self
+    }
+
+    /// On this thread: the segments of a broker that was stopped are whole by themselves.
+    pub(super) fn empty_journal(&mut self) -> io::Result<()> {
+        self.journal.end_lap();
+        while let Some(job) = self.journal.next_checkpoint() {
+            self.journal.done(self.now, job.run())?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,115 @@
+//! Logs behind the journal, and what has to wait for its checkpoint.
+
+use super::*;
+use raftline_shard::types::RepairOrder;
+
+const OTHER: GroupId = GroupId(8);
+
+/// Two logs that have been written to together twice. Says how many the journal carried the second time.
+fn two_logs(may_journal: bool) -> (Machine, u64) {
+    let mut machine = Machine::new();
+    machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);
+    machine.world.may_journal = may_journal;
+    [GROUP, OTHER].into_iter().for_each(|group| drop(machine.open(group)));
+    let hard_state = HardState { term: Term(1), ..HardState::default() };
+    machine.effects.extend([GROUP, OTHER].map(|group| Effect::SaveHardState { group, hard_state }));
+    let mut journaled = 0;
+    for index in 1..=2 {
+        [GROUP, OTHER].into_iter().for_each(|group| machine.append_to_at(group, index, 1));
+        machine.turn();
+        journaled = machine.world.rounds[0].journaled();
+        machine.finish_sync();
+    }
+    for (group, allocation) in std::mem::take(&mut machine.world.allocations) {
+        let result = allocation.run();
+        machine.executor.allocated(group, allocation, result, &mut machine.world);
+    }
+    (machine, journaled)
+}
+
+fn settle(machine: &mut Machine) {
+    for _ in 0..4 {
+        machine.turn();
+        if !machine.world.rounds.is_empty() {
+            machine.finish_sync();
+        }
+    }
+}
+
+fn records_left(machine: &Machine) -> usize {
+    let (data, shard) = (Path::new("/data"), Path::new("/data/shard-0"));
+    raftline_storage::journal::replay(&machine.disk.durable(), data, shard).unwrap().records
+}
+
+#[test]
+fn no_journal_is_made_before_its_feature_level() {
+    let (machine, journaled) = two_logs(false);
+    assert_eq!(machine.disk.list(Path::new("/data/shard-0")).unwrap(), ["floors", "state"]);
+    assert_eq!((journaled, two_logs(true).1), (0, 2));
+}
+
+#[test]
+fn a_start_finds_what_the_journal_alone_had() {
+    let (machine, _) = two_logs(true);
+    let mut after = Machine::on_shard(machine.disk.durable(), 0);
+    assert_eq!([GROUP, OTHER].map(|group| after.open(group).1.last), [id(1, 2); 2]);
+}
+
+#[test]
+fn a_bad_record_makes_logs_as_careful_as_a_torn_tail_does() {
+    let (machine, _) = two_logs(true);
+    let opened = |disk| Machine::on_shard(disk, 0).open(OTHER).1;
+    assert!(!opened(machine.disk.durable()).torn);
+    // No floor that is durable knows of the entry, and its segment has zeros there.
+    let cut = machine.disk.durable();
+    cut.damage(Path::new("/data/shard-0/journal"), 8192 + 400, b"bad").unwrap();
+    let found = opened(cut);
+    assert_eq!((found.last, found.torn), (id(1, 1), true));
+}
+
+#[test]
+fn a_replica_that_begins_anew_gets_nothing_of_the_one_before() {
+    let (mut machine, _) = two_logs(true);
+    machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
+    settle(&mut machine);
+    assert_eq!(machine.executor.waiting(), 0);
+    machine.effects.push(Effect::Followed { through: Index(6) });
+    machine.open(GROUP);
+    machine.append_to_at(GROUP, 1, 1);
+    settle(&mut machine);
+    assert_eq!(machine.after_kill().open(GROUP).1.last, id(1, 1));
+}
+
+#[test]
+fn a_closed_log_is_worked_on_only_after_its_checkpoint() {
+    let (mut machine, _) = two_logs(true);
+    machine.effects.push(Effect::Repair { group: GROUP, order: RepairOrder::Discard });
+    machine.turn();
+    machine.finish_sync();
+    assert!((0..4).any(|_| machine.turn().iter().any(|answer| matches!(answer, Event::Repaired { .. }))));
+    assert_eq!(records_left(&machine), 0);
+}
+
+#[test]
+fn a_stop_and_idleness_empty_the_journal() {
+    let (mut machine, _) = two_logs(true);
+    assert_eq!(records_left(&machine), 2);
+    machine.executor.shutdown(&mut machine.world).unwrap();
+    assert_eq!(records_left(&machine), 0);
+    let (mut machine, _) = two_logs(true);
+    while machine.now.monotonic < Monotonic::ZERO + limits::LAP_AGE {
+        settle(&mut machine);
+        machine.wait_for_deadline();
+    }
+    settle(&mut machine);
+    assert_eq!((machine.now.monotonic, records_left(&machine)), (Monotonic::ZERO + limits::LAP_AGE, 0));
+}
+
+#[test]
+fn a_failed_sync_of_a_checkpoint_stops_the_process() {
+    let (mut machine, _) = two_logs(true);
+    machine.executor.journal.end_lap();
+    machine.disk.fail_next_sync();
+    machine.turn();
+    assert_eq!((machine.world.syncs_failed, records_left(&machine)), (1, 2));
+}
