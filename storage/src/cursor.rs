@@ -16,6 +16,9 @@ use std::io;
 impl<D: Disk> Log<D> {
     /// Walks from the frame on that holds the entry `from`.
     pub(crate) fn cursor_from_index(&self, from: Index) -> EntryCursor<'_, D> {
+        if let Some(cursor) = self.cursor_in_copy(from) {
+            return cursor;
+        }
         match self.segment_of(from) {
             Some(nth) => {
                 let mut cursor = self.cursor_from(nth, self.segments[nth].index.by_index(from));
@@ -24,6 +27,32 @@ impl<D: Disk> Log<D> {
             }
             None => self.cursor_from(self.segments.len(), None),
         }
+    }
+
+    /// The same in the copy that is kept for the journal, if the entry is there: what a leader has just written, it sends without
+    /// asking the kernel.
+    fn cursor_in_copy(&self, from: Index) -> Option<EntryCursor<'_, D>> {
+        let (last, redo) = (self.segments.last()?, self.durability.redo.as_ref()?);
+        if (last.header.sequence, last.end) != (redo.sequence, redo.end())
+            || redo.bytes.len() as u64 > WINDOW_BYTES
+        {
+            return None;
+        }
+        let mut rest = &redo.bytes[..];
+        let mut header = EntryHeader::decode(rest).ok().filter(|first| first.id.index <= from)?;
+        while header.id.index < from {
+            rest = rest.get(usize::try_from(header.entry_bytes()).ok()?..)?;
+            header = EntryHeader::decode(rest).ok()?;
+        }
+        let (nth, at) = (self.segments.len() - 1, last.end - rest.len() as u64);
+        let window = Window { bytes: Bytes::copy_from_slice(rest), nth, at };
+        Some(EntryCursor {
+            at,
+            index: from,
+            offset: header.base_offset,
+            window,
+            ..self.cursor_from(nth, None)
+        })
     }
 
     /// Walks from a point of segment `nth`, or from its beginning.
@@ -48,14 +77,14 @@ impl<D: Disk> Log<D> {
     /// The bytes `[from, up_to)` of a segment's file.
     fn bytes_of(&self, segment: &Segment, from: u64, up_to: u64) -> Result<Bytes, ReadError> {
         assert!(up_to <= segment.end, "bytes {from}..{up_to} of a segment that ends at {}", segment.end);
-        let file = self.files.path(segment.header.sequence);
+        let file = || self.files.path(segment.header.sequence);
         match self.files.get(segment.header.sequence) {
             Ok(open) => open.read(from, up_to),
             Err(source) if source.kind() == io::ErrorKind::NotFound => Err(source),
-            Err(source) => return Err(ReadError::Io { file, source }),
+            Err(source) => return Err(ReadError::Io { file: file(), source }),
         }
         .map_err(|source| ReadError::Unreadable {
-            file,
+            file: file(),
             at: from,
             position: segment.position(from),
             source,

@@ -113,6 +113,7 @@ fn large_segments_are_searched_not_walked() {
 fn a_misdirected_block_is_never_served() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 20, 100);
+    sync(&mut log);
     let file = segment_files(&disk).remove(0);
     let bytes = disk.read(&file).unwrap();
     let third = &bytes[64 + 2 * 148..64 + 3 * 148];
@@ -128,6 +129,23 @@ fn a_misdirected_block_is_never_served() {
     let replayed: Vec<_> = log.replay(Index(1)).collect();
     assert_eq!(replayed.len(), 10);
     assert!(replayed[9].is_err() && replayed[..9].iter().all(Result::is_ok));
+}
+
+#[test]
+fn what_was_just_written_is_sent_without_a_read() {
+    let (disk, mut log) = fresh(1 << 20);
+    fill(&mut log, 1, 3, 100);
+    sync(&mut log);
+    fill(&mut log, 1, 3, 100);
+    let read =
+        |log: &Log<SimDisk>, from| log.read_entries(Index(from), Index(7), u64::MAX).unwrap().parts.concat();
+    log.rest();
+    let opens = disk.counters().opens;
+    let copied = [4, 5, 6].map(|from| read(&log, from));
+    assert_eq!(disk.counters().opens, opens);
+    assert_eq!(read(&log, 3).len(), 4 * 148);
+    sync(&mut log);
+    assert_eq!([4, 5, 6].map(|from| read(&log, from)), copied);
 }
 
 #[test]
@@ -150,6 +168,7 @@ fn a_flipped_bit_is_never_given_away_whoever_reads() {
     for bit in [0, 37 * 8, 48 * 8, 100 * 8 + 3, 147 * 8 + 7] {
         let (disk, mut log) = fresh(1 << 20);
         let entries = fill(&mut log, 1, 20, 100);
+        sync(&mut log);
         // Somebody has read it before: it is the disk that is asked each time.
         assert_eq!(contents(&log), entries);
         let file = segment_files(&disk).remove(0);
@@ -191,6 +210,7 @@ fn no_flipped_bit_changes_an_answer() {
     }
     writer.no_op(&mut log, 3);
     log.write().unwrap();
+    sync(&mut log);
     let truth = Answers::of(&log);
     assert!(truth.batches.iter().chain(&truth.entries).all(|read| read.1), "nothing is wrong yet");
     let mut found = 0;
