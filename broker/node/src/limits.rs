@@ -14,8 +14,8 @@ pub const INBOX_QUEUED_BY_CLIENTS_MAX: usize = INBOX_QUEUED_MAX * 3 / 4;
 /// Payload bytes waiting in a shard's inbox. One larger payload is let in alone.
 pub const INBOX_BYTES_MAX: usize = 64 << 20;
 
-/// Events handled in one turn of a shard: bounds how long effects wait for company.
-pub const TURN_EVENTS_MAX: usize = 512;
+/// Events handled in one turn of a shard: bounds how long effects wait for company, and how long peers wait for their share of a burst.
+pub const TURN_EVENTS_MAX: usize = 128;
 
 /// A parked shard looks again after this even if nobody wakes it. Not needed by the protocol; bounds the harm of a
 /// bug in it.

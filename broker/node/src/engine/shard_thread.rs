@@ -122,6 +122,7 @@ impl<S: PeerSender> ShardThread<S> {
                     clock,
                     replies: TurnReplies::default(),
                     sync_began: Monotonic::ZERO,
+                    has_news: false,
                 },
                 submissions: Vec::new(),
                 completions: Vec::new(),
@@ -283,6 +284,8 @@ struct World<S: PeerSender> {
     replies: TurnReplies,
     /// When the last sync began.
     sync_began: Monotonic,
+    /// Whether leaderships have changed in this turn.
+    has_news: bool,
 }
 
 impl<S: PeerSender> World<S> {
@@ -300,6 +303,9 @@ impl<S: PeerSender> World<S> {
 
     fn flush(&mut self) {
         self.peers.flush();
+        if std::mem::take(&mut self.has_news) {
+            self.links.view.changed();
+        }
         self.replies.send(self.links.shards.sinks(), self.links.shard);
     }
 }
@@ -396,6 +402,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
             Role::Follower | Role::PreCandidate => {}
         }
         self.links.view.set_leader(group, GroupLeader { term, leader, role });
+        self.has_news = true;
     }
 
     fn handing_over(&mut self, group: GroupId) {
@@ -444,6 +451,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     fn in_sync(&mut self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
         tracing::debug!(partition = self.links.view.place_of(group), %term, ?nodes, "replicas in sync");
         self.links.view.set_in_sync(group, term, nodes);
+        self.has_news = true;
     }
 
     fn behind(&mut self, group: GroupId, nodes: Vec<(NodeId, u64)>) {

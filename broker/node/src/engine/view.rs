@@ -234,11 +234,11 @@ impl NodeView {
         *self.changes.borrow()
     }
 
-    /// A peer says what it knows of who leads a group.
-    pub(crate) fn heard_of_leader(&self, group: GroupId, news: LeaderNews, from: NodeId) {
+    /// A peer says what it knows of who leads a group. Says whether that is news, for the next [`NodeView::changed`]: a batch may bring thousands.
+    pub(crate) fn heard_of_leader(&self, group: GroupId, news: LeaderNews, from: NodeId) -> bool {
         let mut leaderships = self.leaderships.write();
         if !leaderships.hear(group, news, from) {
-            return;
+            return false;
         }
         // Deleted groups are forgotten when they are the most of it.
         let image = self.image();
@@ -246,8 +246,7 @@ impl NodeView {
             let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
             leaderships.retain_heard(&partitions.map(|partition| partition.group).collect());
         }
-        drop(leaderships);
-        self.changed();
+        true
     }
 
     /// A peer says that this node leads a group.
@@ -418,14 +417,14 @@ impl NodeView {
         self.changed();
     }
 
+    /// Those who wait hear of it with the next [`NodeView::changed`]: a turn may bring thousands.
     pub(crate) fn set_leader(&self, group: GroupId, leader: GroupLeader) {
         self.leaderships.write().set_own(group, leader);
-        self.changed();
     }
 
+    /// As [`NodeView::set_leader`].
     pub(crate) fn set_in_sync(&self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
         self.leaderships.write().set_in_sync(group, term, nodes);
-        self.changed();
     }
 
     pub(crate) fn set_failed(&self, group: GroupId, reason: String) {
@@ -464,7 +463,8 @@ impl NodeView {
         self.changed();
     }
 
-    fn changed(&self) {
+    /// Wakes those who wait for a change.
+    pub(crate) fn changed(&self) {
         self.changes.send_modify(|count| *count = count.wrapping_add(1));
     }
 }

@@ -291,6 +291,7 @@ async fn receive(service: &PeerService, remote: Remote, frames: &mut Inlet) -> R
             None => return Ok(()),
         };
         check_incarnations(service, remote, &batch)?;
+        let mut has_news = false;
         for message in batch.messages {
             let inbound = match convert::decode(message) {
                 Ok(inbound) => inbound,
@@ -331,7 +332,7 @@ async fn receive(service: &PeerService, remote: Remote, frames: &mut Inlet) -> R
                     continue;
                 }
                 Inbound::Leads { group, news } => {
-                    service.view.heard_of_leader(group, news, remote.node);
+                    has_news |= service.view.heard_of_leader(group, news, remote.node);
                     continue;
                 }
                 Inbound::Applied { index } => {
@@ -362,6 +363,9 @@ async fn receive(service: &PeerService, remote: Remote, frames: &mut Inlet) -> R
             if service.shards.submit_when_room(event).await.is_err() {
                 return Ok(());
             }
+        }
+        if has_news {
+            service.view.changed();
         }
     }
 }

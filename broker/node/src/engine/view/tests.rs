@@ -35,8 +35,10 @@ async fn a_first_leader_is_waited_for_and_no_other() {
     assert!(waits(&view, &mut context), "nothing was heard of it");
     view.set_leader(GROUP, leader(None));
     assert!(waits(&view, &mut context), "it has just come about");
-    let (_, ()) =
-        tokio::join!(view.first_leaders(&topics), async { view.set_leader(GROUP, leader(Some(NodeId(2)))) });
+    let (_, ()) = tokio::join!(view.first_leaders(&topics), async {
+        view.set_leader(GROUP, leader(Some(NodeId(2))));
+        view.changed()
+    });
     assert!(!waits(&view, &mut context), "it has one");
     view.set_leader(GROUP, leader(None));
     assert!(!waits(&view, &mut context), "it had one");
