@@ -107,12 +107,6 @@ const _: () =
     assert!(PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX, "every pending entry may have a produce waiting");
 const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX as u64);
 
-/// A shard that stops hands so many groups over together, or more.
-pub const DRAIN_WAVE_MIN: usize = 16;
-
-/// It does so in about so many waves at most, which have all begun after three quarters of the drain's time.
-pub const DRAIN_WAVES_MAX: u32 = 64;
-
 /// Segments on their way to one follower, each with one chunk in flight.
 pub const SHIPPED_AT_ONCE: usize = 8;
 

@@ -41,6 +41,9 @@ use crate::engine::view::{GroupLeader, NodeView};
 use crate::identity::Recorded;
 use crate::limits;
 
+/// The two lines between which a partition takes no records can be logged by themselves: all of a change of roles costs as much as that.
+const HAND_OVER_TARGET: &str = "raftline_broker::hand_over";
+
 /// What is never refused at a shard's inbox.
 pub(crate) enum Completion {
     /// Something happened that must not be lost.
@@ -406,11 +409,11 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     }
 
     fn handing_over(&mut self, group: GroupId) {
-        tracing::debug!(partition = self.links.view.place_of(group), "handing over");
+        tracing::debug!(target: HAND_OVER_TARGET, partition = self.links.view.place_of(group), "handing over");
     }
 
     fn first_commit(&mut self, group: GroupId, term: Term) {
-        tracing::debug!(partition = self.links.view.place_of(group), %term, "first commit as leader");
+        tracing::debug!(target: HAND_OVER_TARGET, partition = self.links.view.place_of(group), %term, "first commit as leader");
     }
 
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm) {

@@ -42,11 +42,6 @@ impl<'a> RaftStatus<'a> {
         self.raft.knows_commit()
     }
 
-    /// Whether an entry of this replica's term is known to be committed, whoever leads.
-    pub fn has_committed_in_term(&self) -> bool {
-        self.raft.id_at(self.commit).is_some_and(|id| id.term == self.term())
-    }
-
     /// Whether this replica leads and a majority is up, as far as it knows.
     pub fn has_quorum(&self) -> bool {
         self.raft.has_quorum()

@@ -102,13 +102,16 @@ fn assert_spread(world: &mut World, groups: &[GroupId]) {
 }
 
 #[test]
-fn a_node_that_stops_takes_records_until_their_groups_wave() {
+fn a_node_that_stops_hands_all_groups_over_at_once() {
     let (mut world, groups) = led_by_the_first();
+    for node in [N1, N2, N3] {
+        world.node(node).sync_us = 10_000;
+    }
     world.node(N1).submit(Event::Drain);
     let sent = [groups[0], groups[199]].map(|group| world.send(N1, group, "x"));
-    assert_eq!(sent.map(|request| world.produced(request).is_ok()), [false, true]);
+    assert_eq!(sent.map(|request| world.produced(request).is_ok()), [false, false]);
     world.run_for(Duration::from_millis(100));
-    assert_eq!(world.drained, 2, "a wave waits for the one before, and not for a timer");
+    assert_eq!(world.drained, 2, "no group waits for the syncs of another");
     assert_spread(&mut world, &groups);
 }
 
