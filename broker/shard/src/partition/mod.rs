@@ -156,9 +156,14 @@ impl Partition {
         self.refuse_questions(&why, effects);
     }
 
-    /// The group is closed or its topic gone: everybody who waits hears it.
+    /// The topic is deleted: what has been appended will never be read.
+    pub fn refuse_writers<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        self.refuse_produces(&ProduceError::UnknownGroup, context.effects());
+    }
+
+    /// The replica is closed or goes: everybody who waits hears it. What it has appended, the others may yet commit.
     pub fn refuse_all<P>(&mut self, effects: &mut Vec<Effect<P>>) {
-        self.refuse_produces(&ProduceError::UnknownGroup, effects);
+        self.refuse_produces(&ProduceError::LeadershipLost { leader: None }, effects);
         self.refuse_fetches(&FetchError::UnknownGroup, effects);
         self.refuse_questions(&FetchError::UnknownGroup, effects);
         self.refuse_deletions_from(Index::ZERO, &DeleteError::UnknownGroup, effects);

@@ -135,6 +135,7 @@ impl Shard {
 
     fn delete_topic<P>(&mut self, now: Now, topic: &TopicImage, effects: &mut Vec<Effect<P>>) {
         for partition in &topic.partitions {
+            self.ask_partition(now, partition.group, effects, Partition::refuse_writers);
             self.delete_group(now, partition.group, effects);
         }
     }

@@ -3,7 +3,7 @@
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning, ProduceError};
 use std::time::Duration;
 
 const TOPIC: &str = "orders";
@@ -206,4 +206,19 @@ fn a_leader_that_dies_while_it_removes_itself_is_missed() {
     world.until("its last change", |world| (is_without(world, N2) && is_without(world, N3)).then_some(()));
     world.end(N1, End::Killed);
     assert_eq!(world.read_all(group), ["a"]);
+}
+
+#[test]
+fn a_leader_whose_replica_goes_does_not_deny_what_it_has_appended() {
+    let (mut world, group) = World::placed(&[N1, N2]);
+    world.produce(group, "a").expect("acknowledged");
+    let leader = world.leader(group);
+    world.muted.insert(group);
+    let produce = world.send(leader, group, "b");
+    let (name, index, survivor) = (TOPIC.to_owned(), PartitionIndex(0), if leader == N1 { N2 } else { N1 });
+    let term = world.describe(survivor, group).expect("it has one").term;
+    world
+        .command(CoordinatorCommand::RecoverPartition { name, index, survivor, term, wish: 0 })
+        .expect("taken");
+    assert_eq!(world.produced(produce), Err(ProduceError::LeadershipLost { leader: None }));
 }
