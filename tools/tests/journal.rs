@@ -11,7 +11,8 @@ use std::path::Path;
 
 /// Takes out of a killed broker's segments what its journals have. Says how many bytes that was.
 fn lose_unsynced(data_dir: &Path) -> usize {
-    let journals = Overlay::of(RealDisk::new(data_dir).expect("it is there"), data_dir).expect("readable");
+    let journals =
+        Overlay::of(RealDisk::new(data_dir).expect("it is there"), data_dir, None).expect("readable");
     let within = |dir: &Path| dir.read_dir().expect("a directory").map(|it| it.expect("readable").path());
     let mut lost = 0;
     for path in within(&data_dir.join("groups")).flat_map(|log| within(&log)) {

@@ -240,7 +240,7 @@ impl Engine {
         let (mut generations, mut found) = (Vec::with_capacity(configs.len()), 0);
         for (number, (config, inbox)) in configs.into_iter().zip(receivers).enumerate() {
             let named = Arc::clone(&view);
-            let executor = Executor::new(disk.clone(), &data_dir, config.shard)?
+            let executor = Executor::new(disk.clone(), &data_dir, config.shard, config.incarnation)?
                 .named_by(Arc::new(move |group| named.place_of(group)))
                 .holding(files_open);
             generations.push(executor.state_generation());

@@ -233,6 +233,12 @@ impl Identity {
         Ok(file::read(directory)?.map(|found| found.facts.shards).unwrap_or_default())
     }
 
+    /// A directory's incarnation, without claiming it; `None` if it has no identity that can be read.
+    #[must_use]
+    pub fn incarnation_of(directory: &Path) -> Option<Incarnation> {
+        Some(file::read(directory).ok()??.facts.incarnation)
+    }
+
     /// Whose a directory is, without claiming it.
     pub(crate) fn owner(directory: &Path) -> Result<(NodeId, Option<ClusterId>), IdentityError> {
         let missing = || io_error("find a broker's identity in", directory, io::ErrorKind::NotFound.into());

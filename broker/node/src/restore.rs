@@ -80,7 +80,7 @@ pub enum RestoreError {
         "no directory has a copy of the metadata that can be read: `raftline log verify DIR` says what is wrong"
     )]
     NoMetadata,
-    /// A copy's journal may not be read, or is of a newer version.
+    /// A copy's journal may not be read, or is of a newer version, or of another directory.
     #[error("the journals in {} hold its last records, and cannot be read: {error}", directory.display())]
     Journal { directory: PathBuf, error: io::Error },
     /// Nothing is ever written over.
@@ -104,8 +104,13 @@ impl<'p, D: Disk> Backup<'p, D> {
     ///
     /// # Errors
     /// [`RestoreError::Journal`].
-    pub fn new(disk: D, directory: &'p Path, shards: u32) -> Result<Self, RestoreError> {
-        let disk = Overlay::of(disk, directory)
+    pub fn new(
+        disk: D,
+        directory: &'p Path,
+        shards: u32,
+        owner: Option<Incarnation>,
+    ) -> Result<Self, RestoreError> {
+        let disk = Overlay::of(disk, directory, owner)
             .map_err(|error| RestoreError::Journal { directory: directory.to_owned(), error })?;
         let states = (0..shards)
             .flat_map(|shard| StateFile::inspect(&disk, &directory.join(format!("shard-{shard}")), shard));
@@ -126,7 +131,10 @@ impl Restore {
             if *cluster.get_or_insert(id) != id || backups.contains_key(&node) {
                 return Err(RestoreError::Misfit(directory.clone()));
             }
-            backups.insert(node, Backup::new(disk.clone(), directory, shards)?);
+            backups.insert(
+                node,
+                Backup::new(disk.clone(), directory, shards, Identity::incarnation_of(directory))?,
+            );
         }
         Self::of_backups(&backups, ClusterId(rand::random()))
     }

@@ -70,7 +70,7 @@ pub struct JournalJob<D: Disk> {
 }
 
 pub(super) enum JournalTask<D: Disk> {
-    Make { dir: PathBuf, lap_bytes: u64 },
+    Make { dir: PathBuf, headers: [LapHeader; 2] },
     Checkpoint { file: Arc<D::File>, segments: Vec<Arc<D::File>>, next: LapHeader },
 }
 
@@ -89,7 +89,7 @@ impl<D: Disk> JournalJob<D> {
     #[must_use]
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
-            JournalTask::Make { dir, lap_bytes } => make(&self.disk, &dir, lap_bytes),
+            JournalTask::Make { dir, headers } => make(&self.disk, &dir, headers),
             JournalTask::Checkpoint { file, segments, next } => {
                 checkpoint(&self.disk, &file, &segments, next)
             }
@@ -113,9 +113,8 @@ fn checkpoint<D: Disk>(
 }
 
 /// The file gets its name once it is whole. Whatever is refused before that, logs go on without it.
-fn make<D: Disk>(disk: &D, dir: &Path, lap_bytes: u64) -> io::Result<JobOutcome<D>> {
-    let (aside, headers) = (aside(dir), LapHeader::first(lap_bytes));
-    let len = headers[0].file_bytes();
+fn make<D: Disk>(disk: &D, dir: &Path, headers: [LapHeader; 2]) -> io::Result<JobOutcome<D>> {
+    let (aside, len) = (aside(dir), headers[0].file_bytes());
     let refused = || {
         drop(disk.remove(&aside));
         Ok(JobOutcome::NotMade)

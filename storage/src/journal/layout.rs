@@ -1,8 +1,9 @@
 //! The journal's bytes, as `FORMAT.md` has them, and what a reader makes of them.
 
 use crate::disk::{Disk, DiskFile, is_bad_sector};
+use crate::recover::{Reader, scan_entries};
 use crate::segment::{HEAD_BYTES_MAX, POSITION_MAX, SegmentHeader, crc32, file_name, u32_at, u64_at};
-use raftline_proto::ids::{GroupId, Position};
+use raftline_proto::ids::{GroupId, Incarnation, Position};
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -31,12 +32,14 @@ pub(super) struct LapHeader {
     pub(super) lap: u64,
     /// The size of either half.
     pub(super) bytes: u64,
+    /// The data directory that it was written in.
+    pub(super) owner: Incarnation,
 }
 
 impl LapHeader {
     /// Those of a new file.
-    pub(super) fn first(bytes: u64) -> [Self; 2] {
-        [0, 1].map(|half| Self { half, lap: 0, bytes }.renewed())
+    pub(super) fn first(bytes: u64, owner: Incarnation) -> [Self; 2] {
+        [0, 1].map(|half| Self { half, lap: 0, bytes, owner }.renewed())
     }
 
     /// That of the next lap in the same half.
@@ -60,6 +63,7 @@ impl LapHeader {
         bytes[10] = u8::from(self.half == 1);
         bytes[16..24].copy_from_slice(&self.lap.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.bytes.to_le_bytes());
+        bytes[32..40].copy_from_slice(&self.owner.0.to_le_bytes());
         let crc = crc32(&bytes[4..]);
         bytes[..4].copy_from_slice(&crc.to_le_bytes());
         file.write_at(&[IoSlice::new(&bytes)], self.half as u64 * HEADER_PAGE_BYTES)
@@ -80,7 +84,12 @@ impl LapHeader {
             );
             return Err(io::Error::new(io::ErrorKind::Unsupported, text));
         }
-        let header = Self { half, lap: u64_at(&bytes, 16), bytes: u64_at(&bytes, 24) };
+        let header = Self {
+            half,
+            lap: u64_at(&bytes, 16),
+            bytes: u64_at(&bytes, 24),
+            owner: Incarnation(u64_at(&bytes, 32)),
+        };
         Ok((usize::from(bytes[10]) == half && header.bytes <= LAP_BYTES_MAX).then_some(header))
     }
 }
@@ -113,7 +122,7 @@ impl Redo {
     }
 
     /// Whether the file that has this header is the one that was written to. A compacted one has its name, and has all of it durably.
-    pub(super) fn belongs_to(&self, header: &SegmentHeader) -> bool {
+    fn belongs_to(&self, header: &SegmentHeader) -> bool {
         header.compacted.is_none()
             && (header.group, header.sequence, header.base_position)
                 == (self.group, self.sequence, self.base_position)
@@ -166,13 +175,16 @@ pub(super) struct JournalContent {
 }
 
 impl JournalContent {
-    pub(super) fn read(file: &impl DiskFile, path: &Path) -> io::Result<Self> {
+    /// With an `owner`, another one's journal is an error.
+    pub(super) fn read(file: &impl DiskFile, path: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
         let (len, mut content, mut sound) = (file.len()?, Self::default(), Vec::new());
         for half in 0..2 {
-            if let Some(header) = LapHeader::read(file, half, path)?
-                && content.read_lap(file, header)?
-                && header.file_bytes() == len
-            {
+            let Some(header) = LapHeader::read(file, half, path)? else { continue };
+            if owner.is_some_and(|owner| owner != header.owner) {
+                let text = "it is the journal of another data directory. Put the right one back, or take this one away: replicas that lack entries then are closed, and heal";
+                return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+            }
+            if content.read_lap(file, header)? && header.file_bytes() == len {
                 sound.push(header);
             }
         }
@@ -239,6 +251,25 @@ impl<F: DiskFile> HalfReader<'_, F> {
         }
         Ok(self.bytes.get(place(at)..place(up_to)))
     }
+}
+
+/// Whether these records are of that file. Those of an old journal that was put back may name a log that has been made anew since: so
+/// none may change a byte of a sound entry.
+pub(super) fn are_of<F: DiskFile>(records: &[Redo], file: &F, header: SegmentHeader) -> io::Result<bool> {
+    if !records.iter().all(|redo| redo.belongs_to(&header)) {
+        return Ok(false);
+    }
+    let (len, mut first_change) = (file.len()?, None::<u64>);
+    for redo in records.iter().filter(|redo| redo.at < len) {
+        let mut there = vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];
+        unless_lost(file.read_at(&mut there, redo.at))?;
+        // Zeros are what a write that did not reach the disk leaves.
+        let change = there.iter().zip(&redo.bytes).position(|(there, byte)| *there != 0 && there != byte);
+        first_change = first_change.into_iter().chain(change.map(|nth| redo.at + nth as u64)).min();
+    }
+    let Some(at) = first_change else { return Ok(true) };
+    let sound = unless_lost(scan_entries(&mut Reader::new(file, len), header, None, |_| {}))?;
+    Ok(sound.is_some_and(|sound| sound.end <= at))
 }
 
 /// A segment's file with its header, if that is sound. `None` if there is no such file.

@@ -22,7 +22,7 @@ use crate::disk::Disk;
 use crate::sync::SyncTicket;
 use jobs::{JobOutcome, JournalTask};
 use layout::LapHeader;
-use raftline_proto::ids::GroupId;
+use raftline_proto::ids::{GroupId, Incarnation};
 use raftline_proto::time::Monotonic;
 use std::collections::BTreeMap;
 use std::io;
@@ -52,6 +52,7 @@ pub struct LapLimits {
 pub struct SharedJournal<D: Disk> {
     disk: D,
     dir: PathBuf,
+    owner: Incarnation,
     /// May change at any time.
     pub limits: LapLimits,
     file: JournalFile<D>,
@@ -124,11 +125,18 @@ impl<D: Disk> SharedJournal<D> {
     ///
     /// # Errors
     /// As [`replay`].
-    pub fn open(disk: D, data_dir: &Path, dir: &Path, limits: LapLimits) -> io::Result<(Self, Replayed)> {
-        let (replayed, renewed) = replay::replay_and_renew(&disk, data_dir, dir)?;
+    pub fn open(
+        disk: D,
+        data_dir: &Path,
+        dir: &Path,
+        owner: Incarnation,
+        limits: LapLimits,
+    ) -> io::Result<(Self, Replayed)> {
+        let (replayed, renewed) = replay::replay_and_renew(&disk, data_dir, dir, owner)?;
         let mut journal = Self {
             disk,
             dir: dir.to_path_buf(),
+            owner,
             limits,
             file: JournalFile::Absent,
             laps: Vec::new(),
@@ -233,7 +241,10 @@ impl<D: Disk> SharedJournal<D> {
             return self.next_checkpoint();
         }
         self.file = JournalFile::BeingMade;
-        let task = JournalTask::Make { dir: self.dir.clone(), lap_bytes: self.limits.bytes };
+        let task = JournalTask::Make {
+            dir: self.dir.clone(),
+            headers: LapHeader::first(self.limits.bytes, self.owner),
+        };
         Some(JournalJob { disk: self.disk.clone(), task })
     }
 

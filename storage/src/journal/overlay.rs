@@ -1,10 +1,11 @@
 //! A data directory as a start would leave it, for those who may change nothing: segments read as if the journals were replayed.
 
-use super::layout::{JournalContent, Redo, open_segment, unless_lost};
+use super::layout::{JournalContent, Redo, are_of, open_segment, unless_lost};
 use super::path;
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
 use bytes::Bytes;
+use raftline_proto::ids::Incarnation;
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -29,14 +30,14 @@ impl<D: Disk> Overlay<D> {
     /// Reads the journals of all shards in `data_dir`. Paths have to begin with just that.
     ///
     /// # Errors
-    /// One may not be read, or is of a newer version.
-    pub fn of(disk: D, data_dir: &Path) -> io::Result<Self> {
+    /// One may not be read, or is of a newer version, or of another `owner`, where that is known.
+    pub fn of(disk: D, data_dir: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
         let (mut by_file, mut damaged) = (BTreeMap::<PathBuf, Vec<Redo>>::new(), Vec::new());
         let names = unless_lost(disk.list(data_dir))?.unwrap_or_default();
         for name in names.iter().filter(|name| name.starts_with("shard-")) {
             let path = path(&data_dir.join(name));
             let Some(file) = unless_lost(disk.open(&path))? else { continue };
-            let JournalContent { headers, records, .. } = JournalContent::read(&*file, &path)?;
+            let JournalContent { headers, records, .. } = JournalContent::read(&*file, &path, owner)?;
             damaged.extend(headers.is_none().then_some(path));
             records.into_iter().for_each(|redo| by_file.entry(redo.path(data_dir)).or_default().push(redo));
         }
@@ -84,7 +85,7 @@ impl<D: Disk> Disk for Overlay<D> {
     fn open(&self, path: &Path) -> io::Result<Arc<Self::File>> {
         if let Some(records) = self.records.get(path)
             && let Some((file, Some(header))) = open_segment(&self.disk, path)?
-            && records.iter().all(|redo| redo.belongs_to(&header))
+            && are_of(records, &*file, header)?
         {
             return Ok(Arc::new(OverlayFile { file, records: Arc::clone(records) }));
         }

@@ -1,12 +1,12 @@
 //! A start writes the journal's records back into their segments, before any log is opened.
 
 use super::jobs::aside;
-use super::layout::{JournalContent, LapHeader, Redo, open_segment, unless_lost};
+use super::layout::{JournalContent, LapHeader, Redo, are_of, open_segment, unless_lost};
 use super::path;
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
 use crate::files::{log_dir, logs_dir};
-use raftline_proto::ids::GroupId;
+use raftline_proto::ids::{GroupId, Incarnation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
@@ -28,9 +28,9 @@ pub struct Replayed {
 /// Makes all durable in the logs of `data_dir` that the journal in `dir` holds, and empties it. None of these logs may be open.
 ///
 /// # Errors
-/// No room, no descriptor, no permission, a failed sync, or the journal of a newer version. It holds as much as before.
-pub fn replay<D: Disk>(disk: &D, data_dir: &Path, dir: &Path) -> io::Result<Replayed> {
-    replay_and_renew(disk, data_dir, dir).map(|(replayed, _)| replayed)
+/// No room, no descriptor, no permission, a failed sync, or the journal of a newer version, or of another `owner`. It holds as much as before.
+pub fn replay<D: Disk>(disk: &D, data_dir: &Path, dir: &Path, owner: Incarnation) -> io::Result<Replayed> {
+    replay_and_renew(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
 }
 
 /// An empty journal.
@@ -40,13 +40,14 @@ pub(super) fn replay_and_renew<D: Disk>(
     disk: &D,
     data_dir: &Path,
     dir: &Path,
+    owner: Incarnation,
 ) -> io::Result<(Replayed, Option<Renewed<D>>)> {
     drop(disk.remove(&aside(dir)));
     let file = match disk.open(&path(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Replayed::default(), None)),
         file => file?,
     };
-    let JournalContent { headers, records, is_torn } = JournalContent::read(&*file, &path(dir))?;
+    let JournalContent { headers, records, is_torn } = JournalContent::read(&*file, &path(dir), Some(owner))?;
     let is_torn = !write_back(disk, data_dir, &records)? || is_torn || headers.is_none();
     let groups: BTreeSet<GroupId> = records.iter().map(|redo| redo.group).collect();
     let homeless =
@@ -74,19 +75,21 @@ pub(super) fn replay_and_renew<D: Disk>(
 /// # Errors
 /// As [`replay`].
 pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::Result<bool> {
-    let (mut by_file, mut are_taken) = (BTreeMap::<PathBuf, Vec<&Redo>>::new(), true);
+    let (mut by_file, mut are_taken) = (BTreeMap::<PathBuf, Vec<Redo>>::new(), true);
     for redo in records {
-        by_file.entry(redo.path(data_dir)).or_default().push(redo);
+        by_file.entry(redo.path(data_dir)).or_default().push(redo.clone());
     }
     for (path, records) in &by_file {
         // Retention, compaction and truncation remove files.
         let Some((file, header)) = open_segment(disk, path)? else { continue };
-        if header.is_some_and(|header| records.iter().all(|redo| redo.belongs_to(&header))) {
+        if let Some(header) = header
+            && are_of(records, &*file, header)?
+        {
             for redo in records {
                 are_taken &= unless_lost(write_one(&*file, redo))?.is_some();
             }
         } else {
-            // A compacted segment has taken the name, and a power cut must not give that back to one without these records.
+            // As a rule a compacted segment has taken the name, and a power cut must not give that back to one without these records.
             path.parent().into_iter().try_for_each(|dir| disk.sync_dir(dir))?;
         }
         if !disk.can_sync_filesystem() {

@@ -249,8 +249,8 @@ impl Node {
         let (mut pulse, mut shards) = (None, Vec::new());
         let mut effects = Vec::new();
         for number in 0..plan.shards {
-            let executor =
-                Executor::new(self.disk.clone(), &dir, number).map_err(|error| error.to_string())?;
+            let executor = Executor::new(self.disk.clone(), &dir, number, self.incarnation)
+                .map_err(|error| error.to_string())?;
             let executor = executor
                 .holding(plan.files_open_max)
                 .rewriting_state_from(STATE_RECORDS)

@@ -75,7 +75,7 @@ fn of_broker(path: &Path, groups: &Path) -> anyhow::Result<Vec<LogPlace>> {
 }
 
 fn journals(data_dir: &Path) -> anyhow::Result<OfflineDisk> {
-    Overlay::of(ReadOnlyDisk, data_dir)
+    Overlay::of(ReadOnlyDisk, data_dir, Identity::incarnation_of(data_dir))
         .with_context(|| format!("the journals in {} cannot be read", data_dir.display()))
 }
 

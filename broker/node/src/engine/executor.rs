@@ -20,7 +20,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use raftline_proto::command::TrimReason;
-use raftline_proto::ids::{GroupId, Index};
+use raftline_proto::ids::{GroupId, Incarnation, Index};
 use raftline_proto::payload::encode_membership;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_shard::types::{Effect, Event, FailureCause, LogConfig};
@@ -171,10 +171,10 @@ impl<D: Disk> Executor<D> {
     ///
     /// # Errors
     /// If the shard's state file cannot be read, its journal cannot be replayed, or a sync fails: then nothing here may vote or lead.
-    pub fn new(disk: D, data_dir: &Path, shard: u32) -> Result<Self, StateError> {
+    pub fn new(disk: D, data_dir: &Path, shard: u32, incarnation: Incarnation) -> Result<Self, StateError> {
         let dir = data_dir.join(format!("shard-{shard}"));
         let state = StateFile::open(disk.clone(), &dir, shard)?;
-        let (journal, replayed) = journaling::open_journal(&disk, data_dir, shard)?;
+        let (journal, replayed) = journaling::open_journal(&disk, data_dir, shard, incarnation)?;
         let spare = Spare::new(disk.clone(), dir.join("state"));
         let mut executor = Self {
             torn: journaling::torn_by(replayed, &state),

@@ -3,13 +3,13 @@
 mod rig;
 
 use crate::common::{Random, contents, random};
-use raftline_proto::ids::{GroupId, Index};
+use raftline_proto::ids::{GroupId, Incarnation, Index};
 use raftline_storage::journal::replay;
 use raftline_storage::segment::file_name;
 use raftline_storage::sim::Rot;
 use raftline_storage::{Disk, DiskFile, Log, Overlay, SimDisk};
 use rand::Rng;
-use rig::{LIMITS, LOGS, RECORD_HEAD_BYTES, RECORDS_AT, Rig, data, dir, file, flip, shard};
+use rig::{LIMITS, LOGS, OWNER, RECORD_HEAD_BYTES, RECORDS_AT, Rig, data, dir, file, flip, shard};
 use std::io::{self, IoSlice};
 
 const SEGMENT_BYTES: u64 = 1 << 20;
@@ -85,9 +85,9 @@ fn an_old_lap_never_passes_for_a_new_one() {
         }
     }
     // The old records begin just where the new ones end.
-    assert_eq!(replay(&rig.disk.durable(), data(), shard()).unwrap().records, LOGS);
+    assert_eq!(replay(&rig.disk.durable(), data(), shard(), OWNER).unwrap().records, LOGS);
     let again = rig.restart(rig.disk.durable());
-    assert_eq!(replay(&again.disk.durable(), data(), shard()).unwrap().records, 0);
+    assert_eq!(replay(&again.disk.durable(), data(), shard(), OWNER).unwrap().records, 0);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn a_damaged_journal_loses_nothing_that_the_page_cache_has() {
         let (rig, _) = two_rounds();
         let killed = rig.disk.kill();
         flip(&killed, at);
-        assert_eq!(Overlay::of(killed.clone(), data()).unwrap().damaged(), [file()]);
+        assert_eq!(Overlay::of(killed.clone(), data(), Some(OWNER)).unwrap().damaged(), [file()]);
         let (replayed, damaged) = rig.damaged(&killed);
         assert_eq!((replayed.was_damaged, damaged), (true, vec![]), "byte {at}");
         let mut next = rig.restart(killed);
@@ -176,8 +176,36 @@ fn another_file_of_the_same_name_is_not_written_to() {
     let (cut, segment) = (rig.disk.durable(), dir(0).join(file_name(1)));
     cut.rename(&dir(1).join(file_name(1)), &segment).unwrap();
     let before = cut.read(&segment).unwrap();
-    replay(&cut, data(), shard()).unwrap();
+    replay(&cut, data(), shard(), OWNER).unwrap();
     assert!(cut.read(&segment).unwrap() == before);
+}
+
+#[test]
+fn the_journal_of_another_directory_is_refused() {
+    let (rig, _) = two_rounds();
+    let (cut, other) = (rig.disk.durable(), Incarnation(8));
+    let error = replay(&cut, data(), shard(), other).unwrap_err();
+    assert!(error.to_string().contains("of another data directory"), "{error}");
+    assert!(Overlay::of(cut.clone(), data(), Some(other)).is_err());
+    rig.restart(cut);
+}
+
+#[test]
+fn an_old_journal_changes_no_sound_entry_and_the_right_one_mends_what_is_not() {
+    let (old, _) = two_rounds();
+    // The same logs made anew, with other entries.
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    (0..LOGS).for_each(|log| assert!(rig.append(log, 2, 50)));
+    rig.sync();
+    let garbled = rig.disk.durable();
+    garbled.damage(&dir(0).join(file_name(1)), 64 + 58, &[0xff; 78]).unwrap();
+    rig.restart(garbled);
+    rig.checkpoint();
+    let cut = rig.disk.durable();
+    cut.damage(&file(), 0, &old.disk.read(&file()).unwrap()).unwrap();
+    let seen =
+        Log::inspect(Overlay::of(cut.kill(), data(), None).unwrap(), &dir(0), GroupId(0), rig.floors[0]);
+    assert!(contents(&seen.unwrap()) == rig.durable[0] && rig.restart(cut).durable == rig.durable);
 }
 
 #[test]
@@ -201,7 +229,7 @@ fn the_journal_of_a_newer_version_is_refused_and_kept() {
     header[..4].copy_from_slice(&crc.to_le_bytes());
     rig.disk.open(&file()).unwrap().write_at(&[IoSlice::new(&header)], 0).unwrap();
     let before = rig.disk.read(&file()).unwrap();
-    let error = replay(&rig.disk, data(), shard()).unwrap_err();
+    let error = replay(&rig.disk, data(), shard(), OWNER).unwrap_err();
     assert!(error.to_string().contains("run a newer Raftline"), "{error}");
     assert!(rig.disk.read(&file()).unwrap() == before);
 }
@@ -284,10 +312,10 @@ fn nothing_durable_is_lost_by_any_crash_and_an_overlay_shows_what_a_start_finds(
             if rng.random_ratio(1, 3) {
                 // The start dies, too.
                 disk.fail_next_sync();
-                drop(replay(&disk, data(), shard()));
+                drop(replay(&disk, data(), shard(), OWNER));
                 disk = end(&disk, &mut rng);
             }
-            let overlay = Overlay::of(disk.kill(), data()).unwrap();
+            let overlay = Overlay::of(disk.kill(), data(), Some(OWNER)).unwrap();
             assert!(overlay.damaged().is_empty());
             rig = rig.restart(disk);
             for (log, found) in rig.durable.iter().enumerate() {

@@ -3,7 +3,7 @@
 use crate::common::{Entry, contents, disk, options, random};
 use bytes::Bytes;
 use raftline_proto::entry::{EntryHeader, EntryKind};
-use raftline_proto::ids::{EntryId, GroupId, Position, Term};
+use raftline_proto::ids::{EntryId, GroupId, Incarnation, Position, Term};
 use raftline_proto::time::Monotonic;
 use raftline_storage::journal::{self, Replayed};
 use raftline_storage::{
@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub const LOGS: usize = 4;
+pub const OWNER: Incarnation = Incarnation(7);
 pub const LIMITS: LapLimits = LapLimits { bytes: 8192, age: Duration::from_secs(10), files: 100 };
 /// Where the first half begins in the file, and how much of a record is not entries.
 pub const RECORDS_AT: u64 = 8192;
@@ -75,7 +76,7 @@ impl Rig {
     }
 
     fn start(disk: SimDisk, segment_bytes: u64, floors: Vec<Position>) -> Result<Self, OpenError> {
-        let (journal, _) = SharedJournal::open(disk.clone(), data(), shard(), LIMITS).unwrap();
+        let (journal, _) = SharedJournal::open(disk.clone(), data(), shard(), OWNER, LIMITS).unwrap();
         let open = |log| {
             Log::open(disk.clone(), &dir(log), GroupId(log as u64), options(segment_bytes), floors[log])
         };
@@ -95,7 +96,7 @@ impl Rig {
 
     /// Replays the journal on this disk, and says which logs are damaged then.
     pub fn damaged(&self, disk: &SimDisk) -> (Replayed, Vec<usize>) {
-        let replayed = journal::replay(disk, data(), shard()).unwrap();
+        let replayed = journal::replay(disk, data(), shard(), OWNER).unwrap();
         let inspect = |log| Log::inspect(disk.durable(), &dir(log), GroupId(log as u64), self.floors[log]);
         (replayed, (0..LOGS).filter(|log| matches!(inspect(*log), Err(OpenError::Corrupt { .. }))).collect())
     }

@@ -153,7 +153,7 @@ const NEVER: Version = (u64::MAX, u64::MAX);
 
 /// Segments with what the journals have for them.
 pub(super) fn with_journals(image: &SimDisk) -> Overlay<SimDisk> {
-    Overlay::of(image.clone(), &Node::data_dir()).expect("an image can be read")
+    Overlay::of(image.clone(), &Node::data_dir(), None).expect("an image can be read")
 }
 
 /// Whether a segment lacks something that a journal has.

@@ -74,7 +74,8 @@ impl World {
             return false;
         };
         let shard = self.suffer(id, loss);
-        open_journal(&self.nodes[&id].disk, &Node::data_dir(), shard).expect("the disk is well");
+        open_journal(&self.nodes[&id].disk, &Node::data_dir(), shard, self.nodes[&id].incarnation)
+            .expect("the disk is well");
         let readmitted = match shard {
             0 => self.readmitted(id, shard, &Unknown::Groups, &survey),
             _ => Readmitted::nothing(),

@@ -36,8 +36,9 @@ impl World {
         let dir = Node::data_dir();
         let copies: BTreeMap<NodeId, SimDisk> =
             self.nodes.iter().map(|(id, node)| (*id, node.disk.crash(self.plan.seed))).collect();
-        let backups =
-            copies.iter().map(|(id, disk)| Ok((*id, Backup::new(disk.clone(), &dir, self.plan.shards)?)));
+        let backups = copies
+            .iter()
+            .map(|(id, disk)| Ok((*id, Backup::new(disk.clone(), &dir, self.plan.shards, None)?)));
         let restore = Restore::of_backups(&backups.collect::<anyhow::Result<_>>()?, ClusterId(1))?;
         let mut restored = BTreeMap::new();
         for node in restore.nodes.keys() {

@@ -113,7 +113,7 @@ impl World {
         for shard in 0..self.plan.shards {
             // A start without a log's folder drops what the journal has for it (docs/failures.md).
             if lost.iter().any(|path| path.starts_with(Node::data_dir().join("groups"))) {
-                open_journal(&disk, &Node::data_dir(), shard).ok()?;
+                open_journal(&disk, &Node::data_dir(), shard, self.nodes[&id].incarnation).ok()?;
             }
         }
         for path in &lost {

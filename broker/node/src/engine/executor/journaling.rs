@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use raftline_proto::ids::{GroupId, Position};
+use raftline_proto::ids::{GroupId, Incarnation, Position};
 use raftline_storage::journal::{self, Replayed};
 use raftline_storage::{Disk, LapLimits, SharedJournal, StateError, StateFile};
 
@@ -20,10 +20,12 @@ pub fn open_journal<D: Disk>(
     disk: &D,
     data_dir: &Path,
     shard: u32,
+    owner: Incarnation,
 ) -> Result<(SharedJournal<D>, Replayed), StateError> {
     let dir = data_dir.join(format!("shard-{shard}"));
     let limits = LapLimits { bytes: limits::LAP_BYTES, age: limits::LAP_AGE, files: usize::MAX };
-    let (opened, file) = (SharedJournal::open(disk.clone(), data_dir, &dir, limits), journal::path(&dir));
+    let (opened, file) =
+        (SharedJournal::open(disk.clone(), data_dir, &dir, owner, limits), journal::path(&dir));
     let (opened, replayed) = opened.map_err(|source| StateError::Io { file: file.clone(), source })?;
     let Replayed { records, was_damaged, is_torn, .. } = replayed;
     if was_damaged {

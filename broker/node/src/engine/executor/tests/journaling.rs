@@ -38,7 +38,7 @@ fn settle(machine: &mut Machine) {
 
 fn records_left(machine: &Machine) -> usize {
     let (data, shard) = (Path::new("/data"), Path::new("/data/shard-0"));
-    raftline_storage::journal::replay(&machine.disk.durable(), data, shard).unwrap().records
+    raftline_storage::journal::replay(&machine.disk.durable(), data, shard, Incarnation(1)).unwrap().records
 }
 
 #[test]

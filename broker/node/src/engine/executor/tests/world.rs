@@ -133,7 +133,7 @@ impl Machine {
 
     pub fn on_shard(disk: SimDisk, shard: u32) -> Self {
         disk.create_dir_all(Path::new("/data")).unwrap();
-        let executor = Executor::new(disk.clone(), Path::new("/data"), shard).unwrap();
+        let executor = Executor::new(disk.clone(), Path::new("/data"), shard, Incarnation(1)).unwrap();
         Self {
             disk,
             executor,
