@@ -1350,6 +1350,18 @@ pub struct ReadTermsReply {
     /// By group, the last entry of each replica that is open. Older brokers tell none: nobody takes a log for whole by their word.
     #[prost(btree_map = "uint64, message", tag = "4")]
     pub ends: ::prost::alloc::collections::BTreeMap<u64, EntryId>,
+    /// By group, who votes where this broker leads. Older brokers tell none: more others have to answer then.
+    #[prost(btree_map = "uint64, message", tag = "5")]
+    pub led: ::prost::alloc::collections::BTreeMap<u64, Electorate>,
+}
+/// Node ids, sorted.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Electorate {
+    #[prost(uint32, repeated, tag = "1")]
+    pub voters: ::prost::alloc::vec::Vec<u32>,
+    /// While the voters change: those of before.
+    #[prost(uint32, repeated, tag = "2")]
+    pub outgoing: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotMetadata {}

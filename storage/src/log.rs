@@ -158,6 +158,13 @@ impl<D: Disk> Log<D> {
         Ok(log)
     }
 
+    /// Whether [`Log::open`] would find the log damaged below this floor. Reads as little as that, and changes nothing.
+    #[must_use]
+    pub fn ends_below(disk: &D, dir: &Path, group: GroupId, floor: Position) -> bool {
+        let found = recover::recover(disk, dir, group, floor, Footers { below: floor, except: None });
+        matches!(found, Err(OpenError::Corrupt { .. }))
+    }
+
     fn scan(
         disk: D,
         dir: &Path,

@@ -428,6 +428,30 @@ fn an_only_copy_is_not_cut_where_its_floor_is_lost_with_the_votes() {
 }
 
 #[test]
+fn an_only_copy_is_held_to_the_floor_in_its_state_file_where_the_file_of_floors_is_lost() {
+    for shards in [["--shards", "1"], ["--shards", "2"]] {
+        let mut three = Three::start_all_with(2, &shards);
+        three.run(&["topic", "create", "one", "--partitions", "1", "--replication", "1"]);
+        three.write("one", "first\n");
+        let placed = three.run(&["partition", "list", "--topic", "one"]).1;
+        let [node]: [usize; 1] = serde_json::from_value(placed[0]["replicas"].clone()).expect("one");
+        // A start takes the floors into the state file, and empties the journal.
+        three.kill(node);
+        three.start_one(node, &shards);
+        three.until_healthy();
+        three.kill(node);
+        let shard = if shards[1] == "1" { 0 } else { 1 };
+        std::fs::remove_file(three.data_dir(node).join(format!("shard-{shard}/floors"))).expect("removed");
+        let segment = three.data_dir(node).join("groups/3/0000000000000001.segment");
+        let mut bytes = std::fs::read(&segment).expect("it is there");
+        bytes[64..].fill(0);
+        std::fs::write(&segment, bytes).expect("written");
+        three.start_one(node, &shards);
+        until_said("Nothing was cut", || three.log(node));
+    }
+}
+
+#[test]
 fn a_partition_that_has_lost_all_replicas_waits_for_the_operator_and_says_so() {
     let mut three = Three::start(1);
     three.run(&["topic", "create", "single", "--partitions", "3", "--replication", "1"]);

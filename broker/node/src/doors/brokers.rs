@@ -9,9 +9,9 @@ use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::peer::forwarding_server::Forwarding;
 use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{
-    ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply, DescribeMembersRequest, EntryId,
-    ListConsumerGroupsReply, ListConsumerGroupsRequest, MetadataPart, ReadEndsReply, ReadEndsRequest,
-    ReadMetadataRequest, ReadTermsReply, ReadTermsRequest, TransferLeadershipReply,
+    ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply, DescribeMembersRequest, Electorate,
+    EntryId, ListConsumerGroupsReply, ListConsumerGroupsRequest, MetadataPart, ReadEndsReply,
+    ReadEndsRequest, ReadMetadataRequest, ReadTermsReply, ReadTermsRequest, TransferLeadershipReply,
     TransferLeadershipRequest,
 };
 use raftline_shard::coordinator::{levels, snapshots};
@@ -101,7 +101,15 @@ impl Forwarding for ForwardingService {
             .terms_here(Index(applied))
             .await
             .ok_or_else(|| Status::unavailable("it lacks those metadata"))?;
+        let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
         Ok(Response::new(ReadTermsReply {
+            led: told
+                .led
+                .iter()
+                .map(|(group, it)| {
+                    (group.0, Electorate { voters: ids(&it.voters), outgoing: ids(&it.outgoing) })
+                })
+                .collect(),
             partners: told.partners.into_iter().map(|(group, node)| (group.0, node.0)).collect(),
             ends: told
                 .ends

@@ -2,6 +2,7 @@
 
 use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::types::ReplicaDescription;
 use raftline_storage::journal::sync_logs;
@@ -26,6 +27,8 @@ pub struct Survey {
     partners: BTreeMap<(GroupId, NodeId), NodeId>,
     voteless: BTreeSet<(GroupId, NodeId)>,
     ends: BTreeMap<(GroupId, NodeId), EntryId>,
+    /// By group, and by the term that somebody leads: who votes there.
+    led: BTreeMap<(GroupId, Term), Membership>,
 }
 
 /// One broker's part of a [`Survey`].
@@ -38,6 +41,8 @@ pub struct ReplicaTerms {
     pub voteless: Vec<GroupId>,
     /// The last entry of each log that is open.
     pub ends: Vec<(GroupId, EntryId)>,
+    /// Who votes in the groups that it leads.
+    pub led: Vec<(GroupId, Membership)>,
 }
 
 impl ReplicaTerms {
@@ -48,6 +53,9 @@ impl ReplicaTerms {
         }
         self.terms.push((group, replica.term));
         self.ends.extend(replica.failure.is_none().then_some((group, replica.last)));
+        if replica.failure.is_none() && replica.role == Role::Leader {
+            self.led.push((group, replica.membership.clone()));
+        }
         let Membership { voters, outgoing, .. } = &replica.membership;
         if voters.len() == 2 && outgoing.is_empty() && voters.contains(&own) {
             self.partners.extend(voters.iter().filter(|node| **node != own).map(|node| (group, *node)));
@@ -64,6 +72,10 @@ impl Survey {
         for (group, term) in told.terms {
             self.terms.entry(group).or_default().insert(from, term);
         }
+        for (group, membership) in told.led {
+            let term = self.terms.get(&group).and_then(|terms| terms.get(&from));
+            self.led.extend(term.map(|term| ((group, *term), membership)));
+        }
     }
 
     /// A broker without whose term the replica on `own` cannot be readmitted.
@@ -74,6 +86,7 @@ impl Survey {
             _ if !partition.replicas.contains(&own) => return None,
             // It is to begin a new epoch, above all terms that there were.
             _ if is_survivor(partition, own) => return None,
+            _ if self.has_sound_majority(partition, own) => return None,
             _ if partition.is_moving() || !partition.witnesses().is_empty() => 0,
             ..=2 => 0,
             // Nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And one that
@@ -83,6 +96,16 @@ impl Survey {
             voters => voters - 1 - (voters / 2 + 1),
         };
         self.silent(partition, own).nth(spared)
+    }
+
+    /// Whether a majority without `own` is in the highest term that was told, by the voters that its leader knows. No later term has had
+    /// a leader then. Not after a recovery: it may be the majority that was given up.
+    fn has_sound_majority(&self, partition: &PartitionRecord, own: NodeId) -> bool {
+        let (group, term) = (partition.group, self.highest(partition.group));
+        let follows =
+            |node| node != own && self.terms.get(&group).and_then(|told| told.get(&node)) == Some(&term);
+        partition.recovery().is_none()
+            && self.led.get(&(group, term)).is_some_and(|voters| voters.is_majority(follows))
     }
 
     /// Whether all other replicas of the partition have told their terms.
@@ -145,7 +168,15 @@ impl Readmitted {
     ) -> Result<(), StateError> {
         // Logs may stay closed for long. Without their floors, a tail that a power cut tears meanwhile would look like damage.
         sync_logs(disk, data_dir).map_err(|source| StateError::Io { file: logs_dir(data_dir), source })?;
-        let Self { groups, followed } = self;
+        let Self { mut groups, followed } = self;
+        for (group, floor) in missed_floors(disk, data_dir, shard) {
+            if followed == GROUPS_UNKNOWN {
+                groups
+                    .entry(group)
+                    .or_insert(GroupState { hard_state: GroupState::VOTES_UNKNOWN, ..GroupState::default() });
+            }
+            groups.entry(group).and_modify(|state| state.floor = state.floor.max(floor));
+        }
         // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
         let recorded = starts.saturating_mul(1 << 40).min(u64::MAX >> 8);
         let replacement = Replacement { groups, followed, generation, recorded };
@@ -287,6 +318,19 @@ pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<Grou
     StateFile::floors(disk, &data_dir.join(format!("shard-{shard}")))
 }
 
+/// Where only the file of floors is lost, the state file still has some: those that their logs do not reach. The others lag, and would make
+/// damage above them look like a torn tail.
+fn missed_floors(disk: &impl Disk, data_dir: &Path, shard: u32) -> Vec<(GroupId, Position)> {
+    let told = floors_of(disk, data_dir, shard);
+    let states =
+        StateFile::inspect(disk, &data_dir.join(format!("shard-{shard}")), shard).unwrap_or_default();
+    let floors = states.into_iter().map(|(group, state)| (group, state.floor));
+    let is_missed = |(group, floor): &(GroupId, Position)| {
+        !told.contains_key(group) && Log::ends_below(disk, &log_dir(data_dir, *group), *group, *floor)
+    };
+    floors.filter(is_missed).collect()
+}
+
 fn is_survivor(partition: &PartitionRecord, own: NodeId) -> bool {
     partition.recovery().is_some_and(|recovery| recovery.survivor == Some(own))
 }
@@ -339,6 +383,32 @@ mod tests {
         let judged = [id(2, 5), id(3, 5), id(2, 4), id(1, 9)]
             .map(|last| survey.is_up_to_date(&partition, NodeId(1), last));
         assert_eq!(judged, [true, true, false, false]);
+    }
+
+    #[test]
+    fn a_majority_that_follows_its_leader_is_enough_whatever_the_metadata_say() {
+        use raftline_proto::metadata::ReplicaChanges;
+        let group = GroupId(1);
+        let changes = ReplicaChanges { witnesses: vec![NodeId(4)], ..ReplicaChanges::default() };
+        let partition =
+            PartitionRecord { group, replicas: (1..=5).map(NodeId).collect(), changes: Some(changes.into()) };
+        let is_enough = |terms: &[u64], outgoing: &[u32]| {
+            let mut survey = Survey::default();
+            for (node, term) in (2..).zip(terms) {
+                let outgoing = outgoing.iter().copied().map(NodeId).collect();
+                let voters = Membership { outgoing, ..Membership::of_voters(partition.replicas.clone()) };
+                let led = (node == 2).then_some((group, voters)).into_iter().collect();
+                survey.add(
+                    NodeId(node),
+                    ReplicaTerms { terms: vec![(group, Term(*term))], led, ..ReplicaTerms::default() },
+                );
+            }
+            survey.awaited(&partition, NodeId(1)).is_none()
+        };
+        assert!(is_enough(&[3, 3, 3], &[]));
+        assert!(!is_enough(&[3, 3], &[]), "only with the one that has lost its votes");
+        assert!(!is_enough(&[3, 3, 4], &[]), "that one may have been elected");
+        assert!(!is_enough(&[3, 3, 3], &[1, 2, 5]), "those of before are no majority");
     }
 
     #[test]

@@ -28,13 +28,13 @@ pub enum ShardDirsError {
     /// The votes of one shard's groups are gone.
     #[error(
         "{file} is missing, and with it the votes of this directory's groups: put it back as it was. The \
-         node must not vote without them. If they are lost, empty the data directory, and run `raftline cluster replace NODE`"
+         node must not vote without them. If they are lost, start it while the other brokers are a majority, and it is readmitted"
     )]
     Missing { file: PathBuf },
     /// The floors of one shard's groups are gone.
     #[error(
         "{file} is {what}: it says what this node's logs held when it ran last, so that nothing of them can be missed without \
-         it. The directory has lost a part: put it back as it was, or run `raftline cluster replace NODE`"
+         it. The directory has lost a part: put it back as it was, or start it while other brokers are a majority, and it is readmitted. Without others, see `raftline cluster restore`"
     )]
     Floors {
         file: PathBuf,

@@ -10,7 +10,7 @@ use raftline_machines::consumer_groups::types::{
 };
 use raftline_proto::api::ListConsumerGroupsRequest;
 use raftline_proto::api::broker_client::BrokerClient;
-use raftline_proto::ids::{EntryId, GroupId, Index, NodeId, Offset, Term};
+use raftline_proto::ids::{EntryId, GroupId, Index, Membership, NodeId, Offset, Term};
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::metadata::BrokerRecord;
 use raftline_proto::peer as pb;
@@ -191,7 +191,13 @@ impl OtherBroker {
     pub(crate) async fn read_terms(self, applied: Index) -> Result<ReplicaTerms, Status> {
         let request = pb::ReadTermsRequest { cluster_name: self.cluster_name, applied: applied.0 };
         let reply = client(self.channel).read_terms(timed(request)).await?.into_inner();
+        let nodes = |ids: Vec<u32>| ids.into_iter().map(NodeId).collect();
+        let voting = |told: pb::Electorate| Membership {
+            outgoing: nodes(told.outgoing),
+            ..Membership::of_voters(nodes(told.voters))
+        };
         Ok(ReplicaTerms {
+            led: reply.led.into_iter().map(|(group, told)| (GroupId(group), voting(told))).collect(),
             terms: reply.terms.into_iter().map(|(group, term)| (GroupId(group), Term(term))).collect(),
             ends: reply
                 .ends

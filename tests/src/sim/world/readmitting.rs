@@ -154,7 +154,9 @@ impl World {
     fn lose_logs(&mut self, id: NodeId, shard: u32, more: Option<GroupId>) {
         let (disk, dir) = (self.nodes[&id].disk.clone(), Node::data_dir());
         self.with_node(id, |node| node.former_image = Some(disk.durable()));
-        disk.remove(&dir.join(format!("shard-{shard}/floors"))).expect("it has run");
+        for file in ["floors", "state"] {
+            disk.remove(&dir.join(format!("shard-{shard}/{file}"))).expect("it has run");
+        }
         let partitions = self.users.image().topics.iter().flat_map(|topic| &topic.partitions);
         let have_more =
             partitions.filter(|it| it.replicas.len() > 2 && !it.is_moving() && it.witnesses().is_empty());
