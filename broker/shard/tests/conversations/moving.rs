@@ -3,7 +3,10 @@
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::metadata::PartitionRecord;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning, ProduceError};
+use raftline_raft::types::Message;
+use raftline_shard::types::{
+    CoordinatorCommand, CoordinatorError, CoordinatorReply, Event, Pinning, ProduceError,
+};
 use std::time::Duration;
 
 const TOPIC: &str = "orders";
@@ -210,15 +213,23 @@ fn a_leader_that_dies_while_it_removes_itself_is_missed() {
 
 #[test]
 fn a_leader_whose_replica_goes_does_not_deny_what_it_has_appended() {
-    let (mut world, group) = World::placed(&[N1, N2]);
+    let (mut world, group) = World::placed(&ALL);
     world.produce(group, "a").expect("acknowledged");
+    world.converged(group);
     let leader = world.leader(group);
-    world.muted.insert(group);
+    let others: Vec<NodeId> = ALL.into_iter().filter(|node| *node != leader).collect();
+    // The word of a hand-over that was given up arrives after all, and the leader does not hear that it is deposed.
+    world.shunned = Some((group, leader));
+    let message = Message::TimeoutNow { term: world.describe(leader, group).expect("it has one").term };
+    world.node(others[0]).submit(Event::Peer {
+        from: leader,
+        group,
+        message,
+        entries: vec![],
+        payload: None,
+    });
     let produce = world.send(leader, group, "b");
-    let (name, index, survivor) = (TOPIC.to_owned(), PartitionIndex(0), if leader == N1 { N2 } else { N1 });
-    let term = world.describe(survivor, group).expect("it has one").term;
-    world
-        .command(CoordinatorCommand::RecoverPartition { name, index, survivor, term, wish: 0 })
-        .expect("taken");
+    world.place(&others).expect("taken");
     assert_eq!(world.produced(produce), Err(ProduceError::LeadershipLost { leader: None }));
+    assert!(world.describe(leader, group).is_none(), "it was answered as the replica went");
 }

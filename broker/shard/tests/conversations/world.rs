@@ -40,6 +40,8 @@ pub struct World {
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// Groups whose messages are all lost.
     pub muted: BTreeSet<GroupId>,
+    /// A replica that neither hears the others nor is heard, while its node is.
+    pub shunned: Option<(GroupId, NodeId)>,
     /// A wire that loses, doubles and reorders.
     pub weather: Option<Weather>,
     pub answers: BTreeMap<RequestId, Answer>,
@@ -79,6 +81,7 @@ impl World {
             sent: 0,
             cut: BTreeSet::new(),
             muted: BTreeSet::new(),
+            shunned: None,
             weather: None,
             answers: BTreeMap::new(),
             alarms: Vec::new(),
@@ -266,7 +269,8 @@ impl World {
     }
 
     fn deliver(&mut self, from: NodeId, to: NodeId, message: PeerMessage) {
-        let muted = matches!(&message, PeerMessage::Raft { group, .. } if self.muted.contains(group));
+        let is_shunned = |group| [from, to].iter().any(|node| self.shunned == Some((group, *node)));
+        let muted = matches!(message, PeerMessage::Raft { group, .. } if self.muted.contains(&group) || is_shunned(group));
         if muted || self.cut.contains(&(from, to)) || !self.nodes.contains_key(&to) {
             return;
         }
