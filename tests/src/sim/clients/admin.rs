@@ -60,8 +60,10 @@ impl Admin {
             return;
         }
         self.under_way = None;
-        let again = around.now + around.rng.span(Duration::from_millis(10), Duration::from_millis(60));
-        wishes.wake_at(again);
+        let pause = around.rng.span(Duration::from_millis(10), Duration::from_millis(60));
+        // Pauses spread the commands over the faults. A broker makes none between two reports, and has 16 under way.
+        let goes_on = around.calm && matches!(reply, Some(OutReply::Shard(Reply::Coordinated(Ok(_)))));
+        wishes.wake_at(if goes_on { around.now } else { around.now + pause });
         match reply {
             Some(OutReply::Shard(Reply::Coordinated(Ok(_)))) => self.done(),
             Some(OutReply::Shard(Reply::Coordinated(Err(error)))) => match error {

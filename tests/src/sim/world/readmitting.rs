@@ -61,6 +61,12 @@ impl World {
     /// Before a node starts. Says whether it may: one without its votes waits until enough others tell their terms.
     pub(super) fn readmit(&mut self, id: NodeId) -> bool {
         let Some((_, loss)) = self.voteless.filter(|(node, _)| *node == id) else { return true };
+        if matches!(loss, Loss::Any) && self.needs_vote_of(id) {
+            // A partition has set out for two voters since. Without this one's votes no majority of it would be sound, and
+            // only a recovery could help (docs/decisions/0024): the state file is not damaged after all.
+            self.voteless = None;
+            return true;
+        }
         let out_of_reach = self.rng.pick(&self.ids()).copied();
         let survey = match loss {
             Loss::OfSurvivor(_) => Some(Survey::default()),

@@ -55,12 +55,17 @@ impl World {
 
     /// Whether no group needs the node's vote, whatever it is on the way to.
     pub(super) fn has_majorities_without(&self, victim: NodeId) -> bool {
+        self.views.iter().any(|((_, group), view)| *group == GroupId::COORDINATOR && view.leads)
+            && !self.needs_vote_of(victim)
+    }
+
+    /// Whether some group's others are no majority, by the members that one of its open replicas knows.
+    pub(super) fn needs_vote_of(&self, victim: NodeId) -> bool {
         let decides = |membership: &Membership| {
             membership.voters.is_empty() || membership.is_majority(|node| node != victim)
         };
         // Of those that do not lead, too: one that does may have been replaced, and know of no later change.
-        self.views.iter().any(|((_, group), view)| *group == GroupId::COORDINATOR && view.leads)
-            && self.views.values().all(|view| view.memberships.iter().all(decides))
+        !self.views.values().all(|view| view.memberships.iter().all(decides))
     }
 
     /// As the coordinator would judge it, by all that is known.
