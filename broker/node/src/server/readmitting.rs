@@ -48,6 +48,7 @@ pub(super) async fn replace_states(
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
             tracing::warn!(file = %file.display(), "votes are damaged: look at the disk. The other brokers are asked for their terms");
+            // Whether its tail was torn does not matter: no replica counts before it is known to hold all that was committed.
             open_journal(disk, data_dir, shard, identity.incarnation()).map_err(EngineError::from)?;
             let readmitted = if shard > 0 {
                 Readmitted::nothing()
