@@ -107,6 +107,12 @@ const _: () =
     assert!(PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX, "every pending entry may have a produce waiting");
 const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX as u64);
 
+/// Groups that a shard that stops has between two leaders. More are handed over when half of them have a new one.
+pub const DRAIN_WINDOW: usize = 256;
+
+/// Or after so long, whatever their heirs do.
+pub const DRAIN_WINDOW_WAIT: Duration = Duration::from_millis(50);
+
 /// Segments on their way to one follower, each with one chunk in flight.
 pub const SHIPPED_AT_ONCE: usize = 8;
 

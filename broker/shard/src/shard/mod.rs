@@ -179,7 +179,7 @@ impl Shard {
                 self.publish_image(now, effects);
             }
         }
-        self.end_drain(effects);
+        self.end_drain(now, effects);
     }
 
     /// When the next [`Shard::turn`] is due, at the latest, whether anything happens or not.
@@ -366,7 +366,7 @@ impl Shard {
         effects: &mut Vec<Effect<P>>,
         act: impl FnOnce(&mut Replica, &mut Turn<'_, P>),
     ) -> bool {
-        let admission = self.admission();
+        let admission = self.admission(id);
         let Some(replica) = self.groups.get_mut(&id) else { return false };
         let mut turn = Turn {
             now,

@@ -20,7 +20,7 @@ impl Shard {
     /// to it beforehand that there is room.
     #[must_use]
     pub fn may_append(&self, request: &ProduceRequest) -> bool {
-        let admission = self.admission();
+        let admission = self.admission(request.group);
         self.groups.get(&request.group).is_some_and(|replica| {
             replica.group.leading.is_some() && !replica.kind.would_refuse(request, admission)
         })

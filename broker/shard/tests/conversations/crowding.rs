@@ -4,6 +4,7 @@ use crate::weather::Random;
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_raft::types::Role;
+use raftline_shard::limits::{DRAIN_WINDOW, DRAIN_WINDOW_WAIT};
 use raftline_shard::types::{Event, FetchError};
 use std::time::Duration;
 
@@ -85,25 +86,29 @@ fn groups_without_answers_ask_no_more_often_for_being_many() {
     assert!((3000..3300).contains(&asked), "{asked} groups of a shard in a second");
 }
 
-/// A topic of 600 partitions, and those of them that node 1 leads.
-fn led_by_the_first() -> (World, Vec<GroupId>) {
+/// A topic of three times so many partitions, and those of them that node 1 leads.
+fn led_by_the_first(count: usize) -> (World, Vec<GroupId>) {
     let mut world = World::registered();
-    world.create_topic("wide", 600);
-    let mut groups: Vec<GroupId> = (0..600).map(|partition| world.group("wide", partition)).collect();
+    world.create_topic("wide", u32::try_from(count * 3).expect("few"));
+    let mut groups: Vec<GroupId> = (0..count * 3).map(|partition| world.group("wide", partition)).collect();
     world.run_for(Duration::from_secs(1));
     groups.retain(|group| world.leader(*group) == N1);
-    assert_eq!(groups.len(), 200);
+    assert_eq!(groups.len(), count);
     (world, groups)
 }
 
 fn assert_spread(world: &mut World, groups: &[GroupId]) {
     let led = groups.iter().filter(|group| world.leader(**group) == N2).count();
-    assert!((70..130).contains(&led), "one of two heirs leads {led} of 200");
+    assert!(
+        (35..65).contains(&(led * 100 / groups.len())),
+        "one of two heirs leads {led} of {}",
+        groups.len()
+    );
 }
 
 #[test]
-fn a_node_that_stops_hands_all_groups_over_at_once() {
-    let (mut world, groups) = led_by_the_first();
+fn a_node_that_stops_hands_hundreds_of_groups_over_in_the_same_syncs() {
+    let (mut world, groups) = led_by_the_first(200);
     for node in [N1, N2, N3] {
         world.node(node).sync_us = 10_000;
     }
@@ -116,8 +121,36 @@ fn a_node_that_stops_hands_all_groups_over_at_once() {
 }
 
 #[test]
+fn a_node_that_stops_serves_groups_until_the_window_comes_to_them() {
+    let (mut world, groups) = led_by_the_first(4 * DRAIN_WINDOW);
+    let began = world.now;
+    world.node(N1).submit(Event::Drain);
+    let sent = [groups[0], groups[groups.len() - 1]].map(|group| world.send(N1, group, "x"));
+    assert_eq!(sent.map(|request| world.produced(request).is_ok()), [false, true]);
+    world.until("both shards are drained", |world| (world.drained == 2).then_some(()));
+    assert!(
+        world.now.since(began) < DRAIN_WINDOW_WAIT,
+        "the window moves as heirs take over, not by a timer"
+    );
+    assert_spread(&mut world, &groups);
+}
+
+#[test]
+fn groups_whose_heirs_do_not_answer_hold_up_no_others() {
+    let (mut world, groups) = led_by_the_first(4 * DRAIN_WINDOW);
+    let (stuck, others) = groups.split_at(2 * DRAIN_WINDOW);
+    world.muted.extend(stuck);
+    world.node(N1).submit(Event::Drain);
+    world.run_for(DRAIN_WINDOW_WAIT * 2);
+    assert_spread(&mut world, others);
+    assert!(others.iter().all(|group| world.leader(*group) != N1));
+    let again = world.send(N1, stuck[0], "x");
+    assert!(world.produced(again).is_err(), "who was in the window takes no records again");
+}
+
+#[test]
 fn slow_syncs_split_no_votes_when_a_leaders_node_dies() {
-    let (mut world, groups) = led_by_the_first();
+    let (mut world, groups) = led_by_the_first(200);
     for node in [N2, N3] {
         world.node(node).sync_us = 80_000;
     }
