@@ -207,6 +207,7 @@ impl Kind {
             Self::Coordinator(coordinator) => {
                 coordinator.propose_first_records(context);
                 coordinator.fill_quorum(context);
+                coordinator.unblock_rebuilds(context);
                 coordinator.balance(context);
                 coordinator.snapshot_if_due(context);
             }

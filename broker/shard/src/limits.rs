@@ -107,6 +107,9 @@ const _: () =
     assert!(PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX, "every pending entry may have a produce waiting");
 const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX as u64);
 
+/// So many of the longest election timeouts, or twice as many, the rebuild of a replica waits for a newcomer that is down.
+pub const NEWCOMER_PATIENCE_TIMEOUTS: u32 = 5;
+
 /// Groups that a shard that stops has between two leaders. More are handed over when half of them have a new one.
 pub const DRAIN_WINDOW: usize = 256;
 

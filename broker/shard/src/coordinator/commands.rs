@@ -4,12 +4,16 @@
 use super::brokers::{Quorum, more_voters, replace_voter, step_aside, voting};
 use super::placement::Fitness;
 use super::plan::{Plan, Situation, plan};
-use super::{Coordinator, answer, at_round, balancing, levels, recovery};
+use super::{Coordinator, answer, at_round, balancing, levels, losses, recovery};
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};
 use crate::image::MetadataImage;
-use crate::limits::{PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX, PREFERRED_LOOKS_PER_WAIT};
+use crate::limits::{
+    NEWCOMER_PATIENCE_TIMEOUTS, NEWCOMERS_LEVEL, PARKED_COMMANDS_MAX, PENDING_ENTRIES_MAX,
+    PREFERRED_LOOKS_PER_WAIT,
+};
 use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Removal, RequestId};
+use alloc::collections::BTreeSet;
 use alloc::vec;
 use alloc::vec::Vec;
 use raftline_proto::entry::EntryBody;
@@ -156,6 +160,34 @@ impl Coordinator {
             // If it is refused as busy, it is tried again at the end of the next turn.
             let _proposed = self.propose_records(vec![record], context);
         }
+    }
+
+    /// While brokers are down, looks now and then for rebuilds that wait for one which was down at the last look, too.
+    pub fn unblock_rebuilds<P>(&mut self, context: &mut Context<'_, '_, P>) {
+        let Some(image) = self.planned.as_ref().filter(|image| image.feature_level >= NEWCOMERS_LEVEL) else {
+            return;
+        };
+        let (now, alive) = (context.now().monotonic, context.peers().alive());
+        let mut long_down = match self.missed.take_if(|(due, _)| *due <= now) {
+            Some((_, down)) => down,
+            None if self.missed.is_some() => return,
+            None => BTreeSet::new(),
+        };
+        let down: BTreeSet<NodeId> =
+            image.brokers.keys().copied().filter(|node| !alive.contains(node)).collect();
+        long_down.retain(|node| down.contains(node));
+        let records = if long_down.is_empty() {
+            Vec::new()
+        } else {
+            losses::without_absent_newcomers(image, &long_down)
+        };
+        let next_look = now + context.config().timings.election_max * NEWCOMER_PATIENCE_TIMEOUTS;
+        self.missed = if !records.is_empty() && self.propose_records(records, context).is_ok() {
+            // There may be more of them.
+            Some((now, long_down))
+        } else {
+            (!down.is_empty()).then_some((next_look, down))
+        };
     }
 
     /// Spreads preferred leaders, a while after the metadata have changed, and then some at a time.

@@ -7,12 +7,13 @@ use crate::image::{MetadataImage, TopicImage};
 use crate::limits::NEWCOMERS_LEVEL;
 use crate::types::{CoordinatorReply, RebuildStep, Removal, ReplicaFate};
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
-use raftline_proto::ids::NodeId;
-use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::ids::{NodeId, PartitionIndex};
+use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
 /// Takes the next step of rebuilding a replica, unless the report is out of date or the group cannot do without the replica.
 pub(super) fn rebuild(image: &MetadataImage, report: RebuildStep) -> Plan {
@@ -33,6 +34,31 @@ pub(super) fn rebuild(image: &MetadataImage, report: RebuildStep) -> Plan {
         Some(change(topic, index, next))
     });
     Ok((records.unwrap_or_default(), CoordinatorReply::Done))
+}
+
+/// A group settles only with all newcomers, and a replica is rebuilt only after that. So newcomers that are `down` are given up where a
+/// rebuild waits for them. Their move goes on when they are back and ask for a replica.
+pub(super) fn without_absent_newcomers(
+    image: &MetadataImage,
+    down: &BTreeSet<NodeId>,
+) -> Vec<MetadataRecord> {
+    let next = |partition: &PartitionRecord| {
+        let changes = partition.changes.as_deref()?;
+        let is_given_up = |node: &&NodeId| !partition.wanted().any(|wanted| wanted == **node);
+        let waits = |node: &NodeId| changes.lost.contains(node) || !down.contains(node);
+        let is_recovered = changes.recovery.is_some_and(|recovery| recovery.survivor.is_some());
+        if is_recovered || !changes.returning.iter().filter(is_given_up).any(waits) {
+            return None;
+        }
+        let mut next = given_up(partition, partition.adding().find(|node| down.contains(node))?)?;
+        next.changes.as_mut()?.wish += 1;
+        Some(next)
+    };
+    let records = image.topics.iter().flat_map(|topic| {
+        let partitions = (0..).map(PartitionIndex).zip(&topic.partitions);
+        partitions.filter_map(|(index, partition)| Some(change(topic, index, next(partition)?))).flatten()
+    });
+    records.take(GIVEN_UP_AT_ONCE).collect()
 }
 
 /// The partition with a damaged replica on its way out. As in any move, its files stay until the others have settled without it.
@@ -175,3 +201,6 @@ fn named(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bool) -> Str
 
 /// So many partitions are named in a refusal.
 const NAMED_MAX: usize = 5;
+
+/// So many newcomers are given up by one entry.
+const GIVEN_UP_AT_ONCE: usize = 64;

@@ -26,7 +26,7 @@ use crate::group::parking::Parking;
 use crate::group::tail::{Tail, TailBody, TailEntry};
 use crate::image::MetadataImage;
 use crate::types::{CoordinatorError, CoordinatorReply, Effect, Reply, RequestId, ShardAlarm};
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index, NodeId, Term};
@@ -45,6 +45,8 @@ pub(crate) struct Coordinator {
     snapshots: Snapshots,
     /// When each voter that is down is to be replaced, while this replica leads; `None` if that time has come.
     absent: BTreeMap<NodeId, Option<Monotonic>>,
+    /// When to look for rebuilds that wait for a broker, and which were down at the last look; while this replica leads and some were.
+    missed: Option<(Monotonic, BTreeSet<NodeId>)>,
     /// When to look how preferred leaders are spread, while this replica leads; `None` until the image changes.
     balance_due: Option<Monotonic>,
     /// The last entry of the image that has led to a look.
@@ -108,6 +110,7 @@ impl Coordinator {
     pub fn stop_leading<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         self.planned = None;
         self.absent.clear();
+        self.missed = None;
         (self.balance_due, self.balanced) = (None, Index::ZERO);
         self.refuse_from(Index::ZERO, &CoordinatorError::OutcomeUnknown, effects);
         for parked in self.unsure.take_from(Index::ZERO) {
@@ -130,6 +133,7 @@ impl Coordinator {
             .chain(self.unsure.first_deadline())
             .chain(self.absent.values().flatten().copied())
             .chain(self.balance_due)
+            .chain(self.missed.as_ref().map(|(due, _)| *due))
             .min()
     }
 

@@ -6,12 +6,12 @@ use raftline_shard::types::{CoordinatorCommand, Event, FailureCause, RebuildStep
 use std::time::Duration;
 
 impl World {
-    fn fail(&mut self, node: NodeId, group: GroupId, cause: FailureCause) {
+    pub fn fail(&mut self, node: NodeId, group: GroupId, cause: FailureCause) {
         self.node(node).submit(Event::Failed { group, cause, reason: "segment 3".to_owned() });
         self.until("the replica closed", |world| world.describe(node, group)?.failure);
     }
 
-    fn rebuilt(&mut self, node: NodeId, group: GroupId, replicas: &[NodeId]) {
+    pub fn rebuilt(&mut self, node: NodeId, group: GroupId, replicas: &[NodeId]) {
         self.until("a new replica that votes", |world| {
             let is_open = world.describe(node, group)?.failure.is_none();
             (is_open && world.replicas("orders")? == replicas).then_some(())

@@ -4,7 +4,7 @@ use crate::node::Node;
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
 use raftline_shard::types::{
-    CoordinatorCommand, CoordinatorError, CoordinatorReply, Event, Pinning, Removal,
+    CoordinatorCommand, CoordinatorError, CoordinatorReply, Event, FailureCause, Pinning, Removal,
 };
 
 const N4: NodeId = NodeId(4);
@@ -140,6 +140,30 @@ fn a_move_whose_target_is_lost_keeps_the_copy_that_was_to_go() {
     world.come(N4, Incarnation(44));
     world.until("the move's end", |world| (world.replicas("orders")? == [N1, N2, N4]).then_some(()));
     world.assert_no_alarms();
+}
+
+#[test]
+fn a_replica_is_rebuilt_though_a_move_waits_for_its_target() {
+    for is_disk_lost in [false, true] {
+        let (mut world, group) = World::with_topic();
+        world.produce(group, "before").expect("written");
+        world.come(N4, Incarnation(4));
+        world.end(N4, End::Killed);
+        world.place(&[N1, N2, N4]).expect("possible");
+        let began = world.now;
+        if is_disk_lost {
+            world.end(N2, End::Killed);
+            world.until("that it is down", |world| world.remove(N2, Removal::Lost).ok());
+            world.come(N2, Incarnation(22));
+        } else {
+            world.fail(N2, group, FailureCause::Damage);
+        }
+        world.rebuilt(N2, group, &[N1, N2, N3]);
+        assert!(world.now.since(began) < std::time::Duration::from_secs(15), "{:?}", world.now.since(began));
+        world.start(N4);
+        world.until("the move's end", |world| (world.replicas("orders")? == [N1, N2, N4]).then_some(()));
+        assert_eq!(world.read_all(group), ["before"]);
+    }
 }
 
 #[test]
