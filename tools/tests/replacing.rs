@@ -371,9 +371,8 @@ fn a_damaged_log_that_waits_for_terms_is_not_offered_as_sound() {
     until_said("CLOSED COPY ON NODE 1", || three.text(&["partition", "recover", "t/0", "--dry-run"]));
 }
 
-#[test]
-fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
-    let mut three = Three::start(1);
+/// Has w/0 go on with one copy and a witness. Gives the node that was killed and lacks a record, the one that has it, and the witness.
+fn leave_a_copy_behind(three: &mut Three) -> [usize; 3] {
     three.run(&["topic", "create", "w", "--partitions", "1", "--replication", "2"]);
     let placed = three.run(&["partition", "list", "--topic", "w"]).1;
     let [first, second]: [usize; 2] = serde_json::from_value(placed[0]["replicas"].clone()).expect("two");
@@ -392,6 +391,26 @@ fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
     three.kill(first);
     three.write("w", "with the witness\n");
     until_said("one more loss loses data", || three.text(&["cluster", "health"]));
+    [first, second, witness]
+}
+
+#[test]
+fn the_disk_with_the_last_copy_beside_a_witness_is_not_replaced() {
+    let mut three = Three::start(1);
+    let [behind, whole, _] = leave_a_copy_behind(&mut three);
+    three.kill(whole);
+    three.start_one(behind, &[]);
+    let replace = ["cluster", "replace", &whole.to_string(), "--no-wait"];
+    until_said("no other broker leads w/0", || three.text(&replace));
+    three.start_one(whole, &[]);
+    three.until_healthy();
+}
+
+#[test]
+fn a_witness_keeps_no_records_and_stands_in_for_a_vote() {
+    let mut three = Three::start(1);
+    let [first, second, witness] = leave_a_copy_behind(&mut three);
+    let placed = three.run(&["partition", "list", "--topic", "w"]).1;
     // One of the two that vote now loses its votes.
     three.kill(second);
     flip(&three, second, "shard-0/state", |_| Some(20));

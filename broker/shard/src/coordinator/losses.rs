@@ -191,6 +191,23 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
     })
 }
 
+/// Why a broker's disk cannot be given up though a majority would be left: a partition of it `is_led` by no other broker. The others may lack
+/// what it has acknowledged, as a witness does, and one that has lost its log.
+#[must_use]
+pub fn why_irreplaceable(
+    image: &MetadataImage,
+    node: NodeId,
+    is_led: impl Fn(&PartitionRecord) -> bool,
+) -> Option<String> {
+    let unled = named(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
+    (!unled.is_empty()).then(|| {
+        format!(
+            "no other broker leads {unled}, so it may have the only copy of acknowledged records: start the other replicas' brokers, or this \
+             one with its data directory. To go on without those records, run `raftline partition recover` first"
+        )
+    })
+}
+
 /// The names of a few of the partitions that are so.
 fn named(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bool) -> String {
     let partitions =

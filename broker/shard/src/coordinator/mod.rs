@@ -12,7 +12,7 @@ mod commands;
 pub mod configs;
 pub mod internal;
 pub mod levels;
-mod losses;
+pub mod losses;
 mod moves;
 pub mod names;
 pub mod placement;
