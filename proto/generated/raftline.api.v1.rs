@@ -636,6 +636,7 @@ pub struct ReplicaStatus {
     /// "leader", "follower", "candidate", "pre-candidate". Where the replica could not be asked, and all below is zero: "stuck"
     /// (its shard does not go on), "opening" (it is not open yet), "busy". "voteless" if it is closed until others have told
     /// their terms: only the ends of its log are told then.
+    /// "joining" for a follower that has lost its votes, and adds nothing to a majority yet.
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]

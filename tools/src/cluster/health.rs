@@ -71,6 +71,7 @@ impl Health {
     pub(super) fn of_broker(status: &NodeStatusReply) -> Vec<String> {
         let mut problems = of_node(status);
         problems.extend(closed(status));
+        problems.extend(joining(status));
         problems
     }
 }
@@ -188,6 +189,18 @@ fn closed(status: &NodeStatusReply) -> Vec<String> {
         (failure, _) => Some(format!("node {node} has closed {}: {failure}", place(replica))),
     };
     status.replicas.iter().filter_map(told).collect()
+}
+
+/// Replicas that may hold all, and would not help to elect a leader.
+fn joining(status: &NodeStatusReply) -> Option<String> {
+    let places: Vec<String> = status.replicas.iter().filter(|it| it.role == "joining").map(place).collect();
+    (!places.is_empty()).then(|| {
+        format!(
+            "node {} does not vote in {} yet: it does once it has caught up with a leader",
+            status.node,
+            named(&places)
+        )
+    })
 }
 
 fn partitions(sight: &Sight) -> impl Iterator<Item = (String, &PartitionInfo)> {
@@ -436,6 +449,7 @@ mod tests {
         check(|_, status| status.disk_free_bytes = 99, "it takes no records");
         check(|_, status| status.disk_free_bytes = 149, "any more");
         check(|_, status| status.replicas[0].failure = "bad sector".into(), "closed t/0: bad sector");
+        check(|_, status| status.replicas[1].role = "joining".into(), "node 1 does not vote in t/1 yet");
         let untold = |role: &str| ReplicaStatus { group: 2, role: role.into(), ..ReplicaStatus::default() };
         check(|_, status| status.replicas[1] = untold("opening"), "node 1 has not opened group 2 yet");
         check(|_, status| status.descriptors_open = 91, "91 of 100 descriptors");

@@ -164,13 +164,16 @@ impl Broker {
         if self.view.failure(group).is_some() {
             return Progress::CaughtUp;
         }
-        let ReplicaReport::Open(_) = self.replica(group).await else { return Progress::Behind };
+        let ReplicaReport::Open(replica) = self.replica(group).await else { return Progress::Behind };
         let outlook = self.outlook();
         let leader = self.view.leader(group).and_then(|known| known.leader);
         let is_open = |node: &NodeId| outlook.hears(*node) && !self.view.is_closed_on(*node, group);
         match leader.filter(|leader| outlook.hears(*leader)) {
             Some(leader) if leader == own => Progress::CaughtUp,
-            Some(_) if self.view.in_sync(group).is_some_and(|in_sync| in_sync.contains(&own)) => {
+            Some(_)
+                if !replica.is_joining
+                    && self.view.in_sync(group).is_some_and(|in_sync| in_sync.contains(&own)) =>
+            {
                 Progress::CaughtUp
             }
             // It is not counted before the move is done, which may wait for other brokers.

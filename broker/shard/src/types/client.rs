@@ -312,6 +312,8 @@ pub struct ReplicaDescription {
     pub partition: Option<(TopicId, PartitionIndex)>,
     /// This replica's role.
     pub role: Role,
+    /// Whether it has lost its votes, or is in the place of a replica that had some, and adds nothing to a majority yet.
+    pub is_joining: bool,
     pub term: Term,
     /// The leader, if known.
     pub leader: Option<NodeId>,

@@ -135,6 +135,7 @@ fn untold(group: GroupId, role: &str) -> ReplicaStatus {
 
 fn describe(description: ReplicaDescription) -> ReplicaStatus {
     let role = match description.role {
+        Role::Follower if description.is_joining => "joining",
         Role::Follower => "follower",
         Role::PreCandidate => "pre-candidate",
         Role::Candidate => "candidate",

@@ -253,6 +253,7 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
 
 fn description(end: Offset) -> ReplicaDescription {
     ReplicaDescription {
+        is_joining: false,
         group: GROUP,
         partition: None,
         role: Role::Leader,
