@@ -11,7 +11,7 @@
 //! [`compact`] makes a log smaller the same way: a job to run, and its result to adopt.
 //!
 //! In reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`, `recover`, [`log`],
-//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], [`scrub`], [`compact`], [`sync`], [`journal`], [`state`], [`error`]. The
+//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], [`scrub`], `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. The
 //! byte layouts are in `FORMAT.md`.
 mod allocate;
 mod bytes_in_memory;
@@ -25,7 +25,8 @@ mod files;
 mod footer;
 mod index;
 pub mod journal;
-pub mod log;
+pub mod listing;
+mod log;
 mod map;
 mod memberships;
 mod mend;
@@ -54,6 +55,7 @@ pub use error::{AdoptError, AppendError, CompactionError, Damage, OpenError, PUT
 pub use files::{OPEN_FILES_MAX, log_dir, logs_dir};
 pub use footer::FooterJob;
 pub use journal::{JournalJob, JournalJobDone, JournalWrite, LapLimits, Overlay, SharedJournal};
+pub use listing::Listing;
 pub use log::{Log, LogOptions};
 pub use map::pages_lost;
 pub use mend::{Mended, mend};

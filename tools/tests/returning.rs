@@ -312,3 +312,42 @@ fn an_old_copy_of_a_shard_is_not_readmitted_for_lack_of_its_state_file() {
     assert!(!cluster.log(3).contains("votes are damaged"), "{}", cluster.log(3));
     assert!(!cluster.brokers[2].take().expect("started").wait().expect("ended").success());
 }
+
+#[test]
+fn files_that_go_under_a_running_broker_are_missed_and_made_anew() {
+    let mut three = Three::start(2);
+    three.write("t", "1\n2\n3\n4\n");
+    three.until_healthy();
+    let segment = |node, group| three.data_dir(node).join(format!("groups/{group}/0000000000000001.segment"));
+    let partitions = three.run(&["partition", "list", "--topic", "t"]).1;
+    let [first, second] = [0, 1].map(|nth| partitions[nth]["group"].to_string());
+    std::fs::remove_file(segment(2, &first)).expect("it is there");
+    std::fs::remove_dir_all(segment(3, &second).parent().expect("its folder")).expect("it is there");
+    for node in [2, 3] {
+        until_said("replica closed", || three.log(node));
+    }
+    three.until_healthy();
+    three.kill(1);
+    assert_eq!(three.numbers(), [1, 2, 3, 4]);
+}
+
+#[test]
+fn a_broker_whose_directory_is_emptied_ends_and_says_what_to_do() {
+    let mut three = Three::start(1);
+    until_said("has lost its identity file", || {
+        // A broker that has just begun may write it anew.
+        drop(std::fs::remove_file(three.data_dir(3).join("identity")));
+        three.log(3)
+    });
+    assert_eq!(three.brokers[2].take().expect("started").wait().expect("ours").code(), Some(1));
+
+    three.kill(2);
+    for part in ["groups", "shard-0"] {
+        std::fs::remove_dir_all(three.data_dir(2).join(part)).expect("it is there");
+    }
+    three.start_one(2, &[]);
+    until_said(
+        "has been emptied. Put back what it held. If that is lost, run `raftline cluster replace",
+        || three.log(2),
+    );
+}

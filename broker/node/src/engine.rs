@@ -56,7 +56,7 @@ use crate::engine::inbox::InboxBounds;
 use crate::engine::payload::PeerSender;
 use crate::engine::preallocator::{Finding, Preallocator};
 use crate::engine::pulse::{PulseEvent, PulseLine, PulseThread, ShardActivity};
-use crate::engine::scrubber::Scrubber;
+use crate::engine::scrubber::{Scrubber, Sighting};
 use crate::engine::shard_dirs::ShardDirsError;
 use crate::engine::shard_thread::{Completion, ShardLinks, ShardThread};
 use crate::engine::sync_pool::SyncPool;
@@ -205,9 +205,13 @@ impl Engine {
         let scrubber = {
             let shards = shards.clone();
             let count = configs.len() as u64;
-            Scrubber::start(disk.clone(), logs_dir(&data_dir), move |suspect| {
-                let shard = usize::try_from(suspect.group.0 % count).expect("one of the shards");
-                shards.notify(shard, Completion::Suspect(suspect));
+            Scrubber::start(disk.clone(), logs_dir(&data_dir), move |sighting| match sighting {
+                Sighting::Suspect(suspect) => {
+                    let shard = usize::try_from(suspect.group.0 % count).expect("one of the shards");
+                    shards.notify(shard, Completion::Suspect(suspect));
+                }
+                Sighting::Files(listing) => (0..shards.count())
+                    .for_each(|shard| shards.notify(shard, Completion::Listed(Arc::clone(&listing)))),
             })?
         };
         let (drained_sender, drained) = mpsc::unbounded_channel();

@@ -211,6 +211,12 @@ pub const SCRUB_STEP_FILES: usize = 16;
 /// See [`SCRUB_STEP_BYTES`].
 pub const SCRUB_INTERVAL: Duration = Duration::from_millis(100);
 
+/// How often a broker looks whether its files are there still,
+pub const LISTING_INTERVAL: Duration = Duration::from_secs(5);
+
+/// or so long for each log, if that is more.
+pub const LISTING_REST_PER_LOG: Duration = Duration::from_millis(10);
+
 /// How long the scrub rests between two passes over all logs: four times as long as the pass took, at least so long,
 pub const SCRUB_REST_MIN: Duration = Duration::from_secs(40);
 

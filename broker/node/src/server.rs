@@ -301,6 +301,7 @@ async fn run(
         message = registration::register(cluster, &addresses) => Err(ServeError::Unwanted(message)),
         Err(error) = Box::pin(arriving) => Err(error),
         error = learn_cluster(own.identity, engine.view()) => Err(error.into()),
+        error = witness::until_gone(own.identity) => Err(error.into()),
         error = serving.failed() => Err(error),
     };
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));

@@ -3,14 +3,23 @@
 use std::io;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{Builder, JoinHandle};
 use std::time::Duration;
 
-use raftline_storage::{Disk, Scrub, Suspect};
+use raftline_storage::{Disk, Listing, Scrub, Suspect};
 
 use crate::engine::AbortOnPanic;
 use crate::limits;
+
+/// What the thread has seen, for the logs to judge.
+pub enum Sighting {
+    /// A place that the log itself has to examine: the end of each file, too.
+    Suspect(Suspect),
+    /// The files that there are.
+    Files(Arc<Listing>),
+}
 
 /// The handle of the thread.
 pub struct Scrubber {
@@ -19,27 +28,42 @@ pub struct Scrubber {
 }
 
 impl Scrubber {
-    /// Starts the thread. It tells of each place that the log itself has to examine: the end of each file, too.
+    /// Starts the thread, which tells what it sees.
     ///
     /// # Errors
     /// If no thread can be started.
     pub fn start<D: Disk>(
         disk: D,
         groups_dir: PathBuf,
-        tell: impl Fn(Suspect) + Send + 'static,
+        tell: impl Fn(Sighting) + Send + 'static,
     ) -> io::Result<Self> {
         let (stop, stopped) = mpsc::channel();
-        let mut scrub = Scrub::new(disk, groups_dir);
+        let mut scrub = Scrub::new(disk.clone(), groups_dir.clone());
         let builder = Builder::new().name("scrub".into()).stack_size(limits::SMALL_STACK_BYTES);
         let thread = builder.spawn(move || {
             let _guard = AbortOnPanic;
-            let (mut wait, mut step_bytes) = (limits::SCRUB_INTERVAL, limits::SCRUB_FIRST_STEP_BYTES);
-            let mut pass = Duration::ZERO;
-            while stopped.recv_timeout(wait) == Err(RecvTimeoutError::Timeout) {
-                wait = limits::SCRUB_INTERVAL;
-                pass += wait;
-                if some(&mut scrub, step_bytes, &tell).is_break() {
-                    (wait, step_bytes) = (rest_after(std::mem::take(&mut pass)), limits::SCRUB_STEP_BYTES);
+            let (mut until_step, mut until_listing) = (limits::SCRUB_INTERVAL, limits::LISTING_INTERVAL);
+            let (mut pass, mut step_bytes) = (Duration::ZERO, limits::SCRUB_FIRST_STEP_BYTES);
+            loop {
+                let wait = until_step.min(until_listing);
+                if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
+                    return;
+                }
+                (until_step, until_listing) =
+                    (until_step.saturating_sub(wait), until_listing.saturating_sub(wait));
+                if until_listing.is_zero() {
+                    let listing = Listing::of(&disk, &groups_dir);
+                    let groups = u32::try_from(listing.groups()).unwrap_or(u32::MAX);
+                    until_listing = limits::LISTING_INTERVAL.max(limits::LISTING_REST_PER_LOG * groups);
+                    tell(Sighting::Files(Arc::new(listing)));
+                }
+                if until_step.is_zero() {
+                    until_step = limits::SCRUB_INTERVAL;
+                    pass += until_step;
+                    if some(&mut scrub, step_bytes, &tell).is_break() {
+                        (until_step, step_bytes) =
+                            (rest_after(std::mem::take(&mut pass)), limits::SCRUB_STEP_BYTES);
+                    }
                 }
             }
         })?;
@@ -54,12 +78,12 @@ impl Scrubber {
 }
 
 /// Looks at as much as an interval may take; breaks at the end of a pass.
-fn some<D: Disk>(scrub: &mut Scrub<D>, mut bytes_left: u64, tell: &impl Fn(Suspect)) -> ControlFlow<()> {
+fn some<D: Disk>(scrub: &mut Scrub<D>, mut bytes_left: u64, tell: &impl Fn(Sighting)) -> ControlFlow<()> {
     for _ in 0..limits::SCRUB_STEP_FILES {
         match scrub.step(bytes_left) {
             Ok(seen) if seen.is_end => return ControlFlow::Break(()),
             Ok(seen) => {
-                seen.suspect.into_iter().for_each(tell);
+                seen.suspect.into_iter().map(Sighting::Suspect).for_each(tell);
                 bytes_left = bytes_left.saturating_sub(seen.bytes);
             }
             Err(error) => {
@@ -91,8 +115,10 @@ mod tests {
         let round = rounds(&disk, 0, 20);
         round.run().expect("the simulated disk works");
         let (sender, suspects) = mpsc::channel();
-        let tell = move |suspect| {
-            let _ = sender.send(suspect);
+        let tell = move |sighting| {
+            if let Sighting::Suspect(suspect) = sighting {
+                let _ = sender.send(suspect);
+            }
         };
         let scrubber = Scrubber::start(disk, "/data/groups".into(), tell).expect("a thread");
         let mut groups: Vec<_> = (0..20)

@@ -31,6 +31,12 @@ pub enum ShardDirsError {
          node must not vote without them. If they are lost, start it while the other brokers are a majority, and it is readmitted"
     )]
     Missing { file: PathBuf },
+    /// All logs are gone, too: it may be the wrong directory, so nothing is made up for.
+    #[error(
+        "{file} is missing, and so are all logs: this data directory has been emptied. Put back what it held. If that is lost, run \
+         `raftline cluster replace NODE`, and only if that agrees empty it altogether and start this broker with --join"
+    )]
+    Emptied { file: PathBuf },
     /// The floors of one shard's groups are gone.
     #[error(
         "{file} is {what}: it says what this node's logs held when it ran last, so that nothing of them can be missed without \
@@ -51,7 +57,8 @@ pub enum ShardDirsError {
     /// A state file is older than the directory's identity knows.
     #[error(
         "{file} is an old copy: it was opened {found} times, and the directory's identity knows of {promised}. Votes of \
-         this node are missing in it: put the right file back; it must not vote without them"
+         this node are missing in it: put the right file back; it must not vote without them. If that is lost, run \
+         `raftline cluster replace NODE`, and only if that agrees empty the data directory"
     )]
     Older {
         file: PathBuf,
@@ -84,6 +91,7 @@ pub fn check_promised<D: Disk>(
         let folder = data_dir.join(format!("shard-{shard}"));
         let file = folder.join("state");
         match StateFile::generation_of(disk, &folder, shard)? {
+            None if !has_logs(disk, data_dir)? => return Err(ShardDirsError::Emptied { file }),
             None => return Err(ShardDirsError::Missing { file }),
             Some(found) if found < promised => return Err(ShardDirsError::Older { file, found, promised }),
             Some(_) => {}
@@ -104,8 +112,7 @@ pub fn check_promised<D: Disk>(
 /// # Errors
 /// See [`ShardDirsError`].
 pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<(), ShardDirsError> {
-    let is_group = |name: &String| name.parse::<u64>().is_ok();
-    if !list(disk, &logs_dir(data_dir))?.iter().any(is_group) {
+    if !has_logs(disk, data_dir)? {
         return Ok(());
     }
     let number = |name: String| name.strip_prefix("shard-").and_then(|number| number.parse::<usize>().ok());
@@ -126,6 +133,10 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
         return Err(ShardDirsError::Count { data_dir: data_dir.to_owned(), found, configured });
     }
     Ok(())
+}
+
+fn has_logs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<bool> {
+    Ok(list(disk, &logs_dir(data_dir))?.iter().any(|name| name.parse::<u64>().is_ok()))
 }
 
 fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {

@@ -21,7 +21,7 @@ use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::JOURNAL_LEVEL;
 use raftline_shard::shard::Counters;
 use raftline_shard::types::{CoordinatorCommand, Effect, Event, RequestId, ShardAlarm};
-use raftline_storage::{Allocation, RealDisk, Suspect};
+use raftline_storage::{Allocation, Listing, RealDisk, Suspect};
 use tokio::sync::mpsc;
 
 use crate::clock::Clock;
@@ -60,6 +60,8 @@ pub(crate) enum Completion {
     FilesDone(Box<FileWorkDone<RealDisk>>),
     /// A place that a log of this shard has to examine.
     Suspect(Suspect),
+    /// The files that the logs of all shards have.
+    Listed(Arc<Listing>),
     /// Other brokers have told their terms.
     Readmitted(Readmitted),
     /// Sync, flush and end.
@@ -207,6 +209,9 @@ impl<S: PeerSender> ShardThread<S> {
                 }
                 Completion::Suspect(suspect) => {
                     self.executor.examine(suspect, &mut self.world, &mut self.answers);
+                }
+                Completion::Listed(listing) => {
+                    self.executor.check_listed(&listing, &mut self.world, &mut self.answers);
                 }
                 Completion::Readmitted(readmitted) => self.executor.readmit(readmitted),
                 Completion::Stop => self.stopping = true,

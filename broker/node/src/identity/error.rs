@@ -19,6 +19,13 @@ pub enum IdentityError {
         /// Who holds it, as far as known.
         holder: String,
     },
+    /// It was emptied or moved under the running broker.
+    #[error(
+        "the data directory {} has lost its identity file while the broker ran. If the directory was moved, put it back. If it is lost, run \
+         `raftline cluster replace NODE`, and start this broker with an empty one and --join",
+        directory.display()
+    )]
+    Gone { directory: PathBuf },
     /// It belongs to another node.
     #[error(
         "the data directory {} belongs to node {found}, but this broker is configured as node {configured}: \

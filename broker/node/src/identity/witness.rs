@@ -85,6 +85,19 @@ pub(crate) async fn keep(identity: Arc<Identity>) {
     }
 }
 
+/// Returns once the identity file has gone. Somebody has emptied the directory or put it elsewhere, and what is written from now on is lost
+/// with the process.
+pub(crate) async fn until_gone(identity: &Identity) -> IdentityError {
+    let mut looks = tokio::time::interval(limits::LISTING_INTERVAL);
+    loop {
+        looks.tick().await;
+        let file = identity.directory.join(super::file::NAME);
+        if let Ok(Ok(false)) = tokio::task::spawn_blocking(move || file.try_exists()).await {
+            return IdentityError::Gone { directory: identity.directory.clone() };
+        }
+    }
+}
+
 impl Identity {
     /// Notes how much is on record now.
     ///

@@ -10,7 +10,7 @@ use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated};
 use raftline_shard::types::{
     Event, FailureCause, FetchError, FetchRequest, FindBy, LogRead, Reply, RequestId, SideMessage,
 };
-use raftline_storage::{BatchesRead, Disk, EntriesRead, Log, PUT_IT_BACK, ReadError, Suspect};
+use raftline_storage::{BatchesRead, Disk, EntriesRead, Listing, Log, PUT_IT_BACK, ReadError, Suspect};
 
 use super::{Executor, Group, Outside};
 use crate::engine::payload::{FetchedBatches, OutReply, Payload, PeerBody, PeerMessage, SendOutcome};
@@ -150,6 +150,23 @@ impl<D: Disk> Executor<D> {
         if self.groups.get(&group).is_some_and(|open| open.log.has_written(sequence, at))
             && let Some(open) = self.touch(group)
             && let Err(error) = open.log.examine(sequence, at)
+        {
+            self.read_failed(group, &error, outside, answers);
+        }
+    }
+
+    /// Closes the logs of which a file has gone.
+    pub fn check_listed(
+        &mut self,
+        listing: &Listing,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let lacking = |(group, open): (&GroupId, &Group<D>)| {
+            Some((*group, open.log.check_listed(*group, listing).err()?))
+        };
+        for (group, error) in
+            self.groups.iter().map(|(group, open)| (group, &**open)).filter_map(lacking).collect::<Vec<_>>()
         {
             self.read_failed(group, &error, outside, answers);
         }
