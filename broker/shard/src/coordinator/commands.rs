@@ -123,9 +123,9 @@ impl Coordinator {
         if status.leader().is_some() || status.is_majority(|node| alive.contains(&node)) {
             return Err(recovery::has_majority());
         }
-        recovery::check_lost(situation(&self.image, context), lost)?;
         // Nobody is left to tell that the feature level in the log is committed.
         let image = self.with_pending(context.tail());
+        recovery::check_lost(situation(&self.image, context), &image, lost)?;
         let term = recovery::next_epoch(&image, status.term())?;
         let members = recovery::survivors(situation(&image, context), own, status.members());
         context.recover(term, members);

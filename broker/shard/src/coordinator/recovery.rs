@@ -62,10 +62,21 @@ pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, Coor
 }
 
 /// Whether `lost` are just the brokers that do not answer. One that came back later might know metadata that are lost here.
+///
+/// The operator has seen what is known here to be committed, which after a power cut may be nothing. So each disk that he names has to be
+/// known there or in `whole`, which has all of the log: else the order may be that of an earlier recovery, and come late.
 pub(super) fn check_lost(
     situation: Situation<'_>,
+    whole: &MetadataImage,
     lost: &[(NodeId, Incarnation)],
 ) -> Result<(), CoordinatorError> {
+    for (node, disk) in lost {
+        let has_it =
+            |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
+        if !has_it(situation.image) && !has_it(whole) {
+            return Err(refused(format!("node {node} has no disk {disk} in this cluster: look again")));
+        }
+    }
     for broker in situation.image.brokers.values() {
         let answers = situation.alive.contains(&broker.node);
         if answers == lost.contains(&(broker.node, broker.incarnation)) {

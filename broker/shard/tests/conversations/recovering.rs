@@ -111,6 +111,22 @@ fn the_metadata_are_recovered_only_without_a_majority() {
 }
 
 #[test]
+fn an_order_to_recover_without_other_disks_is_refused_whatever_a_power_cut_has_left() {
+    let mut world = World::registered();
+    [N1, N2, N3].into_iter().for_each(|node| world.end(node, End::PowerCut));
+    world.start(N1);
+    world.run_for(Duration::from_secs(5));
+    let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+    assert!(image.brokers.is_empty(), "it has not noted what is committed");
+    let without = |disk: fn(NodeId) -> u64| CoordinatorCommand::RecoverCoordinator {
+        lost: [N2, N3].map(|node| (node, Incarnation(disk(node)))).to_vec(),
+    };
+    let refused = world.coordinate(N1, without(|_| 77)).expect_err("those were other disks");
+    assert!(refused.to_string().contains("node 2 has no disk"), "{refused}");
+    assert_eq!(world.coordinate(N1, without(|node| node.0.into())), Err(CoordinatorError::Busy), "taken");
+}
+
+#[test]
 fn the_metadata_are_recovered_after_their_voters_have_changed() {
     let mut world = World::registered();
     world.command(CoordinatorCommand::CountVoters { wanted: 3 }).expect("taken");
