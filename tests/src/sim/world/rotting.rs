@@ -101,7 +101,11 @@ impl World {
             let (file, bytes) = &places[&entry];
             let at = self.rng.between(bytes.start, bytes.end - 1);
             let rot = Rot::Flip { at, bit: u32::try_from(self.rng.between(0, 7)).expect("a bit") };
-            if self.nodes[&id].disk.rot(file, rot).is_ok_and(|done| done) {
+            // The last sector may be written on, which would take the rot to the disk.
+            let disk = &self.nodes[&id].disk;
+            let last = disk.read(file).ok().and_then(|bytes| bytes.iter().rposition(|byte| *byte != 0));
+            let is_full = last.is_some_and(|last| at / SECTOR < last as u64 / SECTOR);
+            if is_full && disk.rot(file, rot).is_ok_and(|done| done) {
                 self.trace(Place::at(id, group), "rots", at, || format!("{rot:?} of {}", file.display()));
                 self.rotten.insert((group, id));
             }
