@@ -47,10 +47,18 @@ impl Peers {
         self.conditions.get(&node).is_none_or(|condition| !condition.full)
     }
 
-    /// Whether this node's wall clock can be trusted, as its pulse says, and by [`Peers::watch_clock`].
-    pub fn is_clock_right(&self, own: NodeId) -> bool {
+    /// Whether this node's wall clock can be trusted, as its pulse says, by [`Peers::watch_clock`], and by what it shows `now`: a commit, too,
+    /// can have a partition look at the age of its records.
+    pub fn is_clock_right(&self, own: NodeId, now: Now, timings: &Timings) -> bool {
         self.clock_doubted.is_none()
+            && !self.has_clock_jumped(now, timings)
             && !self.conditions.get(&own).is_some_and(|condition| condition.clock_off)
+    }
+
+    /// Since it was watched last.
+    fn has_clock_jumped(&self, now: Now, timings: &Timings) -> bool {
+        let moved = self.wall_distance.map_or(0, |before| wall::distance(now).abs_diff(before));
+        u128::from(moved) > timings.clock_off_max.as_millis()
     }
 
     /// Notes how this node's wall clock is at the start.
@@ -61,12 +69,10 @@ impl Peers {
     /// Looks at this node's wall clock before it decides anything: the pulse tells of a jump, but perhaps only a moment
     /// later.
     pub fn watch_clock(&mut self, now: Now, timings: &Timings) {
-        let distance = wall::distance(now);
-        let bound = i64::try_from(timings.clock_off_max.as_millis()).unwrap_or(i64::MAX);
-        let before = self.wall_distance.replace(distance).unwrap_or(distance);
-        if distance.saturating_sub(before).saturating_abs() > bound {
+        if self.has_clock_jumped(now, timings) {
             self.clock_doubted = Some(now.monotonic + timings.clock_settle);
         }
+        self.wall_distance = Some(wall::distance(now));
         self.clock_doubted.take_if(|until| *until <= now.monotonic);
     }
 
@@ -98,5 +104,19 @@ impl Peers {
         } else {
             self.well_since.remove(&node);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_clock_that_has_jumped_is_not_right_before_anybody_has_watched_it() {
+        let (mut peers, timings) = (Peers::default(), Timings::default());
+        let at = |ms| Now { wall: raftline_proto::time::Timestamp(ms), ..Now::default() };
+        peers.note_clock(at(1_000_000));
+        let is_right = |ms| peers.is_clock_right(NodeId(1), at(ms), &timings);
+        assert_eq!([939_999, 940_000, 1_060_000, 1_060_001].map(is_right), [false, true, true, false]);
     }
 }

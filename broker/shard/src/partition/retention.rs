@@ -133,7 +133,10 @@ impl Partition {
         retention.held = Overdue::No;
         if leads {
             // A clock that is days ahead would have everything go.
-            let by_age = settings.retention_ms.filter(|_| context.peers().is_clock_right(context.node()));
+            let timings = &context.config().timings;
+            let by_age = settings
+                .retention_ms
+                .filter(|_| context.peers().is_clock_right(context.node(), now, timings));
             let older_than = by_age.map(|ms| Timestamp(now.wall.get().saturating_sub(ms)));
             let (bytes_max, up_to) = (settings.retention_bytes, commit.next());
             if older_than.is_some() || bytes_max.is_some() {
