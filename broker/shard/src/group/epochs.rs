@@ -13,7 +13,8 @@ impl Group {
         let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, self.wanted.as_deref()) else { return };
         if survivor != self.node {
             raft.resign(turn.now.monotonic, turn.outputs);
-        } else if raft.last().term < term {
+        } else if raft.last().term < term || raft.hard_state().joining {
+            // A power cut may keep the entry of a recovery, and lose that this replica votes again.
             raft.recover(turn.now.monotonic, term, wanted.clone(), turn.outputs);
         }
     }
