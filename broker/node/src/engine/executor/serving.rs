@@ -162,12 +162,11 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let lacking = |(group, open): (&GroupId, &Group<D>)| {
-            Some((*group, open.log.check_listed(*group, listing).err()?))
-        };
-        for (group, error) in
-            self.groups.iter().map(|(group, open)| (group, &**open)).filter_map(lacking).collect::<Vec<_>>()
-        {
+        let groups = self.groups.iter();
+        let lacking: Vec<_> = groups
+            .filter_map(|(group, open)| Some((*group, open.log.check_listed(*group, listing).err()?)))
+            .collect();
+        for (group, error) in lacking {
             self.read_failed(group, &error, outside, answers);
         }
     }
