@@ -117,10 +117,12 @@ impl Coordinator {
     ) -> Result<(), CoordinatorError> {
         let (own, alive) = (context.node(), context.peers().alive());
         let status = context.status().ok_or(CoordinatorError::Busy)?;
-        if status.is_majority(|node| node == own) {
+        let is_alone = status.is_majority(|node| node == own);
+        // A power cut may keep the entry of a take-over, and lose that this replica votes again.
+        if is_alone && !status.is_joining() {
             return Ok(());
         }
-        if status.leader().is_some() || status.is_majority(|node| alive.contains(&node)) {
+        if status.leader().is_some() || (!is_alone && status.is_majority(|node| alive.contains(&node))) {
             return Err(recovery::has_majority());
         }
         // Nobody is left to tell that the feature level in the log is committed.

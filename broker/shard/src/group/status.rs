@@ -101,6 +101,11 @@ impl<'a> RaftStatus<'a> {
         self.raft.membership().is_voter(node)
     }
 
+    /// Whether this replica adds nothing to a majority yet, whatever the members say.
+    pub fn is_joining(&self) -> bool {
+        self.raft.hard_state().joining
+    }
+
     /// Whether those that satisfy `holds` can commit by themselves.
     pub fn is_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.raft.membership().is_majority(holds)

@@ -193,3 +193,59 @@ fn a_replica_that_never_had_a_leader_is_recovered() {
     assert_eq!(world.read_all(group), ["first"]);
     world.assert_no_alarms();
 }
+
+/// Node 1 is all that is left, and may not vote in this group yet.
+fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]) {
+    world.run_for(Duration::from_secs(3));
+    others.iter().chain([&N1]).for_each(|node| world.end(*node, End::Killed));
+    world.node(N1).disk.live.get_mut(&group).expect("there").hard_state.joining = true;
+    world.start(N1);
+    world.run_for(Duration::from_secs(5));
+}
+
+/// Ends node 1 as a power cut may: with the entry of the recovery on its disk, and the hard state of before.
+fn interrupt_recovery(world: &mut World, group: GroupId, command: CoordinatorCommand, asked: NodeId) {
+    let (before, last) = (world.node(N1).disk.live[&group].hard_state, world.node(N1).last(group));
+    world.node(N1).sync_us = 20_000;
+    let deadline = world.deadline(Duration::from_secs(5));
+    world.ask(asked, |request| Event::Coordinate { request, command, deadline });
+    world.until("the entry is written", |world| (world.node(N1).last(group) != last).then_some(()));
+    world.end(N1, End::Killed);
+    world.node(N1).disk.live.get_mut(&group).expect("there").hard_state = before;
+    world.start(N1);
+    world.run_for(Duration::from_secs(5));
+}
+
+#[test]
+fn a_survivor_without_its_votes_ends_an_interrupted_recovery() {
+    let (mut world, group) = World::with_topic();
+    for node in [N4, N5] {
+        world.add(node);
+        world.register(node, Incarnation(node.0.into())).expect("registered");
+    }
+    world.command(place(&[N1, N4, N5])).expect("taken");
+    world.run_for(Duration::from_secs(10));
+    world.produce(group, "kept").expect("written");
+    leave_a_joining_survivor(&mut world, group, &[N4, N5]);
+    let (command, leader) = (recover(&mut world, group, 1), world.leader(GroupId::COORDINATOR));
+    interrupt_recovery(&mut world, group, command, leader);
+    let sent = world.send(N1, group, "new");
+    world.produced(sent).expect("written");
+    [N4, N5].into_iter().for_each(|node| world.start(node));
+    world.run_for(Duration::from_secs(20));
+    assert_eq!(world.read_all(group), ["kept", "new"]);
+}
+
+#[test]
+fn an_interrupted_recovery_of_the_metadata_by_a_survivor_without_its_vote_can_be_ordered_again() {
+    let mut world = World::registered();
+    leave_a_joining_survivor(&mut world, GroupId::COORDINATOR, &[N2, N3]);
+    let lost = [N2, N3].map(|node| (node, Incarnation(node.0.into()))).to_vec();
+    let recover = CoordinatorCommand::RecoverCoordinator { lost };
+    interrupt_recovery(&mut world, GroupId::COORDINATOR, recover.clone(), N1);
+    assert_eq!(world.coordinate(N1, recover.clone()), Err(CoordinatorError::Busy), "taken");
+    world.run_for(Duration::from_secs(1));
+    world.coordinate(N1, recover).expect("it leads");
+    let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+    assert_eq!(image.removed.len(), 2);
+}
