@@ -289,6 +289,9 @@ pub struct PartitionInfo {
     /// Where the replicas are to be in the end. One that is being rebuilt is among them, though it goes first. Older brokers tell none.
     #[prost(uint32, repeated, tag = "12")]
     pub destination: ::prost::alloc::vec::Vec<u32>,
+    /// Of the replicas, the brokers that have none now, and get one once they are back. Older brokers tell none.
+    #[prost(uint32, repeated, tag = "13")]
+    pub awaited: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitProducerRequest {}
@@ -448,7 +451,7 @@ pub struct RecoverPartitionRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Whose replica, and its term as NodeStatus tells it.
+    /// Whose replica, and its term as NodeStatus tells it. With term 0 the node need not have one: the partition then begins again there, empty.
     #[prost(uint32, tag = "3")]
     pub node: u32,
     #[prost(uint64, tag = "4")]

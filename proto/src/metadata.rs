@@ -223,6 +223,23 @@ impl PartitionRecord {
         returning.iter().copied().filter(|node| !self.replicas.contains(node))
     }
 
+    /// Replicas that were to go, and stay until those have come that are awaited in their place.
+    pub fn stand_ins(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let returning = self.changes.as_ref().map_or(&[][..], |changes| &changes.returning);
+        self.wanted().filter(|node| !returning.is_empty() && !returning.contains(node))
+    }
+
+    /// Who comes, as an operator is told: [`Self::adding`], and whom a move waits for that is held up.
+    pub fn told_as_adding(&self) -> impl Iterator<Item = NodeId> + '_ {
+        let is_held_up = self.stand_ins().next().is_some();
+        self.adding().chain(self.awaited().filter(move |_| is_held_up))
+    }
+
+    /// Who goes, as an operator is told: [`Self::removing`], and the stand-ins.
+    pub fn told_as_removing(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.removing().iter().copied().chain(self.stand_ins())
+    }
+
     /// Whether the group has settled without the replica that the broker has lost, so that it may have a new one.
     #[must_use]
     pub fn takes_back(&self, node: NodeId) -> bool {

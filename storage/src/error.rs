@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 /// What helps against damage of a log.
 pub const PUT_IT_BACK: &str = "Look at the disk. A replica heals by itself while the other replicas are a \
-                               majority. If this one stays closed: stop the broker, put the file back as it was, and start it. If most \
+                               majority, and no move of its partition waits. If this one stays closed: stop the broker, put the file back as it was, and start it. If most \
      replicas stay closed, see `raftline partition recover`";
 
 /// Why a log was not opened. Nothing on the disk was changed.

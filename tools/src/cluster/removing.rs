@@ -146,9 +146,11 @@ fn partitions(metadata: &MetadataReply) -> impl Iterator<Item = &PartitionInfo> 
 
 /// The partitions that have no replica but on this node.
 fn only_copies(metadata: &MetadataReply, node: u32) -> Vec<String> {
+    let is_alone =
+        |found: &&PartitionInfo| found.replicas.iter().filter(|on| !found.awaited.contains(on)).eq([&node]);
     let mut names = Vec::new();
     for topic in &metadata.topics {
-        let alone = topic.partitions.iter().filter(|found| found.replicas == [node]);
+        let alone = topic.partitions.iter().filter(is_alone);
         names.extend(alone.map(|found| format!("{}/{}", topic.name, found.partition)));
     }
     names

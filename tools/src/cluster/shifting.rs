@@ -5,7 +5,7 @@ use super::placing::{Layout, Placed};
 use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
-use crate::partition::is_moving;
+use crate::partition::{check_aim, is_moving};
 use anyhow::{Context as _, bail, ensure};
 use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo, Pinning, TopicInfo};
 use raftline_client::proto::ids::{NodeId, PartitionIndex};
@@ -108,7 +108,7 @@ fn drained(metadata: &MetadataReply, node: u32) -> anyhow::Result<Vec<Placed>> {
     let stuck = without_majority(metadata, node);
     ensure!(
         stuck.is_empty(),
-        "nothing is moved: no majority of the replicas of {} answers. Start their brokers. If node {node}'s disk is lost, see `raftline \
+        "nothing is moved: no majority of the replicas of {} answers, or none with all records. Start their brokers. If node {node}'s disk is lost, see `raftline \
          cluster replace {node}` and `raftline partition recover`",
         some_of(&stuck)
     );
@@ -127,9 +127,9 @@ fn without_majority(metadata: &MetadataReply, node: u32) -> Vec<String> {
     let is_stuck = |found: &&PartitionInfo| {
         let voters = found.replicas.iter().filter(|node| !found.adding.contains(node));
         let is_led = found.leader_node.as_ref().is_some_and(answers);
-        found.replicas.contains(&node)
-            && !is_led
-            && voters.clone().filter(|node| answers(node)).count() * 2 <= voters.count()
+        let has_no_copy = found.in_sync.iter().all(|node| found.witnesses.contains(node));
+        let are_too_few = voters.clone().filter(|node| answers(node)).count() * 2 <= voters.count();
+        found.replicas.contains(&node) && !is_led && (are_too_few || has_no_copy)
     };
     let of_topic = |topic: &TopicInfo| {
         let stuck = topic.partitions.iter().filter(is_stuck);
@@ -172,7 +172,9 @@ pub async fn replicate(
 async fn cancel(common: &Common, admin: &Admin, metadata: &MetadataReply, node: u32) -> anyhow::Result<()> {
     let (mut taken_back, mut refused) = (Vec::new(), None);
     for topic in &metadata.topics {
-        let of_node = |found: &&PartitionInfo| found.adding.contains(&node) || found.removing.contains(&node);
+        let of_node = |found: &&PartitionInfo| {
+            [&found.adding, &found.removing, &found.awaited].iter().any(|nodes| nodes.contains(&node))
+        };
         for found in topic.partitions.iter().filter(of_node) {
             match admin.move_partition(&topic.name, PartitionIndex(found.partition), &[]).await {
                 Ok(()) => taken_back.push(format!("{}/{}", topic.name, found.partition)),
@@ -220,15 +222,16 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
         let mut topics: Vec<String> = under_way.iter().map(|placed| placed.topic.clone()).collect();
         topics.dedup();
         let metadata = admin.overview(topics).await?;
-        let is_there = |placed: &Placed| {
-            let topic = metadata.topics.iter().find(|topic| topic.name == placed.topic);
-            let found = topic
-                .and_then(|topic| topic.partitions.iter().find(|found| found.partition == placed.partition));
-            // One that is deleted meanwhile is nowhere.
-            found.is_none_or(|found| !is_moving(found))
+        let find = |placed: &Placed| {
+            let topic = metadata.topics.iter().find(|topic| topic.name == placed.topic)?;
+            topic.partitions.iter().find(|found| found.partition == placed.partition)
         };
+        for placed in &under_way {
+            find(placed).map_or(Ok(()), |found| check_aim(&placed.topic, found, &placed.replicas))?;
+        }
         let before = under_way.len();
-        under_way.retain(|placed| !is_there(placed));
+        // One that is deleted meanwhile is nowhere.
+        under_way.retain(|placed| find(placed).is_some_and(is_moving));
         done += before - under_way.len();
         if said.elapsed() >= SAY_EVERY && !under_way.is_empty() {
             let backlog = remark(

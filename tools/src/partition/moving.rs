@@ -9,6 +9,7 @@ use raftline_client::proto::api::{PartitionInfo, Pinning};
 use raftline_client::proto::ids::NodeId;
 use raftline_client::{Admin, MoveOptions};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -60,6 +61,10 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
         tokio::time::sleep(POLL).await;
         info = lookup(admin, &args.partition).await?;
     }
+    if !args.replicas.is_empty() {
+        let asked: Vec<u32> = args.replicas.iter().copied().chain(args.witness).collect();
+        check_aim(topic, &info, &asked)?;
+    }
     let is_there = !is_moving(&info);
     let wanted = destination(&info);
     match common.output {
@@ -84,6 +89,22 @@ pub(crate) fn destination(partition: &PartitionInfo) -> Vec<u32> {
         [] => partition.replicas.iter().copied().filter(|node| !partition.removing.contains(node)).collect(),
         told => told.to_vec(),
     }
+}
+
+/// Whether a partition that does not move has come to where it was `asked` to be.
+///
+/// # Errors
+/// It has not: somebody has asked for something else, or the move was in the way of a rebuild.
+pub(crate) fn check_aim(topic: &str, partition: &PartitionInfo, asked: &[u32]) -> anyhow::Result<()> {
+    let aim = destination(partition);
+    let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
+    anyhow::ensure!(
+        is_there || is_moving(partition),
+        "the move of {topic}/{} was called off, by an operator or to rebuild a damaged replica: it is on {}. The same command begins it again",
+        partition.partition,
+        output::nodes(&aim)
+    );
+    Ok(())
 }
 
 /// Whether replicas are on their way.

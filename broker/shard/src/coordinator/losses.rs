@@ -2,7 +2,7 @@
 //! settled so, the broker asks for new ones, as if it had never had any.
 
 use super::moves::{change, changes_of, find_partition, placed};
-use super::plan::Plan;
+use super::plan::{Plan, Situation};
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::NEWCOMERS_LEVEL;
 use crate::types::{CoordinatorReply, RebuildStep, Removal, ReplicaFate};
@@ -16,7 +16,7 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
 /// Takes the next step of rebuilding a replica, unless the report is out of date or the group cannot do without the replica.
-pub(super) fn rebuild(image: &MetadataImage, report: RebuildStep) -> Plan {
+pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: RebuildStep) -> Plan {
     let RebuildStep { id, index, node, wish, fate } = report;
     let records = image.topics.get(id).and_then(|topic| {
         let partition = find_partition(topic, index).ok()?;
@@ -24,6 +24,9 @@ pub(super) fn rebuild(image: &MetadataImage, report: RebuildStep) -> Plan {
             return None;
         }
         let mut next = match fate {
+            ReplicaFate::Damaged if is_move_in_the_way(partition, node, alive) => {
+                given_up(&placed(partition, &changes_of(partition).before), node)?
+            }
             ReplicaFate::Damaged if needs(partition, node) => return None,
             // It is open, and helps the group to go on without it.
             ReplicaFate::Outdated if !partition.adding().any(|comes| comes == node) => return None,
@@ -34,6 +37,16 @@ pub(super) fn rebuild(image: &MetadataImage, report: RebuildStep) -> Plan {
         Some(change(topic, index, next))
     });
     Ok((records.unwrap_or_default(), CoordinatorReply::Done))
+}
+
+/// Whether an operator's move has to be called off for the damaged replica on `node` to be rebuilt: the group could do without it where it is,
+/// but not where it goes to; or the replica is to go, and waits for a broker that is down.
+fn is_move_in_the_way(partition: &PartitionRecord, node: NodeId, alive: &BTreeSet<NodeId>) -> bool {
+    let Some(changes) = partition.changes.as_deref() else { return false };
+    let is_plain_move = changes.returning.is_empty() && changes.lost.is_empty();
+    let others_are_a_majority = changes.before.contains(&node) && changes.before.len() > 2;
+    let waits = changes.leaving.contains(&node) && partition.adding().any(|comes| !alive.contains(&comes));
+    is_plain_move && others_are_a_majority && (waits || needs(partition, node))
 }
 
 /// A group settles only with all newcomers, and a replica is rebuilt only after that. So newcomers that are `down` are given up where a
@@ -202,8 +215,8 @@ pub fn why_irreplaceable(
     let unled = named(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
     (!unled.is_empty()).then(|| {
         format!(
-            "no other broker leads {unled}, so it may have the only copy of acknowledged records: start the other replicas' brokers, or this \
-             one with its data directory. To go on without those records, run `raftline partition recover` first"
+            "no other broker leads {unled}, so the others may lack its vote, or records that it has acknowledged: start the other replicas' \
+             brokers, or this one with its data directory. To go on without it, run `raftline partition recover` first"
         )
     })
 }

@@ -39,10 +39,11 @@ pub(super) fn place(
     }
     let wanted = match wanted {
         [] => match partition.changes.as_deref() {
+            Some(_) if is_held_up(partition) => partition.replicas.clone(),
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
-                    "a replica of {name}/{index} is being rebuilt, and to call that off would leave a copy fewer: name the brokers that are \
-                     to have it instead (raftline partition move --replicas)"
+                    "a replica of {name}/{index} is being rebuilt, or waits for its broker, and to call that off would leave a copy fewer: name \
+                     the brokers that are to have it instead (raftline partition move --replicas)"
                 );
                 return Err(CoordinatorError::InvalidAssignment { why });
             }
@@ -75,6 +76,12 @@ pub(super) fn place(
     let more = PartitionRecord { replicas: wanted.iter().filter(more).copied().collect(), ..placed.clone() };
     check_held(situation, &[more])?;
     Ok((change(topic, index, placed), CoordinatorReply::Done))
+}
+
+/// Whether a move waits for brokers to come back, and the partition has a stand-in for each.
+fn is_held_up(partition: &PartitionRecord) -> bool {
+    let stand_ins = partition.stand_ins().count();
+    !partition.is_moving() && stand_ins > 0 && stand_ins >= partition.awaited().count()
 }
 
 /// Who is a witness once `new` is one. A broker has one role in a partition for ever: it may miss any change of the metadata, and a log without

@@ -87,7 +87,7 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
             records.extend(balancing::pin(image, find_topic(image, name)?.id, chosen.into_iter(), *pinning));
             Ok((records, reply))
         }
-        CoordinatorCommand::ReportReplica(report) => losses::rebuild(image, *report),
+        CoordinatorCommand::ReportReplica(report) => losses::rebuild(situation, *report),
         CoordinatorCommand::SettlePartition { id, index, voters, term, wish } => {
             moves::settle(situation, (*id, *index), voters, *term, *wish)
         }

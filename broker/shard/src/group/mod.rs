@@ -409,14 +409,13 @@ impl Group {
         turn.effects.push(Effect::Closed { group, reason: reason.to_owned() });
     }
 
-    /// The wish under which this replica is to be reported as damaged: once for each wish that wants it.
+    /// The wish under which this replica is to be reported as damaged: once for each. Also if it is to go: that may be a long time coming.
     pub fn take_damage(&mut self) -> Option<u64> {
         let Some(Closed { healing: Some(healing), reported, .. }) = self.stage.closed_mut() else {
             return None;
         };
         let wish = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
-        let is_wanted = self.wanted.as_ref().is_none_or(|wanted| wanted.contains(self.node));
-        (is_wanted && healing.is_in_vain() && reported.replace(wish) != Some(wish)).then_some(wish)
+        (healing.is_in_vain() && reported.replace(wish) != Some(wish)).then_some(wish)
     }
 
     /// A quarantined leader tells its followers, who hear its node and so would wait for it for ever. Said again because

@@ -166,6 +166,43 @@ fn a_replica_is_rebuilt_though_a_move_waits_for_its_target() {
     }
 }
 
+/// A partition on its way to node 4, which is down, and node 2's replica damaged.
+fn damaged_on_the_way(aim: &[NodeId]) -> (World, GroupId) {
+    let (mut world, group) = World::with_topic();
+    world.produce(group, "before").expect("written");
+    world.place(&[N1, N2, N3]).expect("another order");
+    world.come(N4, Incarnation(4));
+    world.end(N4, End::Killed);
+    world.place(aim).expect("possible");
+    world.run_for(std::time::Duration::from_secs(2));
+    world.fail(N2, group, FailureCause::Damage);
+    (world, group)
+}
+
+#[test]
+fn a_move_that_is_in_the_way_of_a_rebuild_is_called_off() {
+    for aim in [&[N2, N4][..], &[N4], &[N1, N3, N4]] {
+        let (mut world, group) = damaged_on_the_way(aim);
+        world.rebuilt(N2, group, &[N1, N2, N3]);
+        world.end(N1, End::Killed);
+        assert_eq!(world.read_all(group), ["before"], "{aim:?}");
+    }
+}
+
+#[test]
+fn a_move_that_a_rebuild_has_held_up_is_told_of_and_can_be_called_off() {
+    let (mut world, group) = damaged_on_the_way(&[N1, N2, N4]);
+    world.run_for(std::time::Duration::from_secs(15));
+    let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
+    let partition = &image.topics.named("orders").expect("there").partitions[0];
+    assert!(partition.told_as_adding().eq([N4]) && partition.told_as_removing().eq([N3]), "{partition:?}");
+    world.place(&[]).expect("called off");
+    world.start(N4);
+    world.run_for(std::time::Duration::from_secs(15));
+    assert_eq!(world.replicas("orders").expect("settled"), [N1, N2, N3]);
+    assert_eq!(world.read_all(group), ["before"]);
+}
+
 #[test]
 fn the_lost_target_of_an_only_copy_is_replaced_once_the_move_is_called_off() {
     let (mut world, _) = World::with_topic();

@@ -116,8 +116,9 @@ fn topic_info(broker: &Broker, topic: &TopicImage) -> TopicInfo {
             witnesses: record.witnesses().iter().map(|node| node.0).collect(),
             pinned: topic.pinned.contains(&PartitionIndex(partition)),
             destination: record.destination().into_iter().map(|node| node.0).collect(),
-            adding: record.adding().map(|node| node.0).collect(),
-            removing: record.removing().iter().map(|node| node.0).collect(),
+            adding: record.told_as_adding().map(|node| node.0).collect(),
+            removing: record.told_as_removing().map(|node| node.0).collect(),
+            awaited: record.awaited().map(|node| node.0).collect(),
         }
     });
     TopicInfo {

@@ -116,8 +116,9 @@ pub(super) async fn list(
 /// What of a topic is on its way, among the partitions that somebody asks for.
 fn under_way(topic: &TopicImage, is_asked: impl Fn(i32) -> bool) -> Option<OngoingTopicReassignment> {
     // A group that goes on without a lost replica moves nothing.
-    let moves =
-        |partition: &PartitionRecord| partition.adding().next().is_some() || !partition.removing().is_empty();
+    let moves = |partition: &PartitionRecord| {
+        partition.told_as_adding().chain(partition.told_as_removing()).next().is_some()
+    };
     let moving = (0..).zip(&topic.partitions).filter(|(_, partition)| moves(partition));
     let partitions: Vec<OngoingPartitionReassignment> = moving
         .filter(|(index, _)| is_asked(*index))
@@ -132,9 +133,9 @@ fn told(index: i32, partition: &PartitionRecord) -> OngoingPartitionReassignment
     let broker = |node: NodeId| BrokerId(node_id(node));
     OngoingPartitionReassignment::default()
         .with_partition_index(index)
-        .with_replicas(partition.replicas.iter().copied().map(broker).collect())
-        .with_adding_replicas(partition.adding().map(broker).collect())
-        .with_removing_replicas(partition.removing().iter().copied().map(broker).collect())
+        .with_replicas(partition.replicas.iter().copied().chain(partition.awaited()).map(broker).collect())
+        .with_adding_replicas(partition.told_as_adding().map(broker).collect())
+        .with_removing_replicas(partition.told_as_removing().map(broker).collect())
 }
 
 #[cfg(test)]
