@@ -45,6 +45,9 @@ pub enum PartitionCommand {
         /// Every partition that has no leader.
         #[arg(long, conflicts_with = "partition")]
         all: bool,
+        /// Where no copy answers or can be opened, begin again on another broker, without any records.
+        #[arg(long)]
+        empty: bool,
         #[command(flatten)]
         args: recovering::RecoverArgs,
     },
@@ -96,11 +99,11 @@ pub async fn run(common: &Common, command: PartitionCommand) -> anyhow::Result<(
         PartitionCommand::Describe { partition } => describe(common, &admin, &partition).await,
         PartitionCommand::Transfer(args) => transfer(common, &admin, &args).await,
         PartitionCommand::Change { partition, id } => moving::outcome(common, &admin, &partition, id).await,
-        PartitionCommand::Recover { partition: None, args, .. } => {
-            recovering::partitions(common, None, args).await
+        PartitionCommand::Recover { partition: None, args, empty, .. } => {
+            recovering::partitions(common, None, args, empty).await
         }
-        PartitionCommand::Recover { partition: Some(one), args, .. } => {
-            recovering::partitions(common, Some(lookup(&admin, &one).await?.group), args).await
+        PartitionCommand::Recover { partition: Some(one), args, empty, .. } => {
+            recovering::partitions(common, Some(lookup(&admin, &one).await?.group), args, empty).await
         }
         PartitionCommand::Move(args) => moving::run(common, &admin, &args).await,
     }

@@ -499,3 +499,50 @@ fn a_partition_that_has_lost_all_replicas_waits_for_the_operator_and_says_so() {
     });
     three.until_healthy();
 }
+
+/// Node 1 has taken the metadata over, and has the only copy of t/0, which is damaged. The others are back with empty disks.
+fn with_a_damaged_last_copy() -> Three {
+    let mut three = Three::start(1);
+    three.write("t", "1\n2\n");
+    until_all_hold(&three, 2);
+    let group = three.run(&["partition", "list", "--topic", "t"]).1[0]["group"].to_string();
+    [2, 3].into_iter().for_each(|node| three.kill(node));
+    until_said("the metadata are recovered", || three.typing(&["cluster", "recover"], "accept data loss"));
+    three.kill(1);
+    flip(&three, 1, &format!("groups/{group}/0000000000000001.segment"), |_| Some(20));
+    three.start_one(1, &[]);
+    until_said("closed", || three.text(&["cluster", "health"]));
+    for node in [2, 3] {
+        std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
+        three.join(node, 1);
+    }
+    three
+}
+
+#[test]
+fn a_partition_whose_last_copy_is_damaged_begins_again_when_that_is_asked_for() {
+    let three = with_a_damaged_last_copy();
+    until_said("--empty has a partition begin again", || {
+        three.typing(&["partition", "recover", "--all"], "accept data loss")
+    });
+    let said = until_said("recovered: 1 of 1", || {
+        three.typing(&["partition", "recover", "--all", "--empty"], "accept data loss")
+    });
+    assert!(said.contains("t/0: ALL its records are lost") && said.contains("COPY ON NODE 1"), "{said}");
+    three.until_healthy();
+    three.write("t", "3\n");
+    assert_eq!(three.numbers(), [3]);
+}
+
+#[test]
+fn an_only_copy_is_named_before_it_is_given_up_though_others_are_awaited() {
+    let mut three = with_a_damaged_last_copy();
+    until_said("voters: 3", || {
+        let nodes = three.run(&["cluster", "nodes"]).1.to_string();
+        format!("voters: {}", nodes.matches(r#""voter":true"#).count())
+    });
+    three.kill(1);
+    until_said("ALL records are lost of t/0\n", || {
+        three.typing(&["cluster", "replace", "1", "--accept-loss"], "no")
+    });
+}

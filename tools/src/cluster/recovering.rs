@@ -47,8 +47,8 @@ impl<'s> Survivors<'s> {
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
-                "no open copy of {what} answers: start a broker that has one, or had one and is empty now. If all are damaged, put a \
-                 file back as it was, or keep what is sound in a new cluster (`raftline cluster restore`)"
+                "no open copy of {what} answers: start a broker that has one. If all are damaged, put a file back as it was, or keep \
+                 what is sound in a new cluster (`raftline cluster restore`)"
             )
         })?;
         let node = to.unwrap_or(most);
@@ -71,11 +71,13 @@ struct Loss<'s> {
     survivor: anyhow::Result<(u32, &'s ReplicaStatus)>,
     /// Who answers with a copy that cannot be taken.
     closed: Vec<u32>,
+    /// Where it begins again, empty, for lack of a survivor.
+    anew: Option<u32>,
 }
 
 impl<'s> Loss<'s> {
     /// Of the partitions without a leader: all, or one.
-    fn all(sight: &'s Sight, only: Option<u64>, to: Option<u32>) -> Vec<Self> {
+    fn all(sight: &'s Sight, only: Option<u64>, to: Option<u32>, may_be_empty: bool) -> Vec<Self> {
         let mut losses = Vec::new();
         for topic in &sight.metadata.topics {
             for partition in
@@ -91,7 +93,9 @@ impl<'s> Loss<'s> {
                         })
                     };
                     let closed = partition.replicas.iter().copied().filter(is_closed).collect();
+                    let is_anew = may_be_empty && survivors.0.is_empty();
                     losses.push(Self {
+                        anew: new_home(sight, partition, to).filter(|_| is_anew),
                         topic: &topic.name,
                         partition,
                         survivor: survivors.choose(to, "it"),
@@ -117,7 +121,12 @@ impl<'s> Loss<'s> {
                 "{place}: node {node} has the offsets from {start_offset} up to {end_offset}; what was acknowledged from {} on may be lost{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
-            Err(why) => format!("{place}: ALL its records may be lost: {why}{closed}\n"),
+            Err(why) => match self.anew {
+                Some(node) => format!(
+                    "{place}: ALL its records are lost: it begins again on node {node}, empty{closed}\n"
+                ),
+                None => format!("{place}: ALL its records may be lost: {why}{closed}\n"),
+            },
         }
     }
 
@@ -130,42 +139,59 @@ impl<'s> Loss<'s> {
         let (node, end) =
             self.survivor.as_ref().ok().map(|(node, replica)| (node, replica.end_offset)).unzip();
         json!({
-            "topic": self.topic, "partition": self.partition.partition, "to": node, "end_offset": end,
+            "topic": self.topic, "partition": self.partition.partition, "to": node.or(self.anew.as_ref()), "end_offset": end,
             "may_be_lost_from": self.unsure_from(), "closed_on": self.closed,
         })
     }
 
     fn request(&self) -> Option<RecoverPartitionRequest> {
-        let ((node, replica), PartitionInfo { partition, change, .. }) =
-            (self.survivor.as_ref().ok()?, self.partition);
-        Some(RecoverPartitionRequest {
-            topic: self.topic.to_owned(),
-            partition: *partition,
-            node: *node,
-            term: replica.term,
-            change: *change,
-        })
+        let survivor = self.survivor.as_ref().ok().map(|(node, replica)| (*node, replica.term));
+        let (node, term) = survivor.or(self.anew.map(|node| (node, 0)))?;
+        let PartitionInfo { partition, change, .. } = *self.partition;
+        Some(RecoverPartitionRequest { topic: self.topic.to_owned(), partition, node, term, change })
     }
 }
 
-/// Recovers the partition of one group, or all that have no leader.
+/// A broker on which the partition can begin again: `to`, or one that is to have it anyway, or any. None that has files of it.
+fn new_home(sight: &Sight, partition: &PartitionInfo, to: Option<u32>) -> Option<u32> {
+    let answering = sight.nodes.iter().filter(|(_, status)| status.is_ok()).map(|(node, _)| *node);
+    let is_free = |node: &u32| {
+        super::health::replica(sight, *node, partition.group).is_none() && !partition.witnesses.contains(node)
+    };
+    let free: Vec<u32> = answering.filter(is_free).filter(|node| to.is_none_or(|to| to == *node)).collect();
+    let awaited = free.iter().find(|node| partition.awaited.contains(node));
+    awaited.or(free.get(usize::try_from(partition.group).ok()?.checked_rem(free.len())?)).copied()
+}
+
+/// Recovers the partition of one group, or all that have no leader. With `may_be_empty` also those of which no copy can be had.
 ///
 /// # Errors
 /// What the cluster says; or that it was not confirmed.
-pub async fn partitions(common: &Common, only: Option<u64>, args: RecoverArgs) -> anyhow::Result<()> {
+pub async fn partitions(
+    common: &Common,
+    only: Option<u64>,
+    args: RecoverArgs,
+    may_be_empty: bool,
+) -> anyhow::Result<()> {
     let sight = look_now(common).await?;
     ensure!(
         Survivors::of(&sight, 0).is_led(),
         "the metadata have no leader: start more brokers, or run `raftline cluster recover` first"
     );
-    let losses = Loss::all(&sight, only, args.to);
+    let losses = Loss::all(&sight, only, args.to, may_be_empty);
     ensure!(
         !losses.is_empty(),
         "nothing is to be recovered where there is a leader: for a lost broker run `raftline cluster replace NODE`"
     );
     let requests: Vec<RecoverPartitionRequest> = losses.iter().filter_map(Loss::request).collect();
     let plan: String = losses.iter().map(Loss::line).collect();
-    ensure!(!requests.is_empty(), "{}", plan.trim_end());
+    let without_copy = match may_be_empty {
+        true => {
+            "To begin again, a partition needs a broker that answers and has no files of it: add one, or delete the topic"
+        }
+        false => "Where no copy will come back, --empty has a partition begin again without records",
+    };
+    ensure!(!requests.is_empty(), "{plan}{without_copy}");
     let plan = plan + "The other replicas are deleted when their brokers are back, and copied anew.\n";
     let document =
         json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
@@ -175,15 +201,22 @@ pub async fn partitions(common: &Common, only: Option<u64>, args: RecoverArgs) -
     confirm(&plan).await?;
     // Brokers may have come back, or an election have ended, while the operator was thinking.
     let again = look_now(common).await?;
-    let is_same =
-        Loss::all(&again, only, args.to).iter().filter_map(Loss::request).eq(requests.iter().cloned());
+    let is_same = Loss::all(&again, only, args.to, may_be_empty)
+        .iter()
+        .filter_map(Loss::request)
+        .eq(requests.iter().cloned());
     ensure!(is_same, "nothing is recovered: the replicas have changed meanwhile. Run the command again");
     let admin = common.client().await?.admin();
-    for request in &requests {
-        admin.recover_partition(request).await?;
+    for (done, request) in requests.iter().enumerate() {
+        admin.recover_partition(request).await.with_context(|| {
+            let (count, RecoverPartitionRequest { topic, partition, .. }) = (requests.len(), request);
+            format!("{done} of {count} partitions are recovered, and perhaps {topic}/{partition}: run the command again for the rest")
+        })?;
     }
     let until = Instant::now() + LEADERS_WAIT;
-    while Loss::all(&look_now(common).await?, only, args.to).len() > losses.len() - requests.len() {
+    while Loss::all(&look_now(common).await?, only, args.to, may_be_empty).len()
+        > losses.len() - requests.len()
+    {
         ensure!(
             Instant::now() < until,
             "the recovery is decided, and not through yet: `raftline cluster health` says what is wrong"
@@ -198,7 +231,7 @@ pub async fn partitions(common: &Common, only: Option<u64>, args: RecoverArgs) -
     tell(common, &document, &done)?;
     ensure!(
         requests.len() == losses.len(),
-        "the others have no leader still: run this again once their brokers are back"
+        "the others have no leader still: run this again once their brokers are back. {without_copy}"
     );
     Ok(())
 }
@@ -219,7 +252,7 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
         );
     }
     let (nodes, losses): (Vec<u32>, _) =
-        (lost.iter().map(|broker| broker.node).collect(), Loss::all(&sight, None, None));
+        (lost.iter().map(|broker| broker.node).collect(), Loss::all(&sight, None, None, false));
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(

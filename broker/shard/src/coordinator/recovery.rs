@@ -27,7 +27,9 @@ pub(super) fn partition(
     if before.wish != wish {
         return Err(refused(format!("the replicas of {name}/{index} have changed meanwhile: look again")));
     }
-    if !partition.replicas.contains(&survivor)
+    // A replica that the operator has seen may have gone since, and the others have a leader then.
+    let is_new = !partition.replicas.contains(&survivor);
+    if (is_new && (term != Term::ZERO || !situation.image.brokers.contains_key(&survivor)))
         || partition.witnesses().contains(&survivor)
         || !situation.alive.contains(&survivor)
     {
@@ -43,7 +45,19 @@ pub(super) fn partition(
         changes.returning = partition.wanted().collect();
     }
     if !changes.returning.contains(&survivor) {
-        changes.returning.push(survivor);
+        // A broker that had no part in it takes the place of another: of one that is down, if there is one.
+        let with_records =
+            changes.returning.iter_mut().filter(|node| is_new && !changes.witnesses.contains(node));
+        match with_records.min_by_key(|node| situation.alive.contains(node)) {
+            Some(place) => *place = survivor,
+            None => changes.returning.push(survivor),
+        }
+    }
+    if changes.lost.contains(&survivor) {
+        changes.lost.retain(|node| *node != survivor);
+        if let Err(place) = changes.former.binary_search(&survivor) {
+            changes.former.insert(place, survivor);
+        }
     }
     (changes.before, changes.wish) = (vec![survivor], wish + 1);
     changes.recovery = Some(UnsafeRecovery { epoch: epoch + 1, term, survivor: Some(survivor) });

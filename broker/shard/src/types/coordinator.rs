@@ -94,7 +94,7 @@ pub enum CoordinatorCommand {
         name: String,
         index: PartitionIndex,
         survivor: NodeId,
-        /// That replica's term.
+        /// That replica's term. With zero the broker need not have one: the partition then begins again there, empty.
         term: Term,
         /// The last wish for the replicas that the operator has seen: so this is not done twice.
         wish: u64,
@@ -428,8 +428,8 @@ impl fmt::Display for CoordinatorError {
                  it join anew"
             ),
             Self::UnknownBroker { node } => write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them"),
-            Self::InvalidRemoval { node, why } => write!(formatter, "broker {node} cannot be removed: {why}"),
-            Self::InvalidRecovery { why } => write!(formatter, "nothing is recovered: {why}"),
+            Self::InvalidRemoval { node, why } => write!(formatter, "broker {node} cannot be given up: {why}"),
+            Self::InvalidRecovery { why } => write!(formatter, "the recovery is refused: {why}"),
             Self::InvalidVoters { asked, why } => {
                 write!(formatter, "{asked} brokers cannot vote about the metadata: {why}")
             }

@@ -1,7 +1,7 @@
 //! Groups that go on without a majority, and the old majority that comes back.
 
 use crate::world::{End, N1, N2, N3, World};
-use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
+use raftline_proto::ids::{GroupId, Incarnation, NodeId, Offset, PartitionIndex, Term};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Event, Pinning};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -248,4 +248,35 @@ fn an_interrupted_recovery_of_the_metadata_by_a_survivor_without_its_vote_can_be
     world.coordinate(N1, recover).expect("it leads");
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
     assert_eq!(image.removed.len(), 2);
+}
+
+#[test]
+fn a_partition_without_any_copy_begins_again_elsewhere_only_if_that_is_asked_for() {
+    let (mut world, group) = World::with_topic();
+    for node in [N4, N5] {
+        world.add(node);
+        world.register(node, Incarnation(node.0.into())).expect("registered");
+    }
+    world.command(place(&[N4, N5])).expect("taken");
+    world.run_for(Duration::from_secs(10));
+    world.produce(group, "lost").expect("written");
+    [N4, N5].into_iter().for_each(|node| world.end(node, End::Killed));
+    world.run_for(Duration::from_secs(3));
+    let on_the_first = |term| CoordinatorCommand::RecoverPartition {
+        name: "orders".to_owned(),
+        index: PartitionIndex(0),
+        survivor: N1,
+        term,
+        wish: 1,
+    };
+    world.command(on_the_first(Term(1))).expect_err("the replica that the operator has seen has gone");
+    world.command(on_the_first(Term::ZERO)).expect("taken");
+    world.run_for(Duration::from_secs(1));
+    let sent = world.send(N1, group, "new");
+    world.produced(sent).expect("written");
+    [N4, N5].into_iter().for_each(|node| world.start(node));
+    world.run_for(Duration::from_secs(20));
+    assert_eq!(world.replicas("orders").expect("settled"), [N1, N5], "as many as before");
+    assert_eq!(world.node(N5).disk.live[&group].log.texts(), [(Offset::ZERO, "new".to_owned())]);
+    world.assert_no_alarms();
 }
