@@ -64,6 +64,30 @@ impl<'s> Survivors<'s> {
     }
 }
 
+/// Which partitions are to be recovered, and how.
+#[derive(Clone, Copy, Debug, Default)]
+struct Scope {
+    /// That of this group alone.
+    only: Option<u64>,
+    to: Option<u32>,
+    /// Also those of which no copy can be had.
+    may_be_empty: bool,
+}
+
+/// The recovery of one partition, and what the operator reads of it.
+#[derive(Clone, Debug)]
+struct Order {
+    request: RecoverPartitionRequest,
+    line: String,
+}
+
+impl Order {
+    /// Whether who accepts the one accepts the other. Terms go up for as long as replicas try to elect somebody.
+    fn costs_the_same(&self, other: &Self) -> bool {
+        self.line == other.line && self.request.change == other.request.change
+    }
+}
+
 /// What a recovery costs one partition.
 struct Loss<'s> {
     topic: &'s str,
@@ -71,13 +95,15 @@ struct Loss<'s> {
     survivor: anyhow::Result<(u32, &'s ReplicaStatus)>,
     /// Who answers with a copy that cannot be taken.
     closed: Vec<u32>,
+    /// Whether any can be.
+    has_copy: bool,
     /// Where it begins again, empty, for lack of a survivor.
     anew: Option<u32>,
 }
 
 impl<'s> Loss<'s> {
-    /// Of the partitions without a leader: all, or one.
-    fn all(sight: &'s Sight, only: Option<u64>, to: Option<u32>, may_be_empty: bool) -> Vec<Self> {
+    /// Of the partitions without a leader.
+    fn all(sight: &'s Sight, Scope { only, to, may_be_empty }: Scope) -> Vec<Self> {
         let mut losses = Vec::new();
         for topic in &sight.metadata.topics {
             for partition in
@@ -93,9 +119,10 @@ impl<'s> Loss<'s> {
                         })
                     };
                     let closed = partition.replicas.iter().copied().filter(is_closed).collect();
-                    let is_anew = may_be_empty && survivors.0.is_empty();
+                    let has_copy = !survivors.0.is_empty();
                     losses.push(Self {
-                        anew: new_home(sight, partition, to).filter(|_| is_anew),
+                        anew: new_home(sight, partition, to).filter(|_| may_be_empty && !has_copy),
+                        has_copy,
                         topic: &topic.name,
                         partition,
                         survivor: survivors.choose(to, "it"),
@@ -123,8 +150,10 @@ impl<'s> Loss<'s> {
             ),
             Err(why) => match self.anew {
                 Some(node) => format!(
-                    "{place}: ALL its records are lost: it begins again on node {node}, empty{closed}\n"
+                    "{place}: ALL its records are lost, whatever node {} may hold: it begins again on node {node}, empty{closed}\n",
+                    output::nodes(&self.partition.replicas)
                 ),
+                None if self.has_copy => format!("{place}: {why}{closed}\n"),
                 None => format!("{place}: ALL its records may be lost: {why}{closed}\n"),
             },
         }
@@ -144,11 +173,12 @@ impl<'s> Loss<'s> {
         })
     }
 
-    fn request(&self) -> Option<RecoverPartitionRequest> {
+    fn order(&self) -> Option<Order> {
         let survivor = self.survivor.as_ref().ok().map(|(node, replica)| (*node, replica.term));
         let (node, term) = survivor.or(self.anew.map(|node| (node, 0)))?;
         let PartitionInfo { partition, change, .. } = *self.partition;
-        Some(RecoverPartitionRequest { topic: self.topic.to_owned(), partition, node, term, change })
+        let request = RecoverPartitionRequest { topic: self.topic.to_owned(), partition, node, term, change };
+        Some(Order { request, line: self.line() })
     }
 }
 
@@ -178,20 +208,24 @@ pub async fn partitions(
         Survivors::of(&sight, 0).is_led(),
         "the metadata have no leader: start more brokers, or run `raftline cluster recover` first"
     );
-    let losses = Loss::all(&sight, only, args.to, may_be_empty);
+    let scope = Scope { only, to: args.to, may_be_empty };
+    let losses = Loss::all(&sight, scope);
     ensure!(
         !losses.is_empty(),
         "nothing is to be recovered where there is a leader: for a lost broker run `raftline cluster replace NODE`"
     );
-    let requests: Vec<RecoverPartitionRequest> = losses.iter().filter_map(Loss::request).collect();
+    let orders: Vec<Order> = losses.iter().filter_map(Loss::order).collect();
     let plan: String = losses.iter().map(Loss::line).collect();
-    let without_copy = match may_be_empty {
-        true => {
-            "To begin again, a partition needs a broker that answers and has no files of it: add one, or delete the topic"
+    let lacks_a_copy = losses.iter().any(|loss| !loss.has_copy && loss.anew.is_none());
+    let without_copy = match (lacks_a_copy, may_be_empty) {
+        (false, _) => "",
+        (true, false) => "Where no copy will come back, --empty has a partition begin again without records",
+        (true, true) => {
+            "To begin again, a partition needs a broker that answers, has no files of it and never was its witness: choose one with --to, add \
+             one, or delete the topic"
         }
-        false => "Where no copy will come back, --empty has a partition begin again without records",
     };
-    ensure!(!requests.is_empty(), "{plan}{without_copy}");
+    ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
     let plan = plan + "The other replicas are deleted when their brokers are back, and copied anew.\n";
     let document =
         json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
@@ -199,24 +233,9 @@ pub async fn partitions(
         return tell(common, &document, &plan);
     }
     confirm(&plan).await?;
-    // Brokers may have come back, or an election have ended, while the operator was thinking.
-    let again = look_now(common).await?;
-    let is_same = Loss::all(&again, only, args.to, may_be_empty)
-        .iter()
-        .filter_map(Loss::request)
-        .eq(requests.iter().cloned());
-    ensure!(is_same, "nothing is recovered: the replicas have changed meanwhile. Run the command again");
-    let admin = common.client().await?.admin();
-    for (done, request) in requests.iter().enumerate() {
-        admin.recover_partition(request).await.with_context(|| {
-            let (count, RecoverPartitionRequest { topic, partition, .. }) = (requests.len(), request);
-            format!("{done} of {count} partitions are recovered, and perhaps {topic}/{partition}: run the command again for the rest")
-        })?;
-    }
+    give_orders(common, &orders, scope).await?;
     let until = Instant::now() + LEADERS_WAIT;
-    while Loss::all(&look_now(common).await?, only, args.to, may_be_empty).len()
-        > losses.len() - requests.len()
-    {
+    while Loss::all(&look_now(common).await?, scope).len() > losses.len() - orders.len() {
         ensure!(
             Instant::now() < until,
             "the recovery is decided, and not through yet: `raftline cluster health` says what is wrong"
@@ -225,14 +244,44 @@ pub async fn partitions(
     }
     let done = format!(
         "partitions recovered: {} of {}. Each has one copy until other brokers are back\n",
-        requests.len(),
+        orders.len(),
         losses.len()
     );
     tell(common, &document, &done)?;
     ensure!(
-        requests.len() == losses.len(),
+        orders.len() == losses.len(),
         "the others have no leader still: run this again once their brokers are back. {without_copy}"
     );
+    Ok(())
+}
+
+/// Gives each order that still holds: brokers may come back, or an election end, while the operator thinks and while orders are given.
+async fn give_orders(common: &Common, accepted: &[Order], scope: Scope) -> anyhow::Result<()> {
+    let admin = common.client().await?.admin();
+    let (mut current, mut looked) = (Vec::<Order>::new(), Instant::now());
+    for (done, order) in accepted.iter().enumerate() {
+        let RecoverPartitionRequest { topic, partition, .. } = &order.request;
+        let so_far = format!("{done} of {} partitions are recovered", accepted.len());
+        let mut looks = 0;
+        let request = loop {
+            if let Some(same) =
+                current.iter().find(|it| looked.elapsed() < LOOK_HOLDS && it.costs_the_same(order))
+            {
+                break &same.request;
+            }
+            // A replica that an unfinished recovery has given up leads for a moment after each election.
+            ensure!(
+                looks < LOOKS,
+                "{so_far}: the replicas of {topic}/{partition} have changed meanwhile. Run the command again"
+            );
+            tokio::time::sleep(POLL * looks).await;
+            current = Loss::all(&look_now(common).await?, scope).iter().filter_map(Loss::order).collect();
+            (looked, looks) = (Instant::now(), looks + 1);
+        };
+        admin.recover_partition(request).await.with_context(|| {
+            format!("{so_far}, and perhaps {topic}/{partition}: run the command again for the rest")
+        })?;
+    }
     Ok(())
 }
 
@@ -252,7 +301,7 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
         );
     }
     let (nodes, losses): (Vec<u32>, _) =
-        (lost.iter().map(|broker| broker.node).collect(), Loss::all(&sight, None, None, false));
+        (lost.iter().map(|broker| broker.node).collect(), Loss::all(&sight, Scope::default()));
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
@@ -304,3 +353,26 @@ pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
 const CONFIRMATION: &str = "accept data loss";
 const LEADERS_WAIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(100);
+
+/// For so long orders are given by one look at the cluster.
+const LOOK_HOLDS: Duration = Duration::from_millis(500);
+
+/// So often it is looked before an order counts as out of date.
+const LOOKS: u32 = 3;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_accepted_loss_outlasts_elections_and_no_other_change() {
+        let order = |term, change, line: &str| Order {
+            request: RecoverPartitionRequest { term, change, ..RecoverPartitionRequest::default() },
+            line: line.to_owned(),
+        };
+        let accepted = order(5, 1, "up to 10");
+        assert!(accepted.costs_the_same(&order(9, 1, "up to 10")));
+        assert!(!accepted.costs_the_same(&order(5, 2, "up to 10")));
+        assert!(!accepted.costs_the_same(&order(5, 1, "up to 7")));
+    }
+}
