@@ -2,7 +2,7 @@
 
 mod moving;
 
-pub(crate) use moving::{check_aim, destination, is_moving};
+pub(crate) use moving::{check_aim, destination, has_arrived, is_moving};
 
 use crate::cli::Common;
 use crate::cluster::catching_up::{Backlog, Backlogs, remark};

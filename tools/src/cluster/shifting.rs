@@ -5,7 +5,7 @@ use super::placing::{Layout, Placed};
 use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
-use crate::partition::{check_aim, is_moving};
+use crate::partition::{check_aim, has_arrived};
 use anyhow::{Context as _, bail, ensure};
 use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo, Pinning, TopicInfo};
 use raftline_client::proto::ids::{NodeId, PartitionIndex};
@@ -170,7 +170,7 @@ pub async fn replicate(
 }
 
 async fn cancel(common: &Common, admin: &Admin, metadata: &MetadataReply, node: u32) -> anyhow::Result<()> {
-    let (mut taken_back, mut refused) = (Vec::new(), None);
+    let (mut taken_back, mut refused) = (Vec::new(), Vec::new());
     for topic in &metadata.topics {
         let of_node = |found: &&PartitionInfo| {
             [&found.adding, &found.removing, &found.awaited].iter().any(|nodes| nodes.contains(&node))
@@ -178,20 +178,23 @@ async fn cancel(common: &Common, admin: &Admin, metadata: &MetadataReply, node: 
         for found in topic.partitions.iter().filter(of_node) {
             match admin.move_partition(&topic.name, PartitionIndex(found.partition), &[]).await {
                 Ok(()) => taken_back.push(format!("{}/{}", topic.name, found.partition)),
-                Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => refused = Some(error),
+                Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
+                    refused.push(error.to_string())
+                }
                 Err(error) => return Err(error.into()),
             }
         }
     }
     match common.output {
         OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
-        OutputFormat::Text if taken_back.is_empty() && refused.is_some() => {}
+        OutputFormat::Text if taken_back.is_empty() && !refused.is_empty() => {}
         OutputFormat::Text if taken_back.is_empty() => {
             print(&format!("nothing is on its way to node {node}, or from it\n"))?;
         }
         OutputFormat::Text => print(&format!("taken back: {}\n", taken_back.join(", ")))?,
     }
-    refused.map_or(Ok(()), |error| Err(error.into()))
+    ensure!(refused.is_empty(), "{}", refused.join("\n"));
+    Ok(())
 }
 
 /// Moves them; gives them back once they are there, or at once, if nobody waits.
@@ -231,7 +234,7 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
         }
         let before = under_way.len();
         // One that is deleted meanwhile is nowhere.
-        under_way.retain(|placed| find(placed).is_some_and(is_moving));
+        under_way.retain(|placed| find(placed).is_some_and(|found| !has_arrived(found)));
         done += before - under_way.len();
         if said.elapsed() >= SAY_EVERY && !under_way.is_empty() {
             let backlog = remark(

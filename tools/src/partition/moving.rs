@@ -46,7 +46,7 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
     let mut say_at = Instant::now();
     let mut info = lookup(admin, &args.partition).await?;
     let change = info.change;
-    while is_moving(&info) && !args.no_wait {
+    while !has_arrived(&info) && !args.no_wait {
         if Instant::now() >= say_at {
             say_at = Instant::now() + SAY_EVERY;
             let backlog = remark(
@@ -54,7 +54,8 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
                     .await
                     .of_partitions([&info]),
             );
-            let (adding, removing) = (output::nodes(&info.adding), output::nodes(&info.removing));
+            let adding = if info.adding.is_empty() { &info.awaited } else { &info.adding };
+            let (adding, removing) = (output::nodes(adding), output::nodes(&info.removing));
             let _ =
                 writeln!(io::stderr(), "{topic}/{partition}: adding {adding}, removing {removing}{backlog}");
         }
@@ -65,7 +66,7 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
         let asked: Vec<u32> = args.replicas.iter().copied().chain(args.witness).collect();
         check_aim(topic, &info, &asked)?;
     }
-    let is_there = !is_moving(&info);
+    let is_there = has_arrived(&info);
     let wanted = destination(&info);
     match common.output {
         OutputFormat::Json => print_json(&json!({
@@ -107,6 +108,11 @@ pub(crate) fn check_aim(topic: &str, partition: &PartitionInfo, asked: &[u32]) -
     Ok(())
 }
 
+/// Whether each broker that is to have a replica has it, and no other.
+pub(crate) fn has_arrived(partition: &PartitionInfo) -> bool {
+    !is_moving(partition) && partition.awaited.is_empty()
+}
+
 /// Whether replicas are on their way.
 pub(crate) fn is_moving(partition: &PartitionInfo) -> bool {
     !(partition.adding.is_empty() && partition.removing.is_empty())
@@ -124,10 +130,10 @@ pub(super) async fn outcome(
         (1..=last).contains(&id),
         "{topic}/{partition} has no change {id}: it has had {last}, counted from 1"
     );
-    let outcome = match (id < last, is_moving(&info)) {
+    let outcome = match (id < last, has_arrived(&info)) {
         (true, _) => "superseded",
-        (false, true) => "under way",
-        (false, false) => "done",
+        (false, false) => "under way",
+        (false, true) => "done",
     };
     Ok(match common.output {
         OutputFormat::Json => {
@@ -143,3 +149,17 @@ pub(super) async fn outcome(
 /// How often it is looked whether they are there, and how often something is said.
 const POLL: Duration = Duration::from_millis(200);
 const SAY_EVERY: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_is_not_done_while_a_broker_is_awaited_or_if_it_has_ended_elsewhere() {
+        let there =
+            PartitionInfo { replicas: vec![1, 2], destination: vec![1, 2], ..PartitionInfo::default() };
+        assert!(has_arrived(&there) && check_aim("t", &there, &[2, 1]).is_ok());
+        assert!(check_aim("t", &there, &[1, 3]).is_err());
+        assert!(!has_arrived(&PartitionInfo { awaited: vec![2], ..there }));
+    }
+}
