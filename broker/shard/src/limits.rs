@@ -111,7 +111,7 @@ const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX
 pub const NEWCOMER_PATIENCE_TIMEOUTS: u32 = 5;
 
 /// Groups that a shard that stops has between two leaders. More are handed over when half of them have a new one.
-pub const DRAIN_WINDOW: usize = 256;
+pub const DRAIN_WINDOW: usize = 128;
 
 /// Or after so long, whatever their heirs do.
 pub const DRAIN_WINDOW_WAIT: Duration = Duration::from_millis(50);
