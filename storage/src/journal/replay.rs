@@ -9,8 +9,16 @@ use crate::files::{log_dir, logs_dir};
 use raftline_proto::ids::{GroupId, Incarnation};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::thread;
+
+/// So many threads write records back, at most.
+const THREADS_MAX: usize = 16;
+
+/// Fewer files are not worth another thread.
+const FILES_A_THREAD_MIN: usize = 128;
 
 /// What a replay found, for logging.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -75,11 +83,31 @@ pub(super) fn replay_and_renew<D: Disk>(
 /// # Errors
 /// As [`replay`].
 pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::Result<bool> {
-    let (mut by_file, mut are_taken) = (BTreeMap::<PathBuf, Vec<Redo>>::new(), true);
+    let mut by_file = BTreeMap::<PathBuf, Vec<Redo>>::new();
     for redo in records {
         by_file.entry(redo.path(data_dir)).or_default().push(redo.clone());
     }
-    for (path, records) in &by_file {
+    let files: Vec<(PathBuf, Vec<Redo>)> = by_file.into_iter().collect();
+    let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(FILES_A_THREAD_MIN));
+    let Some(own) = shares.next() else { return Ok(true) };
+    // Each file waits for a read and a sync, and syncs that run side by side share the disk's flushes.
+    let are_taken = thread::scope(|scope| {
+        let begin = |share| {
+            thread::Builder::new().name("replay".into()).spawn_scoped(scope, move || write_files(disk, share))
+        };
+        let others = shares.map(begin).collect::<io::Result<Vec<_>>>()?;
+        others.into_iter().try_fold(write_files(disk, own)?, |are_taken, other| {
+            io::Result::Ok(other.join().unwrap_or_else(|panic| resume_unwind(panic))? && are_taken)
+        })
+    })?;
+    disk.sync_filesystem().transpose()?;
+    Ok(are_taken)
+}
+
+/// As [`write_back`], but leaves a sync of the whole file system to the caller.
+fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<Redo>)]) -> io::Result<bool> {
+    let mut are_taken = true;
+    for (path, records) in files {
         // Retention, compaction and truncation remove files.
         let Some((file, header)) = open_segment(disk, path)? else { continue };
         if let Some(header) = header
@@ -95,9 +123,6 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
         if !disk.can_sync_filesystem() {
             file.sync_data()?;
         }
-    }
-    if !by_file.is_empty() {
-        disk.sync_filesystem().transpose()?;
     }
     Ok(are_taken)
 }

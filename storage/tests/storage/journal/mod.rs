@@ -7,7 +7,7 @@ use raftline_proto::ids::{GroupId, Incarnation, Index};
 use raftline_storage::journal::replay;
 use raftline_storage::segment::file_name;
 use raftline_storage::sim::Rot;
-use raftline_storage::{Disk, DiskFile, Log, Overlay, SimDisk};
+use raftline_storage::{Disk, DiskFile, LapLimits, Log, Overlay, SimDisk};
 use rand::Rng;
 use rig::{LIMITS, LOGS, OWNER, RECORD_HEAD_BYTES, RECORDS_AT, Rig, data, dir, file, flip, shard};
 use std::io::{self, IoSlice};
@@ -25,6 +25,18 @@ fn a_round_of_many_logs_is_one_write_and_one_sync() {
     let cut = rig.disk.durable();
     assert!(Log::inspect(cut.clone(), &dir(0), GroupId(0), rig.floors[0]).is_err(), "its segment lacks it");
     rig.restart(cut);
+}
+
+#[test]
+fn hundreds_of_logs_are_written_back_and_outlast_the_next_power_cut() {
+    let count = 300;
+    let mut rig = Rig::of(count, LapLimits { bytes: 1 << 20, files: 1000, ..LIMITS }, SEGMENT_BYTES);
+    rig.work().unwrap();
+    rig.append_to_all(100);
+    assert_eq!(rig.sync(), count);
+    let cut = rig.disk.durable();
+    assert_eq!(replay(&cut, data(), shard(), OWNER).unwrap().records, count);
+    rig.restart(cut.durable());
 }
 
 #[test]

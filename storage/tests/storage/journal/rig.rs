@@ -46,6 +46,7 @@ pub struct Rig {
     /// What was vouched for, log by log.
     pub durable: Vec<Vec<Entry>>,
     pub floors: Vec<Position>,
+    limits: LapLimits,
     segment_bytes: u64,
 }
 
@@ -59,10 +60,15 @@ pub struct Round {
 impl Rig {
     /// Each log has an entry in its own file, and there is no journal yet.
     pub fn without_journal(segment_bytes: u64) -> Self {
+        Self::of(LOGS, LIMITS, segment_bytes)
+    }
+
+    /// The same of so many logs.
+    pub fn of(count: usize, limits: LapLimits, segment_bytes: u64) -> Self {
         let disk = disk();
         disk.create_dir_all(shard()).unwrap();
         disk.sync_dir(data()).unwrap();
-        let mut rig = Self::start(disk, segment_bytes, vec![Position::ZERO; LOGS]).unwrap();
+        let mut rig = Self::start(disk, limits, segment_bytes, vec![Position::ZERO; count]).unwrap();
         rig.append_to_all(10);
         rig.sync();
         rig
@@ -75,19 +81,24 @@ impl Rig {
         rig
     }
 
-    fn start(disk: SimDisk, segment_bytes: u64, floors: Vec<Position>) -> Result<Self, OpenError> {
-        let (journal, _) = SharedJournal::open(disk.clone(), data(), shard(), OWNER, LIMITS).unwrap();
+    fn start(
+        disk: SimDisk,
+        limits: LapLimits,
+        segment_bytes: u64,
+        floors: Vec<Position>,
+    ) -> Result<Self, OpenError> {
+        let (journal, _) = SharedJournal::open(disk.clone(), data(), shard(), OWNER, limits).unwrap();
         let open = |log| {
             Log::open(disk.clone(), &dir(log), GroupId(log as u64), options(segment_bytes), floors[log])
         };
-        let logs = (0..LOGS).map(open).collect::<Result<Vec<_>, _>>()?;
+        let logs = (0..floors.len()).map(open).collect::<Result<Vec<_>, _>>()?;
         let (durable, floors) = logs.iter().map(|log| (contents(log), log.durable_position())).unzip();
-        Ok(Self { disk, journal, logs, now: Monotonic::ZERO, durable, floors, segment_bytes })
+        Ok(Self { disk, journal, logs, now: Monotonic::ZERO, durable, floors, limits, segment_bytes })
     }
 
     /// The next process, on this disk, has all that was vouched for.
     pub fn restart(&self, disk: SimDisk) -> Self {
-        let next = Self::start(disk, self.segment_bytes, self.floors.clone()).unwrap();
+        let next = Self::start(disk, self.limits, self.segment_bytes, self.floors.clone()).unwrap();
         for (before, after) in self.durable.iter().zip(&next.durable) {
             assert!(after.starts_with(before), "{} entries of {} are left", after.len(), before.len());
         }
@@ -114,7 +125,7 @@ impl Rig {
     }
 
     pub fn append_to_all(&mut self, bytes: usize) {
-        (0..LOGS).for_each(|log| assert!(self.append(log, 1, bytes)));
+        (0..self.logs.len()).for_each(|log| assert!(self.append(log, 1, bytes)));
     }
 
     pub fn begin_round(&mut self) -> Round {
