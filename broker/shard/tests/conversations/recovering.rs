@@ -30,15 +30,21 @@ fn recover(world: &mut World, group: GroupId, wish: u64) -> CoordinatorCommand {
     }
 }
 
-/// A partition that has gone on with node 1, while nodes 4 and 5 are down with a record more.
-fn recovered() -> (World, GroupId) {
+/// Five nodes, and a partition that has settled on these.
+fn of_five_nodes_on(replicas: &[NodeId]) -> (World, GroupId) {
     let (mut world, group) = World::with_topic();
     for node in [N4, N5] {
         world.add(node);
         world.register(node, Incarnation(node.0.into())).expect("registered");
     }
-    world.command(place(&[N1, N4, N5])).expect("taken");
+    world.command(place(replicas)).expect("taken");
     world.run_for(Duration::from_secs(10));
+    (world, group)
+}
+
+/// A partition that has gone on with node 1, while nodes 4 and 5 are down with a record more.
+fn recovered() -> (World, GroupId) {
+    let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
     world.produce(group, "kept").expect("written");
     world.run_for(Duration::from_secs(3));
     world.end(N1, End::Killed);
@@ -218,13 +224,7 @@ fn interrupt_recovery(world: &mut World, group: GroupId, command: CoordinatorCom
 
 #[test]
 fn a_survivor_without_its_votes_ends_an_interrupted_recovery() {
-    let (mut world, group) = World::with_topic();
-    for node in [N4, N5] {
-        world.add(node);
-        world.register(node, Incarnation(node.0.into())).expect("registered");
-    }
-    world.command(place(&[N1, N4, N5])).expect("taken");
-    world.run_for(Duration::from_secs(10));
+    let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
     world.produce(group, "kept").expect("written");
     leave_a_joining_survivor(&mut world, group, &[N4, N5]);
     let (command, leader) = (recover(&mut world, group, 1), world.leader(GroupId::COORDINATOR));
@@ -252,13 +252,7 @@ fn an_interrupted_recovery_of_the_metadata_by_a_survivor_without_its_vote_can_be
 
 #[test]
 fn a_partition_without_any_copy_begins_again_elsewhere_only_if_that_is_asked_for() {
-    let (mut world, group) = World::with_topic();
-    for node in [N4, N5] {
-        world.add(node);
-        world.register(node, Incarnation(node.0.into())).expect("registered");
-    }
-    world.command(place(&[N4, N5])).expect("taken");
-    world.run_for(Duration::from_secs(10));
+    let (mut world, group) = of_five_nodes_on(&[N4, N5]);
     world.produce(group, "lost").expect("written");
     [N4, N5].into_iter().for_each(|node| world.end(node, End::Killed));
     world.run_for(Duration::from_secs(3));
