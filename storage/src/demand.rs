@@ -1,7 +1,7 @@
 //! Room for entries that are about to come, made before they are taken: taking room may wait for the file system's
 //! journal, and the thread that writes serves other logs as well.
 
-use crate::allocate::{Allocation, Made, Progress, STEP_BYTES_MAX, Work, next_length, whole_pages};
+use crate::allocate::{Allocation, Made, Progress, Work, next_length, whole_pages};
 use crate::disk::Disk;
 use crate::log::{Log, LogOptions};
 use crate::roll::is_too_late;
@@ -126,7 +126,7 @@ impl<D: Disk> Log<D> {
 
     fn begin_room(&mut self, lacking: Lacking, demand: Demand) -> Option<Work<D>> {
         let segment_bytes = self.options.segment_bytes;
-        let step = if self.suited() == Made::Reserved { STEP_BYTES_MAX.min(segment_bytes) } else { 0 };
+        let step = self.first_step();
         let in_next_file = whole_pages(demand.needs(self.next_entries_at(), true, segment_bytes).max(step));
         Some(match lacking {
             Lacking::AtTheEnd => {

@@ -195,10 +195,19 @@ impl<D: Disk> Log<D> {
 
     /// How room is best made for rounds as large as the log's. Behind the journal the file itself is synced seldom.
     pub(crate) fn suited(&self) -> Made {
-        if self.durability.is_journaled || self.durability.sync_bytes_mean > SYNC_BYTES_WORTH_FILLING {
-            Made::Reserved
-        } else {
-            Made::Filled
+        if self.durability.is_journaled || self.has_large_rounds() { Made::Reserved } else { Made::Filled }
+    }
+
+    fn has_large_rounds(&self) -> bool {
+        self.durability.sync_bytes_mean > SYNC_BYTES_WORTH_FILLING
+    }
+
+    /// How much room the file of the next segment begins with. It is taken from the disk however it is made, and thousands of
+    /// idle logs hold theirs for ever.
+    pub(crate) fn first_step(&self) -> u64 {
+        match self.has_large_rounds() {
+            true => STEP_BYTES_MAX.min(self.options.segment_bytes),
+            false => SEGMENT_HEADER_BYTES,
         }
     }
 
@@ -213,14 +222,9 @@ impl<D: Disk> Log<D> {
         if self.blank.is_some() || is_first && !holds_records && active.end < busy_from {
             return None;
         }
-        let made = self.suited();
-        let needed = match made {
-            Made::Filled => SEGMENT_HEADER_BYTES,
-            Made::Reserved => STEP_BYTES_MAX.min(self.options.segment_bytes),
-        };
         // A start looks whether the file is blank, and reads nothing from the disk for room that was only taken.
-        let made = if is_first && active.end < busy_from { Made::Reserved } else { made };
-        Some(Allocation::new(self.begin_blank(needed, made)))
+        let made = if is_first && active.end < busy_from { Made::Reserved } else { self.suited() };
+        Some(Allocation::new(self.begin_blank(self.first_step(), made)))
     }
 
     pub(crate) fn begin_blank(&mut self, needed: u64, made: Made) -> Work<D> {

@@ -28,6 +28,21 @@ fn a_round_of_many_logs_is_one_write_and_one_sync() {
 }
 
 #[test]
+fn a_log_with_little_takes_little_of_the_disk_behind_the_journal() {
+    let mut rig = Rig::new(SEGMENT_BYTES);
+    rig.append_to_all(100);
+    assert_eq!(rig.sync(), LOGS);
+    let before = rig.disk.used_bytes();
+    for log in &mut rig.logs {
+        let allocation = log.allocation_wanted().expect("the file of its next segment");
+        let result = allocation.run();
+        log.allocated(allocation, result);
+        assert!(log.allocation_wanted().is_none());
+    }
+    assert_eq!(rig.disk.used_bytes() - before, LOGS as u64 * (16 << 10));
+}
+
+#[test]
 fn hundreds_of_logs_are_written_back_and_outlast_the_next_power_cut() {
     let count = 300;
     let mut rig = Rig::of(count, LapLimits { bytes: 1 << 20, files: 1000, ..LIMITS }, SEGMENT_BYTES);
