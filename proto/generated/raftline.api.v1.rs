@@ -229,7 +229,7 @@ pub struct BrokerInfo {
     /// As PrioritizeBroker has set it.
     #[prost(uint32, optional, tag = "9")]
     pub leader_priority: ::core::option::Option<u32>,
-    /// It is to vote in the coordinator group, which decides about the metadata.
+    /// It is to vote in the coordinator group, which decides about the metadata. NodeStatus tells who does.
     #[prost(bool, tag = "10")]
     pub voter: bool,
 }
@@ -675,6 +675,9 @@ pub struct ReplicaStatus {
     /// The term of the last entry.
     #[prost(uint64, tag = "17")]
     pub last_term: u64,
+    /// While the voters change, and until that is known here to be committed: those of before, of whom a majority may be needed still.
+    #[prost(uint32, repeated, tag = "18")]
+    pub voters_before: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowerStatus {

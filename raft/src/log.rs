@@ -67,6 +67,12 @@ impl LogView {
         self.memberships.iter().rev().nth(1).map(|(_, membership)| membership)
     }
 
+    /// The membership that was in force once the entry at `index` was appended, or the first one that is known.
+    pub(crate) fn membership_at(&self, index: Index) -> &Membership {
+        let through = self.memberships.partition_point(|(from, _)| *from <= index);
+        &self.memberships[through.saturating_sub(1)].1
+    }
+
     /// Whether any entry recorded a membership, as far back as is known.
     pub(crate) fn has_membership_entry(&self) -> bool {
         self.memberships.len() > 1

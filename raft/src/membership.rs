@@ -90,6 +90,18 @@ impl Raft {
         Some(self.log.membership()).filter(|current| !is_pending && !current.is_joint())
     }
 
+    /// While the voters change: those of before; else none. A majority of them may be needed until the second entry is committed, though
+    /// this replica has it: others may not.
+    #[must_use]
+    pub fn voters_before(&self) -> &[NodeId] {
+        let committed = self.log.membership_at(self.commit);
+        match committed.is_joint() {
+            true => &committed.outgoing,
+            false if committed.voters == self.membership().voters => &[],
+            false => &committed.voters,
+        }
+    }
+
     /// What to append on the way from the membership in force to `target`.
     pub(crate) fn first_step(&self, target: Membership) -> Result<Membership, ProposeError> {
         let current = self.membership();

@@ -138,6 +138,24 @@ pub struct Sight {
     pub nodes: BTreeMap<u32, Result<NodeStatusReply, AdminError>>,
 }
 
+impl Sight {
+    /// Who is to vote in the coordinator group, ascending.
+    fn voters_wanted(&self) -> Vec<u32> {
+        self.metadata.brokers.iter().filter(|broker| broker.voter).map(|broker| broker.node).collect()
+    }
+
+    /// Who does, by the open replica that knows most: those of before for as long as they may be needed.
+    fn voters(&self) -> Vec<u32> {
+        let replicas = self.nodes.values().flatten().flat_map(|status| &status.replicas);
+        let open = replicas.filter(|it| it.group == 0 && it.failure.is_empty() && !it.voters.is_empty());
+        match open.max_by_key(|replica| replica.commit_index) {
+            Some(replica) if replica.voters_before.is_empty() => replica.voters.clone(),
+            Some(replica) => replica.voters_before.clone(),
+            None => self.voters_wanted(),
+        }
+    }
+}
+
 /// Asks every broker. What one has not said of itself by `until` is told without: that is an answer, too.
 ///
 /// # Errors
@@ -281,6 +299,7 @@ fn holds(status: &NodeStatusReply) -> usize {
 }
 
 fn nodes_json(sight: &Sight) -> Value {
+    let voters = sight.voters();
     let nodes = sight.metadata.brokers.iter().map(|broker| {
         let status = &sight.nodes[&broker.node];
         let answer = status.as_ref().ok();
@@ -291,7 +310,7 @@ fn nodes_json(sight: &Sight) -> Value {
             "kafka_listeners": broker.kafka_listeners,
             "rack": broker.rack,
             "cordoned": broker.cordoned,
-            "voter": broker.voter,
+            "voter": voters.contains(&broker.node),
             "leader_priority": broker.leader_priority,
             "incarnation": broker.incarnation,
             "alive": answer.is_some(),
@@ -320,14 +339,16 @@ fn dropped_json(dropped: &Dropped) -> Value {
 
 fn nodes_text(sight: &Sight) -> String {
     let brokers = &sight.metadata.brokers;
-    let all_vote = brokers.iter().all(|broker| broker.voter);
+    let voters = sight.voters();
+    let all_vote = brokers.iter().all(|broker| voters.contains(&broker.node));
     let are_alike = brokers.windows(2).all(|pair| pair[0].leader_priority == pair[1].leader_priority);
     let rows: Vec<Vec<String>> = brokers
         .iter()
         .map(|broker| {
             let notes = [
                 (sight.metadata.coordinator_node == Some(broker.node)).then(|| "coordinator".to_owned()),
-                (broker.voter && !all_vote).then(|| "voter".to_owned()),
+                (voters.contains(&broker.node) && !all_vote).then(|| "voter".to_owned()),
+                (broker.voter && !voters.contains(&broker.node)).then(|| "to be a voter".to_owned()),
                 broker.leader_priority.filter(|_| !are_alike).map(|priority| format!("priority {priority}")),
                 broker.rack.as_ref().map(|rack| format!("rack {rack}")),
                 broker.cordoned.then(|| "cordoned".to_owned()),

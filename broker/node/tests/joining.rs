@@ -102,6 +102,24 @@ async fn a_lone_broker_gets_company() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_lone_broker_is_safe_to_stop_only_once_its_company_votes() {
+    let directory = tempfile::tempdir().unwrap();
+    let first = lone(&directory.path().join("n1"), &[]).await;
+    let more = [2, 3].map(|node| joining(directory.path(), node, ANY, "dev", &[&first.address]));
+    let more = more.map(|config| tokio::spawn(Running::start(config)));
+    let mut client = first.client.clone();
+    let mut status = async || client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
+    let safe = async { while !status().await.health.unwrap().not_safe_to_stop.is_empty() {} };
+    tokio::time::timeout(PATIENCE, safe).await.expect("the others vote in the end");
+    let coordinator = status().await.replicas.remove(0);
+    assert_eq!((coordinator.voters, coordinator.voters_before), (vec![1, 2, 3], vec![]));
+    for broker in more {
+        broker.await.unwrap().stop().await.unwrap();
+    }
+    first.stop().await.unwrap();
+}
+
 /// Those that decide about the metadata by now are strangers to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_was_away_hears_of_those_that_joined_meanwhile() {

@@ -79,6 +79,19 @@ fn voters_do_not_change_while_another_change_is_uncommitted() {
 }
 
 #[test]
+fn the_voters_of_before_are_told_until_the_second_entry_is_committed() {
+    let mut tested = leader();
+    assert_eq!(tested.raft.voters_before(), []);
+    change(&mut tested, membership(2)).unwrap();
+    assert_eq!(tested.raft.voters_before(), membership(3).voters);
+    commit_all(&mut tested);
+    assert_eq!(*tested.raft.membership(), membership(2));
+    assert_eq!(tested.raft.voters_before(), membership(3).voters);
+    commit_all(&mut tested);
+    assert_eq!(tested.raft.voters_before(), []);
+}
+
+#[test]
 fn a_node_that_does_not_run_stays_a_learner_until_it_has_caught_up() {
     let pursue = |tested: &mut Tested| tested.raft.pursue(tested.now, &membership(4), &mut Vec::new());
     let mut tested = leader();

@@ -56,6 +56,7 @@ impl Health {
                 }
             }
         }
+        problems.extend(voters_to_come(sight));
         problems.extend(leaderless(sight));
         problems.extend(out_of_sync(sight));
         problems.extend(behind(sight));
@@ -74,6 +75,15 @@ impl Health {
         problems.extend(joining(status));
         problems
     }
+}
+
+/// Brokers that are to vote about the metadata and do not yet: until they do, less may fail than it seems.
+fn voters_to_come(sight: &Sight) -> Option<String> {
+    let (now, wanted) = (sight.voters(), sight.voters_wanted());
+    wanted.iter().any(|node| !now.contains(node)).then(|| {
+        let (now, wanted) = (output::nodes(&now), output::nodes(&wanted));
+        format!("the coordinator's voters change from {now} to {wanted}: until that is done, a majority of each has to be up")
+    })
 }
 
 /// What it says itself of why clients should not be sent there.
@@ -372,7 +382,9 @@ fn uneven(sight: &Sight) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftline_client::proto::api::{AlarmStatus, Condition, MetadataReply, PeerStatus, TopicInfo};
+    use raftline_client::proto::api::{
+        AlarmStatus, BrokerInfo, Condition, MetadataReply, PeerStatus, TopicInfo,
+    };
 
     /// Three nodes, three partitions of three replicas each, one led by each node.
     fn healthy() -> Sight {
@@ -432,6 +444,21 @@ mod tests {
     fn check(change: impl FnOnce(&mut Sight, &mut NodeStatusReply), named: &str) {
         let problems = of(change).problems;
         assert!(problems.len() == 1 && problems[0].contains(named), "{problems:?} should name `{named}`");
+    }
+
+    #[test]
+    fn voters_of_the_coordinator_count_once_the_change_is_committed() {
+        let change = |voters: &[u32], before: &[u32]| {
+            let (voters, voters_before) = (voters.to_vec(), before.to_vec());
+            move |sight: &mut Sight, status: &mut NodeStatusReply| {
+                let wanted = |node| BrokerInfo { node, voter: true, ..BrokerInfo::default() };
+                sight.metadata.brokers = (1..=3).map(wanted).collect();
+                status.replicas.push(ReplicaStatus { voters, voters_before, ..ReplicaStatus::default() });
+            }
+        };
+        check(change(&[1], &[]), "voters change from 1 to 1,2,3");
+        check(change(&[1, 2, 3], &[1]), "voters change from 1 to 1,2,3");
+        assert_eq!(of(change(&[1, 2, 3], &[])), Health::default());
     }
 
     #[test]

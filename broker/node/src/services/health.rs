@@ -78,7 +78,8 @@ impl Broker {
     }
 
     /// What is against stopping the broker now: partitions that too few other replicas would serve on. Empty if there are none.
-    pub(crate) fn not_safe_to_stop(&self) -> Vec<String> {
+    pub(crate) async fn not_safe_to_stop(&self) -> Vec<String> {
+        let coordinator = self.replica(GroupId::COORDINATOR).await;
         let (own, outlook, image) = (self.identity.node(), self.outlook(), self.view.image());
         let (mut last, mut majority, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
@@ -100,10 +101,16 @@ impl Broker {
                 majority.push(name());
             }
         };
-        let voters = image.coordinators.as_ref().map(|now| now.voters.clone());
-        let voters = voters.unwrap_or_else(|| self.identity.members());
-        let coordinator = PartitionRecord { group: GroupId::COORDINATOR, replicas: voters, changes: None };
-        judge(&coordinator, &|| "the coordinator's log".into());
+        // The metadata say who is to vote, which may be long before they do.
+        let wanted = image.coordinators.as_ref().map(|now| now.voters.clone());
+        let mut quorums = vec![wanted.unwrap_or_else(|| self.identity.members())];
+        if let ReplicaReport::Open(replica) = coordinator {
+            quorums.extend([replica.membership.voters, replica.voters_before]);
+        }
+        for replicas in quorums.into_iter().filter(|voters| !voters.is_empty()) {
+            let record = PartitionRecord { group: GroupId::COORDINATOR, replicas, changes: None };
+            judge(&record, &|| "the coordinator's log".into());
+        }
         for topic in image.topics.iter() {
             for (record, at) in topic.partitions.iter().zip(0..) {
                 if record.replicas.contains(&own) {
@@ -111,6 +118,8 @@ impl Broker {
                 }
             }
         }
+        last.dedup();
+        majority.dedup();
         let told =
             |places: &[String], why: &str| (!places.is_empty()).then(|| format!("{why}: {}", named(places)));
         let last = told(&last, "no other broker has an open replica that is in sync");

@@ -319,6 +319,8 @@ pub struct ReplicaDescription {
     pub leader: Option<NodeId>,
     /// The membership in force.
     pub membership: Membership,
+    /// While the voters change, and until that is known here to be committed: those of before. Else empty.
+    pub voters_before: Vec<NodeId>,
     /// The last entry here.
     pub last: EntryId,
     /// Committed through here.

@@ -78,7 +78,7 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         health: Some(NodeHealth {
             not_live: broker.not_live(),
             not_ready: broker.not_ready(),
-            not_safe_to_stop: broker.not_safe_to_stop(),
+            not_safe_to_stop: broker.not_safe_to_stop().await,
         }),
         connections_refused: broker.places.iter().any(|places| places.were_short(TROUBLE_KEPT)),
     }
@@ -156,6 +156,7 @@ fn describe(description: ReplicaDescription) -> ReplicaStatus {
         term: description.term.0,
         leader_node: description.leader.map(|node| node.0),
         voters: description.membership.voters.iter().map(|node| node.0).collect(),
+        voters_before: description.voters_before.iter().map(|node| node.0).collect(),
         learners: description.membership.learners.iter().map(|node| node.0).collect(),
         last_index: description.last.index.0,
         last_term: description.last.term.0,

@@ -15,10 +15,11 @@ pub(super) fn paths(paths: Paths) -> Paths {
     let at = |judge: fn(&Broker) -> Vec<String>| {
         get(async move |State(broker): State<Arc<Broker>>| told(judge(&broker)))
     };
+    let safe_to_stop = get(async |State(broker): State<Arc<Broker>>| told(broker.not_safe_to_stop().await));
     paths
         .serve("/health/live", ("DescribeHealth", Describe), at(Broker::not_live))
         .serve("/health/ready", ("DescribeHealth", Describe), at(Broker::not_ready))
-        .serve("/health/safe-to-stop", ("DescribeHealth", Describe), at(Broker::not_safe_to_stop))
+        .serve("/health/safe-to-stop", ("DescribeHealth", Describe), safe_to_stop)
 }
 
 fn told(reasons: Vec<String>) -> impl IntoResponse {

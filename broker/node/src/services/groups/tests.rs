@@ -260,6 +260,7 @@ fn description(end: Offset) -> ReplicaDescription {
         term: TERM,
         leader: None,
         membership: Membership::default(),
+        voters_before: Vec::new(),
         last: EntryId { index: Index(9), term: TERM },
         commit: Index(9),
         durable: Index(9),
