@@ -279,15 +279,32 @@ impl Admin {
         Ok(())
     }
 
-    /// A node's own replicas and peers, in detail. Asked once: a node that is down is an answer, too.
+    /// A node's own replicas and peers, in detail. Asked once: a node that is down is an answer, too. Whether it is safe to stop only
+    /// [`Admin::node_health`] tells.
     ///
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn node_status(&self, node: NodeId) -> Result<api::NodeStatusReply, AdminError> {
+        self.ask_status(node, api::NodeStatusRequest { groups: Vec::new(), without_safe_to_stop: true }).await
+    }
+
+    /// The same, and whether it is safe to stop, for which it asks the other brokers.
+    ///
+    /// # Errors
+    /// There is no such node, or it does not answer.
+    pub async fn node_health(&self, node: NodeId) -> Result<api::NodeStatusReply, AdminError> {
+        self.ask_status(node, api::NodeStatusRequest::default()).await
+    }
+
+    async fn ask_status(
+        &self,
+        node: NodeId,
+        request: api::NodeStatusRequest,
+    ) -> Result<api::NodeStatusReply, AdminError> {
         let waited = METADATA_ATTEMPT_TIMEOUT.min(self.cluster.config.request_timeout);
         let mut stub = self.node_stub(node, waited).await?;
         let failed = |reason| AdminError::NodeSilent { node: node.get(), reason };
-        let asked = stub.node_status(api::NodeStatusRequest { groups: Vec::new() });
+        let asked = stub.node_status(request);
         match tokio::time::timeout(waited, asked).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => Err(failed(describe_status(&status))),

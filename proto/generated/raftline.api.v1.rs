@@ -508,6 +508,9 @@ pub struct NodeStatusRequest {
     /// Only these groups; empty: all on this broker.
     #[prost(uint64, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<u64>,
+    /// Spares it asking the other brokers whether it is safe to stop: then it says that it is not.
+    #[prost(bool, tag = "2")]
+    pub without_safe_to_stop: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatusReply {

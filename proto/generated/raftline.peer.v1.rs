@@ -1353,6 +1353,9 @@ pub struct ReadTermsReply {
     /// By group, who votes where this broker leads. Older brokers tell none: more others have to answer then.
     #[prost(btree_map = "uint64, message", tag = "5")]
     pub led: ::prost::alloc::collections::BTreeMap<u64, Electorate>,
+    /// The groups in which it tells a term, and cannot vote: its replica is closed, or has lost its votes. Older brokers tell none.
+    #[prost(uint64, repeated, tag = "6")]
+    pub abstaining: ::prost::alloc::vec::Vec<u64>,
 }
 /// Node ids, sorted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -4,6 +4,7 @@ mod common;
 
 use common::three::{Three, until_said};
 use raftline_broker::free_addresses::free_addresses;
+use raftline_client::proto::ids::NodeId;
 use raftline_client::{Client, ClientConfig};
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -118,6 +119,31 @@ fn the_survivor_of_a_recovery_gets_the_metadata_anew_from_a_log_that_begins_with
     cluster.kill(1);
     let create = ["topic", "create", "d", "--replication", "1", "--if-not-exists"];
     until_said("Some(0)", || format!("{:?}", cluster.run(&create)));
+}
+
+/// Its partitions are idle, and it has all their records: their leaders see nothing amiss.
+#[test]
+fn no_broker_is_safe_to_stop_while_another_one_is_without_its_votes() {
+    let mut cluster = Three::start(30);
+    cluster.kill(3);
+    std::fs::remove_file(cluster.data_dir(3).join("shard-0/state")).expect("removed");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let client = Client::connect([cluster.addresses[0].clone()], ClientConfig::default());
+    let admin = runtime.block_on(client).expect("it is up").admin();
+    let until_it_is = |safe: bool| {
+        until_said(&format!("safe: {safe}"), || {
+            let health = runtime.block_on(admin.node_health(NodeId(1))).ok().and_then(|status| status.health);
+            health
+                .map_or(String::new(), |told| format!("safe: {}, {told:?}", told.not_safe_to_stop.is_empty()))
+        })
+    };
+    until_it_is(false);
+    cluster.start_one(3, &[]);
+    until_it_is(true);
+    let replicas = runtime.block_on(admin.node_status(NodeId(3))).expect("it is up").replicas;
+    let voteless = ["opening", "voteless", "joining"];
+    let voteless: Vec<_> = replicas.iter().filter(|it| voteless.contains(&it.role.as_str())).collect();
+    assert!(voteless.is_empty(), "{voteless:?}");
 }
 
 #[test]

@@ -105,7 +105,7 @@ async fn a_broker_may_go_and_come_back() {
         client.metadata(MetadataRequest::default()).await.unwrap().into_inner().topics[0].partitions[0].group;
     let caught_up = async {
         loop {
-            let request = NodeStatusRequest { groups: vec![group] };
+            let request = NodeStatusRequest { groups: vec![group], without_safe_to_stop: true };
             let status = back.node_status(request).await.unwrap().into_inner();
             if status.replicas.first().is_some_and(|replica| replica.high_watermark == 3) {
                 return;

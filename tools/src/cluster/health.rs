@@ -65,7 +65,8 @@ impl Health {
             problems.truncate(PROBLEMS_LISTED);
             problems.push(format!("and {more} more"));
         }
-        Self { problems, warnings: uneven(sight).into_iter().chain(unfinished(sight)).collect() }
+        let warnings = [few_voters(sight), uneven(sight), unfinished(sight)];
+        Self { problems, warnings: warnings.into_iter().flatten().collect() }
     }
 
     /// What is wrong with one broker and its replicas, by what it says itself.
@@ -83,6 +84,18 @@ fn voters_to_come(sight: &Sight) -> Option<String> {
     wanted.iter().any(|node| !now.contains(node)).then(|| {
         let (now, wanted) = (output::nodes(&now), output::nodes(&wanted));
         format!("the coordinator's voters change from {now} to {wanted}: until that is done, a majority of each has to be up")
+    })
+}
+
+/// There are brokers enough for the metadata to outlast the loss of one, and they would not.
+fn few_voters(sight: &Sight) -> Option<String> {
+    let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
+    (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
+        format!(
+            "of {brokers} brokers only node {} may vote about the metadata, which cannot change while a voter is down: cordoned \
+             brokers are not taken in (`raftline cluster uncordon NODE`), nor more than were asked for (`raftline cluster voters 3`)",
+            output::nodes(&wanted)
+        )
     })
 }
 
@@ -459,6 +472,17 @@ mod tests {
         check(change(&[1], &[]), "voters change from 1 to 1,2,3");
         check(change(&[1, 2, 3], &[1]), "voters change from 1 to 1,2,3");
         assert_eq!(of(change(&[1, 2, 3], &[])), Health::default());
+    }
+
+    #[test]
+    fn one_voter_among_three_brokers_is_warned_of() {
+        let broker = |node| BrokerInfo { node, voter: node == 3, ..BrokerInfo::default() };
+        let health = of(|sight, _| sight.metadata.brokers = (1..=3).map(broker).collect());
+        assert!(
+            health.problems.is_empty() && health.warnings[0].contains("only node 3 may vote"),
+            "{health:?}"
+        );
+        assert_eq!(of(|sight, _| sight.metadata.brokers = (2..=3).map(broker).collect()), Health::default());
     }
 
     #[test]

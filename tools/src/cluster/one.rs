@@ -19,7 +19,7 @@ pub(super) async fn health(common: &Common, node: NodeId) -> anyhow::Result<Exit
             Ok(client) => client,
             Err(error) => return Ok(Err(format!("{error:#}"))),
         };
-        match client.admin().node_status(node).await {
+        match client.admin().node_health(node).await {
             Err(AdminError::NodeSilent { reason, .. }) => Ok(Err(reason)),
             answer => anyhow::Ok(Ok(answer?)),
         }

@@ -250,7 +250,7 @@ pub async fn partitions(
     tell(common, &document, &done)?;
     ensure!(
         orders.len() == losses.len(),
-        "the others have no leader still: run this again once their brokers are back. {without_copy}"
+        "the others have no leader still, unless their brokers come back. {without_copy}"
     );
     Ok(())
 }

@@ -117,6 +117,7 @@ impl Forwarding for ForwardingService {
                 .map(|(group, end)| (group.0, EntryId { term: end.term.0, index: end.index.0 }))
                 .collect(),
             voteless: told.voteless.into_iter().map(|group| group.0).collect(),
+            abstaining: told.abstaining.into_iter().map(|group| group.0).collect(),
             terms: told.terms.into_iter().map(|(group, term)| (group.0, term.0)).collect(),
         }))
     }

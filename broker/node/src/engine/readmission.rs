@@ -43,15 +43,27 @@ pub struct ReplicaTerms {
     pub ends: Vec<(GroupId, EntryId)>,
     /// Who votes in the groups that it leads.
     pub led: Vec<(GroupId, Membership)>,
+    /// The groups in which it tells a term, and cannot vote: its replica is closed, or has lost its votes.
+    pub abstaining: Vec<GroupId>,
 }
 
 impl ReplicaTerms {
+    /// The groups in which the broker can vote.
+    #[must_use]
+    pub fn voting(&self) -> BTreeSet<GroupId> {
+        let abstaining: BTreeSet<&GroupId> = self.abstaining.iter().collect();
+        self.terms.iter().map(|(group, _)| *group).filter(|group| !abstaining.contains(group)).collect()
+    }
+
     /// Takes in a replica of broker `own`.
     pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
         if replica.failure.as_deref() == Some(VOTES_LOST) {
             return self.voteless.push(group);
         }
         self.terms.push((group, replica.term));
+        // One that is being opened has no term yet.
+        let abstains = replica.is_joining || replica.failure.is_some() || replica.term == Term::ZERO;
+        self.abstaining.extend(abstains.then_some(group));
         self.ends.extend(replica.failure.is_none().then_some((group, replica.last)));
         if replica.failure.is_none() && replica.role == Role::Leader {
             self.led.push((group, replica.membership.clone()));
@@ -98,14 +110,20 @@ impl Survey {
         self.silent(partition, own).nth(spared)
     }
 
-    /// Whether a majority without `own` is in the highest term that was told, by the voters that its leader knows. No later term has had
-    /// a leader then. Not after a recovery: it may be the majority that was given up.
+    /// Whether [`Survey::is_led_without`] says that no later term has had a leader. Not after a recovery: it may be the majority that was
+    /// given up.
     fn has_sound_majority(&self, partition: &PartitionRecord, own: NodeId) -> bool {
-        let (group, term) = (partition.group, self.highest(partition.group));
+        partition.recovery().is_none() && self.is_led_without(partition.group, own)
+    }
+
+    /// Whether a majority without `absent` is in the highest term that was told, by the voters that its leader knows. No later term has had
+    /// a leader then, so that one holds all that is committed.
+    #[must_use]
+    pub fn is_led_without(&self, group: GroupId, absent: NodeId) -> bool {
+        let term = self.highest(group);
         let follows =
-            |node| node != own && self.terms.get(&group).and_then(|told| told.get(&node)) == Some(&term);
-        partition.recovery().is_none()
-            && self.led.get(&(group, term)).is_some_and(|voters| voters.is_majority(follows))
+            |node| node != absent && self.terms.get(&group).and_then(|told| told.get(&node)) == Some(&term);
+        self.led.get(&(group, term)).is_some_and(|voters| voters.is_majority(follows))
     }
 
     /// Whether all other replicas of the partition have told their terms.

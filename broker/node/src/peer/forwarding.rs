@@ -205,6 +205,7 @@ impl OtherBroker {
                 .map(|(group, end)| (GroupId(group), EntryId::new(Term(end.term), Index(end.index))))
                 .collect(),
             voteless: reply.voteless.into_iter().map(GroupId).collect(),
+            abstaining: reply.abstaining.into_iter().map(GroupId).collect(),
             partners: reply
                 .partners
                 .into_iter()

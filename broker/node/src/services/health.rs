@@ -6,11 +6,12 @@ use super::replicas::ReplicaReport;
 use parking_lot::Mutex;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
+use tonic::Code;
 
 /// What only the process itself knows of how it is.
 #[derive(Debug)]
@@ -79,7 +80,7 @@ impl Broker {
 
     /// What is against stopping the broker now: partitions that too few other replicas would serve on. Empty if there are none.
     pub(crate) async fn not_safe_to_stop(&self) -> Vec<String> {
-        let coordinator = self.replica(GroupId::COORDINATOR).await;
+        let (votes, coordinator) = (self.votes_elsewhere().await, self.replica(GroupId::COORDINATOR).await);
         let (own, outlook, image) = (self.identity.node(), self.outlook(), self.view.image());
         let (mut last, mut majority, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
@@ -93,7 +94,8 @@ impl Broker {
             let leader = self.view.leader(record.group).and_then(|known| known.leader);
             let leader = leader.filter(|leader| outlook.hears(*leader));
             let in_sync = outlook.replicas(&self.view, record, leader).in_sync;
-            let serves_on = |node: &NodeId| *node != own && in_sync.contains(node);
+            let can_vote = |node: &NodeId| votes.get(node).is_some_and(|votes| votes.has(record.group));
+            let serves_on = |node: &NodeId| in_sync.contains(node) && can_vote(node);
             let needs_own = |voters: Vec<NodeId>| voters.contains(&own) && !is_majority(&voters, serves_on);
             if !in_sync.iter().any(serves_on) {
                 last.push(name());
@@ -122,10 +124,25 @@ impl Broker {
         majority.dedup();
         let told =
             |places: &[String], why: &str| (!places.is_empty()).then(|| format!("{why}: {}", named(places)));
-        let last = told(&last, "no other broker has an open replica that is in sync");
-        let majority = told(&majority, "without this broker there would be no majority of replicas in sync");
+        let last = told(&last, "no other broker has an open replica that is in sync and votes");
+        let majority = told(
+            &majority,
+            "without this broker there would be no majority of replicas that are in sync and vote",
+        );
         let unknown = told(&unknown, "no leader has said yet which replicas are in sync");
         last.into_iter().chain(majority).chain(unknown).collect()
+    }
+
+    /// Where each of the other brokers could help to elect a leader, by its own word of this moment; without those that hang or say nothing.
+    /// What leaders have told is not enough: a replica that has lost its votes holds all records, and of the coordinator's none tells.
+    async fn votes_elsewhere(&self) -> BTreeMap<NodeId, Votes> {
+        let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
+        let told = self.terms_on(self.view.alive().into_iter().filter(goes_on)).await;
+        let votes = told.into_iter().filter_map(|(node, told)| match told {
+            Ok(told) => Some((node, Votes::In(told.voting()))),
+            Err(status) => (status.code() == Code::Unimplemented).then_some((node, Votes::NeverLost)),
+        });
+        votes.collect()
     }
 
     /// Follows the replicas that are here at the start until each has caught up with its leader once, or is closed: of such a
@@ -190,6 +207,22 @@ impl Broker {
             Some(_) => Progress::Behind,
             None if record.quorums().all(|voters| is_majority(&voters, is_open)) => Progress::Behind,
             None => Progress::Leaderless,
+        }
+    }
+}
+
+/// In which groups a broker can vote.
+enum Votes {
+    In(BTreeSet<GroupId>),
+    /// In all: it is of a version that does not start without its votes.
+    NeverLost,
+}
+
+impl Votes {
+    fn has(&self, group: GroupId) -> bool {
+        match self {
+            Self::In(groups) => groups.contains(&group),
+            Self::NeverLost => true,
         }
     }
 }

@@ -8,6 +8,14 @@ use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::types::{Event, ReplicaDescription};
 use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tonic::Status;
+
+/// How long another broker has to tell its terms: less than `raftline cluster health --broker` waits for this one.
+const TERMS_WAIT: Duration = Duration::from_millis(1500);
 
 /// A partition's replicas, by what is known of them; each in the order of the partition's record.
 #[derive(Debug, PartialEq, Eq)]
@@ -61,6 +69,22 @@ impl Broker {
             }
         }
         Some(told)
+    }
+
+    /// The same of other brokers, asked side by side; without those that do not answer in time.
+    pub(crate) async fn terms_on(
+        &self,
+        nodes: impl Iterator<Item = NodeId>,
+    ) -> Vec<(NodeId, Result<ReplicaTerms, Status>)> {
+        let mut asked = JoinSet::new();
+        for node in nodes {
+            let forwarder = Arc::clone(&self.forwarder);
+            let told = async move {
+                Some((node, forwarder.connection(node).await.ok()?.read_terms(Index::ZERO).await))
+            };
+            asked.spawn(timeout(TERMS_WAIT, told));
+        }
+        asked.join_all().await.into_iter().flatten().flatten().collect()
     }
 
     /// How far partitions are committed, as far as their replicas here know; without those that have none here, or none that is open.

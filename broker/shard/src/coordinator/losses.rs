@@ -186,7 +186,8 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
         named(image, |partition| partition.adding().any(|comes| comes == node) && needs(partition, node));
     if !coming.is_empty() {
         return Some(format!(
-            "it may vote in {coming} already, which were moving to it: run `raftline cluster cancel {node}` first"
+            "it may vote in {coming} already, which were moving to it: run `raftline cluster cancel {node}` first. If that is refused \
+             for a replica that is being rebuilt, try again once it is"
         ));
     }
     let stuck = named(image, |partition| partition.replicas != [node] && needs(partition, node));

@@ -35,6 +35,10 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         let Some(name) = names.get(&group) else { continue };
         replicas.push(replica(broker, group, name).await);
     }
+    let not_safe_to_stop = match request.without_safe_to_stop {
+        true => vec!["that was not asked".to_owned()],
+        false => broker.not_safe_to_stop().await,
+    };
     let alive = broker.view.alive();
     let peers = broker.peers.states().into_iter().map(|(node, (address, state))| PeerStatus {
         node: node.0,
@@ -78,7 +82,7 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         health: Some(NodeHealth {
             not_live: broker.not_live(),
             not_ready: broker.not_ready(),
-            not_safe_to_stop: broker.not_safe_to_stop().await,
+            not_safe_to_stop,
         }),
         connections_refused: broker.places.iter().any(|places| places.were_short(TROUBLE_KEPT)),
     }
