@@ -5,6 +5,7 @@ mod common;
 use common::three::{Three, until_said};
 use raftline_broker::engine::readmission::{WaitingLog, floors_of};
 use raftline_client::proto::ids::GroupId;
+use raftline_client::{AdminError, Client, ClientConfig, Removal};
 use raftline_storage::RealDisk;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
@@ -404,6 +405,44 @@ fn the_disk_with_the_last_copy_beside_a_witness_is_not_replaced() {
     until_said("no other broker leads w/0", || three.text(&replace));
     three.start_one(whole, &[]);
     three.until_healthy();
+}
+
+/// Node 3 was away when the topic was made, and is asked before there is a majority to tell it.
+#[test]
+fn a_broker_that_has_not_heard_of_a_partition_lets_no_disk_of_it_go() {
+    let mut three = Three::start(1);
+    three.join(4, 1);
+    until_said("node 4 gets", || three.text(&["cluster", "uncordon", "4"]));
+    three.run(&["cluster", "cordon", "3"]);
+    three.run(&["topic", "delete", "t"]);
+    until_said("deleted: true", || format!("deleted: {}", !three.data_dir(3).join("groups/1").exists()));
+    // It notes how much is committed when it stops in order.
+    let mut third = three.brokers[2].take().expect("it runs");
+    kill_process(Pid::from_child(&third), Signal::TERM).expect("it runs");
+    third.wait().expect("ended");
+    until_said("w is made", || three.text(&["topic", "create", "w", "--replication", "3"]));
+    three.write("w", "acknowledged\n");
+    [1, 2, 4].into_iter().for_each(|node| three.kill(node));
+    let logged = three.log(3).len();
+    three.start_one(3, &[]);
+    until_said("it tells clients of topics as it knew them", || three.log(3).split_off(logged));
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let client = Client::connect([three.addresses[2].clone()], ClientConfig::default());
+    let admin = runtime.block_on(client).expect("it is up").admin();
+    let known = runtime.block_on(admin.overview(Vec::new())).expect("it is up");
+    assert!(known.topics.is_empty(), "{known:?}");
+    let ask = || {
+        let (admin, lost) = (admin.clone(), known.brokers[0].clone());
+        runtime.spawn(async move { admin.remove_broker(&lost, Removal::Lost).await })
+    };
+    let refusal = |asked| {
+        let answer: Result<_, _> = runtime.block_on(asked);
+        Result::<(), AdminError>::expect_err(answer.expect("no panic"), "node 2 may lack what it has acknowledged").to_string()
+    };
+    let early = ask();
+    three.start_one(2, &[]);
+    refusal(early);
+    until_said("no other broker leads w/0", || refusal(ask()));
 }
 
 #[test]

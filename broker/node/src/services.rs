@@ -3,7 +3,8 @@
 //! In reading order: [`broker`] (what all doors work with), [`gate`] (what every request passes), [`cluster`] (has the coordinator
 //! group decide, over [`forward`], with [`producer_ids`] in stock), [`registration`] (tells it where this broker is),
 //! [`partitions`] (written, read, asked and cut; [`fetches`]: many read at once; [`batches`]: what a topic takes),
-//! [`outlook`] and [`replicas`] (who leads and is counted on, as clients are told), [`leadership`] (handed over), [`groups`] (consumer
+//! [`outlook`] and [`replicas`] (who leads and is counted on, as clients are told), [`leadership`] (handed over), [`losses`] (whether a disk may be struck off),
+//! [`groups`] (consumer
 //! groups, one of the [`machines`] that ride on internal topics), [`schemas`], [`health`], [`metrics`], [`second_hand`] (the metadata, where this broker's copy is
 //! closed), [`connection_slots`], [`host`].
 
@@ -19,6 +20,7 @@ pub mod groups;
 pub(crate) mod health;
 pub(crate) mod host;
 pub(crate) mod leadership;
+mod losses;
 pub(crate) mod machines;
 pub mod metrics;
 pub(crate) mod outlook;

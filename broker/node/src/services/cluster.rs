@@ -18,12 +18,11 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::coordinator::brokers::Quorum;
 use raftline_shard::coordinator::internal::InternalTopic;
-use raftline_shard::coordinator::losses::why_irreplaceable;
 use raftline_shard::coordinator::placement::check_assignment;
 use raftline_shard::coordinator::plan::{Situation, plan};
-use raftline_shard::image::TopicImage;
+use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::PRODUCER_IDS_BLOCK;
-use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Removal};
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -138,7 +137,6 @@ impl Cluster {
         deadline: Option<Monotonic>,
     ) -> Result<CoordinatorReply, Refused> {
         self.check_places(&command)?;
-        self.check_loss(&command).await?;
         let awaited = match &command {
             CoordinatorCommand::CreateTopic { .. } | CoordinatorCommand::PlacePartition { .. } => {
                 Some(command.clone())
@@ -219,35 +217,25 @@ impl Cluster {
         })
     }
 
-    /// Whether others lead the partitions of a disk that is to be struck off: a leader holds all that is committed. The coordinator only
-    /// counts replicas.
-    async fn check_loss(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
-        let CoordinatorCommand::RemoveBroker {
-            node,
-            incarnation,
-            removal: Removal::Lost | Removal::LostWithRecords,
-        } = *command
+    /// The metadata with everything that anybody was told of before this was asked; `None` if this broker does not hear of it in time.
+    ///
+    /// # Errors
+    /// Nobody can say how much that is.
+    pub(crate) async fn confirmed_image(
+        &self,
+        deadline: Option<Monotonic>,
+    ) -> Result<Option<Arc<MetadataImage>>, Refused> {
+        let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
+        let mut changes = self.view.changes();
+        let CoordinatorReply::Through(through) =
+            self.execute(CoordinatorCommand::ConfirmMetadata, Some(deadline)).await?
         else {
-            return Ok(());
+            return Ok(None);
         };
-        let why_not = || {
-            let (own, alive, image) = (self.identity.node(), self.view.alive(), self.view.image());
-            let is_other = |leader: NodeId| leader != node && (leader == own || alive.contains(&leader));
-            image.brokers.get(&node).filter(|broker| broker.incarnation == incarnation)?;
-            why_irreplaceable(&image, node, |it| {
-                self.view.leader(it.group).and_then(|known| known.leader).is_some_and(is_other)
-            })
-        };
-        if why_not().is_some() {
-            // The coordinator's own reasons say more.
-            self.validate(&CoordinatorCommand::RemoveBroker {
-                node,
-                incarnation,
-                removal: Removal::LostWithRecords,
-            })?;
-            self.wait_until(|| why_not().is_none()).await;
-        }
-        why_not().map_or(Ok(()), |why| Err(CoordinatorError::InvalidRemoval { node, why }.into()))
+        let reached =
+            async { while self.view.image().applied < through && changes.changed().await.is_ok() {} };
+        let _ = tokio::time::timeout(deadline.since(self.clock.monotonic()), reached).await;
+        Ok(Some(self.view.image()).filter(|image| image.applied >= through))
     }
 
     /// Says what the coordinator would say, as far as this broker knows the cluster; changes nothing.

@@ -119,15 +119,7 @@ impl SchemaRegistry {
             let news = tokio::time::timeout(left, changes.changed()).await;
             news.map_err(|_| behind())?.map_err(|_| behind())?;
         }
-        let through = match self.cluster.execute(CoordinatorCommand::ConfirmMetadata, Some(deadline)).await? {
-            CoordinatorReply::Through(through) => through,
-            _ => return Err(behind().into()),
-        };
-        let reached =
-            async { while self.view.image().applied < through && changes.changed().await.is_ok() {} };
-        let left = deadline.since(self.clock.monotonic());
-        tokio::time::timeout(left, reached).await.map_err(|_| behind())?;
-        Ok(self.view.image())
+        Ok(self.cluster.confirmed_image(Some(deadline)).await?.ok_or_else(behind)?)
     }
 
     /// Where a schema is: in each context that has it, with its id there.

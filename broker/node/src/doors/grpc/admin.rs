@@ -79,12 +79,15 @@ pub(super) async fn remove_broker(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss } = request;
-    let command = disk(&incarnation).map(|incarnation| CoordinatorCommand::RemoveBroker {
-        node: NodeId(node),
-        incarnation,
-        removal: Removal::from_flags(is_lost, accepts_loss),
-    });
-    execute(broker, command, deadline).await
+    let (node, removal) = (NodeId(node), Removal::from_flags(is_lost, accepts_loss));
+    let command = async {
+        let incarnation = disk(&incarnation)?;
+        if removal != Removal::Drained {
+            broker.check_loss((node, incarnation), deadline).await?;
+        }
+        Ok(CoordinatorCommand::RemoveBroker { node, incarnation, removal })
+    };
+    execute(broker, command.await, deadline).await
 }
 
 pub(super) async fn snapshot_metadata(
