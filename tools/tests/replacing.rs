@@ -437,7 +437,11 @@ fn a_broker_that_has_not_heard_of_a_partition_lets_no_disk_of_it_go() {
     };
     let refusal = |asked| {
         let answer: Result<_, _> = runtime.block_on(asked);
-        Result::<(), AdminError>::expect_err(answer.expect("no panic"), "node 2 may lack what it has acknowledged").to_string()
+        Result::<(), AdminError>::expect_err(
+            answer.expect("no panic"),
+            "node 2 may lack what it has acknowledged",
+        )
+        .to_string()
     };
     let early = ask();
     three.start_one(2, &[]);

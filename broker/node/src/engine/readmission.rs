@@ -61,8 +61,8 @@ impl ReplicaTerms {
             return self.voteless.push(group);
         }
         self.terms.push((group, replica.term));
-        // One that is being opened has no term yet.
-        let abstains = replica.is_joining || replica.failure.is_some() || replica.term == Term::ZERO;
+        // One that is being opened has its term, but no entries yet.
+        let abstains = replica.is_joining || replica.failure.is_some() || replica.last.term == Term::ZERO;
         self.abstaining.extend(abstains.then_some(group));
         self.ends.extend(replica.failure.is_none().then_some((group, replica.last)));
         if replica.failure.is_none() && replica.role == Role::Leader {
@@ -427,6 +427,36 @@ mod tests {
         assert!(!is_enough(&[3, 3], &[]), "only with the one that has lost its votes");
         assert!(!is_enough(&[3, 3, 4], &[]), "that one may have been elected");
         assert!(!is_enough(&[3, 3, 3], &[1, 2, 5]), "those of before are no majority");
+    }
+
+    #[test]
+    fn a_broker_votes_where_its_replica_is_open_and_has_its_votes() {
+        let open = ReplicaDescription {
+            group: GroupId(1),
+            partition: None,
+            role: Role::Follower,
+            is_joining: false,
+            term: Term(3),
+            leader: None,
+            membership: Membership::default(),
+            voters_before: Vec::new(),
+            last: EntryId::new(Term(2), Index(9)),
+            commit: Index(9),
+            durable: Index(9),
+            start_offset: Offset::ZERO,
+            high_watermark: Offset::ZERO,
+            end_offset: Offset::ZERO,
+            followers: Vec::new(),
+            failure: None,
+        };
+        let joining = ReplicaDescription { is_joining: true, ..open.clone() };
+        let closed = ReplicaDescription { failure: Some("bad sector".into()), ..open.clone() };
+        let opening = ReplicaDescription { last: EntryId::ZERO, ..open.clone() };
+        let mut told = ReplicaTerms::default();
+        for (group, replica) in (1..).zip([open, joining, closed, opening]) {
+            told.add(NodeId(1), GroupId(group), &replica);
+        }
+        assert_eq!(told.voting(), BTreeSet::from([GroupId(1)]));
     }
 
     #[test]
