@@ -47,7 +47,9 @@ fn brokers_that_have_joined_come_back_at_other_addresses() {
         cluster.kill(node);
         cluster.addresses[node - 1] = free_addresses(1).expect("a free port").remove(0);
     }
-    [4, 5].into_iter().for_each(|node| cluster.join(node, 6));
+    // Nor does the third lead, and tell them so.
+    cluster.kill(6);
+    [6, 4, 5].into_iter().for_each(|node| cluster.join(node, 6));
     until_said(&cluster.addresses[3], || {
         cluster.text(&["cluster", "nodes"]).lines().filter(|line| line.contains(" up ")).collect()
     });

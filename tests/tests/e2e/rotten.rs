@@ -214,8 +214,6 @@ async fn a_broker_whose_copy_of_the_metadata_is_closed_knows_new_topics() {
     let coordinator = NodeId(metadata.coordinator_node.expect("somebody decides"));
     let absent = cluster.nodes().into_iter().find(|node| *node != coordinator).expect("there are three");
     cluster.kill(absent);
-    let topic =
-        |name: &str| NewTopic { name: name.into(), partitions: 2, replication: 1, ..NewTopic::default() };
     client.admin().create_topic(&topic("while-it-was-away")).await.expect("two are a majority");
     let segment = cluster.data_dir(coordinator).join("groups/0/0000000000000001.segment");
     let bytes = std::fs::read(&segment).expect("it is there");
@@ -226,7 +224,30 @@ async fn a_broker_whose_copy_of_the_metadata_is_closed_knows_new_topics() {
     cluster.start_broker(absent);
     wait_for("the closed copy", async || cluster.log(coordinator).contains("replica closed").then_some(()))
         .await;
+    knows_new_topics(&cluster, &client, coordinator).await;
+}
 
+/// No range helps, and it asks for a whole new copy only after an election's time, which is two minutes here.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_whose_copy_of_the_metadata_stays_closed_knows_new_topics() {
+    let mut cluster = Cluster::start(PROGRAM, "closed", 3);
+    let client = cluster.client().await;
+    cluster.wait_until_ready(&client, &[]).await;
+    let closed = NodeId(3);
+    cluster.stop(closed);
+    std::fs::remove_dir_all(cluster.data_dir(closed).join("groups/0")).expect("it is there");
+    cluster.start_with(closed, &["--election-timeout-max-ms=120000"]);
+    wait_for("the closed copy", async || cluster.log(closed).contains("replica closed").then_some(())).await;
+    knows_new_topics(&cluster, &client, closed).await;
+    assert!(!cluster.log(closed).contains("replica repaired"), "it was to stay closed");
+}
+
+fn topic(name: &str) -> NewTopic {
+    NewTopic { name: name.into(), partitions: 2, replication: 1, ..NewTopic::default() }
+}
+
+/// The broker with the `closed` copy of the metadata tells its clients of topics as they are.
+async fn knows_new_topics(cluster: &Cluster, client: &Client, closed: NodeId) {
     // A broker that opens no new partition is given none, as soon as that is known of it.
     let mut made = 0;
     let later = wait_for("a topic that is placed elsewhere", async || {
@@ -235,11 +256,11 @@ async fn a_broker_whose_copy_of_the_metadata_is_closed_knows_new_topics() {
         made += 1;
         let told = client.admin().cluster(vec![name.clone()]).await.ok()?;
         let partitions = &told.topics.first()?.partitions;
-        let is_elsewhere = partitions.iter().all(|partition| !partition.replicas.contains(&coordinator.0));
+        let is_elsewhere = partitions.iter().all(|partition| !partition.replicas.contains(&closed.0));
         (partitions.len() == 6 && is_elsewhere).then_some(name)
     })
     .await;
-    let address = format!("http://{}", cluster.address(coordinator));
+    let address = format!("http://{}", cluster.address(closed));
     let there = async |name: &str| {
         let channel = Endpoint::from_shared(address.clone()).ok()?.connect().await.ok()?;
         let mut broker = BrokerClient::new(channel);
@@ -256,5 +277,5 @@ async fn a_broker_whose_copy_of_the_metadata_is_closed_knows_new_topics() {
         client.admin().delete_topic("now").await.expect("it is there");
         assert_eq!(there("now").await, Some(0), "round {round}");
     }
-    assert!(cluster.process_id(coordinator).is_some(), "it runs on");
+    assert!(cluster.process_id(closed).is_some(), "it runs on");
 }
