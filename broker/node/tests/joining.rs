@@ -10,7 +10,9 @@ use raftline_broker::free_addresses::free_addresses;
 use raftline_broker::server;
 use raftline_broker::shutdown::Stop;
 use raftline_proto::api::fetch_request::From;
-use raftline_proto::api::{FetchRequest, MetadataRequest, MovePartitionRequest, NodeStatusRequest};
+use raftline_proto::api::{
+    FetchRequest, MetadataRequest, MovePartitionRequest, NodeStatusRequest, ReplicaStatus,
+};
 use raftline_proto::ids::NodeId;
 use std::path::Path;
 
@@ -120,6 +122,12 @@ async fn a_lone_broker_is_safe_to_stop_only_once_its_company_votes() {
     first.stop().await.unwrap();
 }
 
+/// The broker's replica of the coordinator group.
+async fn coordinator(broker: &Running) -> ReplicaStatus {
+    let request = NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
+    broker.client.clone().node_status(request).await.unwrap().into_inner().replicas.remove(0)
+}
+
 /// Those that decide about the metadata by now are strangers to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_that_was_away_hears_of_those_that_joined_meanwhile() {
@@ -128,30 +136,26 @@ async fn a_broker_that_was_away_hears_of_those_that_joined_meanwhile() {
     let config = |node: u32| match node {
         1 => {
             let data_dir = directory.path().join("n1");
-            configured(&[
-                "--dev",
-                "--data-dir",
-                data_dir.to_str().unwrap(),
-                "--grpc",
-                &addresses[0],
-                "--kafka",
-                ANY,
-            ])
+            let listeners = ["--grpc", &addresses[0], "--kafka", ANY, "--http", ANY];
+            configured(&[&["--dev", "--data-dir", data_dir.to_str().unwrap()], &listeners[..]].concat())
         }
         _ => joining(directory.path(), node, &addresses[node as usize - 1], "dev", &[&addresses[0]]),
     };
     let first = Running::start(config(1)).await;
-    Running::start(config(2)).await.stop().await.unwrap();
+    // Its own log has to say where it is: else it registers again at its next start, and is told of all that way.
+    let second = Running::start(config(2)).await;
+    let registered = coordinator(&first).await.commit_index;
+    let copied = async { while coordinator(&second).await.commit_index < registered {} };
+    tokio::time::timeout(PATIENCE, copied).await.expect("it has a copy of the metadata");
+    second.stop().await.unwrap();
     let (third, fourth) = (Running::start(config(3)).await, Running::start(config(4)).await);
     create(&mut fourth.client.clone(), "t", 1, &[]).await;
     let decide = async {
         loop {
-            let status =
-                first.client.clone().node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
-            if status.replicas.iter().any(|replica| replica.group == 0 && replica.voters == [1, 3, 4]) {
+            let replica = coordinator(&first).await;
+            if replica.voters == [1, 3, 4] && replica.voters_before.is_empty() {
                 return;
             }
-            tokio::task::yield_now().await;
         }
     };
     tokio::time::timeout(PATIENCE, decide).await.expect("three decide about the metadata");

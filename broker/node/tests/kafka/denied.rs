@@ -285,7 +285,17 @@ const ALLOWED: usize = 3;
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn whatever_goes_by_a_stream_passes_the_gate_by_itself() {
     let directory = tempfile::tempdir().unwrap();
-    let args = ["--dev", "--data-dir", directory.path().to_str().unwrap(), "--grpc", ANY, "--http", ANY];
+    let args = [
+        "--dev",
+        "--data-dir",
+        directory.path().to_str().unwrap(),
+        "--grpc",
+        ANY,
+        "--kafka",
+        ANY,
+        "--http",
+        ANY,
+    ];
     let gate = Arc::new(Revoking::default());
     let mut running = Running::start_behind(Arc::<Revoking>::clone(&gate), configured(&args)).await;
     let client = &mut running.client;
@@ -348,7 +358,7 @@ impl Gate for ReadOnly {
 async fn whoever_may_change_nothing_makes_no_topic_by_asking_for_it() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
-    let args = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY];
+    let args = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
     let mut running = Running::start_behind(Arc::new(ReadOnly), configured(&args)).await;
     let mut connection = Connection::open(&kafka_address(directory.path())).await;
     let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
