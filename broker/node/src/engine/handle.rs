@@ -185,6 +185,25 @@ impl Shards {
         receiver.await.map_err(|_| Busy)
     }
 
+    /// Submits a request for each group, and only then waits for the answers, in their order: one turn of a shard gives many.
+    pub(crate) async fn ask_each(
+        &self,
+        groups: &[GroupId],
+        make: impl Fn(RequestId, GroupId) -> Event<Payload>,
+    ) -> Vec<Result<OutReply, Busy>> {
+        let mut receivers = Vec::with_capacity(groups.len());
+        for group in groups {
+            let (sender, receiver) = oneshot::channel();
+            let submitted = self.request(ReplySink::One(sender), |request| make(request, *group));
+            receivers.push(submitted.map(|_| receiver));
+        }
+        let mut replies = Vec::with_capacity(receivers.len());
+        for receiver in receivers {
+            replies.push(async { receiver?.await.map_err(|_| Busy) }.await);
+        }
+        replies
+    }
+
     /// Submits a request to every shard and waits for all answers, in the shards' order: for what concerns no one
     /// group, like handing over all leaderships.
     ///

@@ -1,6 +1,7 @@
 //! Which replicas of a partition can be counted on, as far as this broker knows: the same for every door.
 
 use super::broker::Broker;
+use crate::engine::handle::Busy;
 use crate::engine::payload::OutReply;
 use crate::engine::readmission::ReplicaTerms;
 use crate::engine::view::NodeView;
@@ -13,6 +14,9 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
+
+/// So many replicas are asked at once: a twelfth of what clients may have in a shard's inbox.
+const ASKED_AT_ONCE: usize = 256;
 
 /// How long another broker has to tell its terms: less than `raftline cluster health --broker` waits for this one.
 const TERMS_WAIT: Duration = Duration::from_millis(1500);
@@ -41,7 +45,22 @@ pub(crate) enum ReplicaReport {
 impl Broker {
     /// Asks this node's replica of a group.
     pub(crate) async fn replica(&self, group: GroupId) -> ReplicaReport {
-        match self.shards.ask(|request| Event::Describe { request, group }).await {
+        self.report(self.shards.ask(|request| Event::Describe { request, group }).await)
+    }
+
+    /// The same of many groups, in their order. One by one, each would wait for a turn of a busy shard.
+    pub(crate) async fn replicas(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
+        let mut reports = Vec::with_capacity(groups.len());
+        for some in groups.chunks(ASKED_AT_ONCE) {
+            let replies =
+                self.shards.ask_each(some, |request, group| Event::Describe { request, group }).await;
+            reports.extend(replies.into_iter().map(|reply| self.report(reply)));
+        }
+        reports
+    }
+
+    fn report(&self, reply: Result<OutReply, Busy>) -> ReplicaReport {
+        match reply {
             Ok(OutReply::Described { description, .. }) => ReplicaReport::Open(description),
             // Whoever waits for a shard that does not go on is answered as if the group were not there.
             Ok(_) if self.view.condition(self.identity.node()).stuck.is_empty() => ReplicaReport::Opening,
@@ -63,9 +82,9 @@ impl Broker {
         let ReplicaReport::Open(metadata) = self.replica(GroupId::COORDINATOR).await else { return None };
         let mut told = ReplicaTerms::default();
         told.add(own, GroupId::COORDINATOR, &metadata);
-        for group in groups {
-            if let ReplicaReport::Open(found) = self.replica(group).await {
-                told.add(own, group, &found);
+        for (group, report) in groups.iter().zip(self.replicas(&groups).await) {
+            if let ReplicaReport::Open(found) = report {
+                told.add(own, *group, &found);
             }
         }
         Some(told)

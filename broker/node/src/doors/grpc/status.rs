@@ -25,16 +25,16 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
     let image = broker.view.image();
     let own = broker.identity.node();
     let names = names(&image, own);
-    let groups: Vec<GroupId> = if request.groups.is_empty() {
+    let mut groups: Vec<GroupId> = if request.groups.is_empty() {
         names.keys().copied().collect()
     } else {
         request.groups.into_iter().map(GroupId).filter(|group| names.contains_key(group)).collect()
     };
-    let mut replicas = Vec::new();
-    for group in groups.into_iter().take(limits::STATUS_GROUPS_MAX) {
-        let Some(name) = names.get(&group) else { continue };
-        replicas.push(replica(broker, group, name).await);
-    }
+    groups.truncate(limits::STATUS_GROUPS_MAX);
+    let reports = groups.iter().zip(broker.replicas(&groups).await);
+    let replicas = reports
+        .filter_map(|(group, report)| Some(replica(broker, *group, names.get(group)?, report)))
+        .collect();
     let not_safe_to_stop = match request.without_safe_to_stop {
         true => vec!["that was not asked".to_owned()],
         false => broker.not_safe_to_stop().await,
@@ -111,8 +111,13 @@ fn names(image: &MetadataImage, own: NodeId) -> BTreeMap<GroupId, (String, u32)>
     names
 }
 
-async fn replica(broker: &Broker, group: GroupId, (topic, partition): &(String, u32)) -> ReplicaStatus {
-    let mut status = match broker.replica(group).await {
+fn replica(
+    broker: &Broker,
+    group: GroupId,
+    (topic, partition): &(String, u32),
+    report: ReplicaReport,
+) -> ReplicaStatus {
+    let mut status = match report {
         ReplicaReport::Open(description) => describe(*description),
         ReplicaReport::Opening => untold(group, "opening"),
         ReplicaReport::Stuck => untold(group, "stuck"),
