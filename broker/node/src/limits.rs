@@ -187,8 +187,11 @@ pub const READ_BYTES_HELD_MAX: u64 = 512 << 20;
 /// How much of the logs the scrub reads in each [`SCRUB_INTERVAL`]: 2.5 MiB a second.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
 
-/// The same in its first pass, 40 MiB a second: a start has not read the segments that have footers.
-pub const SCRUB_FIRST_STEP_BYTES: u64 = 4 << 20;
+/// The same in its first pass, and for [`SCRUB_FAST_BYTES`] of each later one: 40 MiB a second.
+pub const SCRUB_FAST_STEP_BYTES: u64 = 4 << 20;
+
+/// A GiB of records with their headers.
+pub const SCRUB_FAST_BYTES: u64 = 1152 << 20;
 
 /// How much of a damaged range another replica sends at once, but for one entry that is larger.
 pub const REPAIR_BYTES_MAX: u64 = 4 << 20;
@@ -217,8 +220,8 @@ pub const LISTING_INTERVAL: Duration = Duration::from_secs(5);
 /// or so long for each log, if that is more.
 pub const LISTING_REST_PER_LOG: Duration = Duration::from_millis(10);
 
-/// How long the scrub rests between two passes over all logs: four times as long as the pass took, at least so long,
-pub const SCRUB_REST_MIN: Duration = Duration::from_secs(40);
+/// A pass over all logs begins no sooner after the one before. The scrub rests four times as long as it was slow,
+pub const SCRUB_PERIOD_MIN: Duration = Duration::from_secs(40);
 
 /// and at most so long.
 pub const SCRUB_REST_MAX: Duration = Duration::from_secs(600);

@@ -43,7 +43,7 @@ impl Scrubber {
         let thread = builder.spawn(move || {
             let _guard = AbortOnPanic;
             let (mut until_step, mut until_listing) = (limits::SCRUB_INTERVAL, limits::LISTING_INTERVAL);
-            let (mut pass, mut step_bytes) = (Duration::ZERO, limits::SCRUB_FIRST_STEP_BYTES);
+            let mut pass = Pass::first();
             loop {
                 let wait = until_step.min(until_listing);
                 if stopped.recv_timeout(wait) != Err(RecvTimeoutError::Timeout) {
@@ -58,12 +58,10 @@ impl Scrubber {
                     tell(Sighting::Files(Arc::new(listing)));
                 }
                 if until_step.is_zero() {
-                    until_step = limits::SCRUB_INTERVAL;
-                    pass += until_step;
-                    if some(&mut scrub, step_bytes, &tell).is_break() {
-                        (until_step, step_bytes) =
-                            (rest_after(std::mem::take(&mut pass)), limits::SCRUB_STEP_BYTES);
-                    }
+                    until_step = match some(&mut scrub, pass.step_bytes(), &tell) {
+                        ControlFlow::Continue(bytes) => pass.stepped(bytes),
+                        ControlFlow::Break(()) => pass.ended(),
+                    };
                 }
             }
         })?;
@@ -77,8 +75,9 @@ impl Scrubber {
     }
 }
 
-/// Looks at as much as an interval may take; breaks at the end of a pass.
-fn some<D: Disk>(scrub: &mut Scrub<D>, mut bytes_left: u64, tell: &impl Fn(Sighting)) -> ControlFlow<()> {
+/// Looks at as much as an interval may take, and says how much that was; breaks at the end of a pass.
+fn some<D: Disk>(scrub: &mut Scrub<D>, bytes_max: u64, tell: &impl Fn(Sighting)) -> ControlFlow<(), u64> {
+    let mut bytes_left = bytes_max;
     for _ in 0..limits::SCRUB_STEP_FILES {
         match scrub.step(bytes_left) {
             Ok(seen) if seen.is_end => return ControlFlow::Break(()),
@@ -95,12 +94,43 @@ fn some<D: Disk>(scrub: &mut Scrub<D>, mut bytes_left: u64, tell: &impl Fn(Sight
             break;
         }
     }
-    ControlFlow::Continue(())
+    ControlFlow::Continue(bytes_max - bytes_left)
 }
 
-/// Where little is stored, damage is found within a minute.
-fn rest_after(pass: Duration) -> Duration {
-    (pass * 4).clamp(limits::SCRUB_REST_MIN, limits::SCRUB_REST_MAX)
+/// The pace of one pass over all logs. Where no more than [`limits::SCRUB_FAST_BYTES`] are stored, damage is found and healed within a minute.
+struct Pass {
+    fast_bytes_left: u64,
+    /// The time of the steps that read at the fast rate.
+    fast: Duration,
+    /// Of those that were slow, or had many small files to open.
+    slow: Duration,
+}
+
+impl Pass {
+    /// Fast to its end: a start has not read the segments that have footers.
+    const fn first() -> Self {
+        Self { fast_bytes_left: u64::MAX, fast: Duration::ZERO, slow: Duration::ZERO }
+    }
+
+    const fn step_bytes(&self) -> u64 {
+        if self.fast_bytes_left > 0 { limits::SCRUB_FAST_STEP_BYTES } else { limits::SCRUB_STEP_BYTES }
+    }
+
+    /// The wait after a step that has read so much.
+    fn stepped(&mut self, bytes: u64) -> Duration {
+        let was_fast = self.fast_bytes_left > 0 && bytes >= limits::SCRUB_FAST_STEP_BYTES;
+        *if was_fast { &mut self.fast } else { &mut self.slow } += limits::SCRUB_INTERVAL;
+        self.fast_bytes_left = self.fast_bytes_left.saturating_sub(bytes);
+        limits::SCRUB_INTERVAL
+    }
+
+    /// The rest before the next pass, which this is from now on.
+    fn ended(&mut self) -> Duration {
+        let rest = (self.slow * 4).clamp(limits::SCRUB_PERIOD_MIN, limits::SCRUB_REST_MAX);
+        let rest = rest.saturating_sub(self.fast).max(limits::SCRUB_INTERVAL);
+        *self = Self { fast_bytes_left: limits::SCRUB_FAST_BYTES, ..Self::first() };
+        rest
+    }
 }
 
 #[cfg(test)]
@@ -108,6 +138,29 @@ mod tests {
     use super::*;
     use crate::engine::executor::testing::rounds;
     use raftline_storage::SimDisk;
+
+    /// From the beginning of a pass to that of the next.
+    fn period(pass: &mut Pass, mut stored: u64) -> Duration {
+        let mut took = Duration::ZERO;
+        while stored > 0 {
+            let bytes = pass.step_bytes().min(stored);
+            stored -= bytes;
+            took += pass.stepped(bytes);
+        }
+        took + pass.ended()
+    }
+
+    #[test]
+    fn a_gibibyte_is_read_every_forty_seconds_and_much_more_slowly() {
+        let mut pass = Pass::first();
+        assert!(period(&mut pass, 20 << 30) < Duration::from_secs(520), "the first pass is fast to its end");
+        for stored in [1 << 20, 100 << 20, 1 << 30, (1 << 30) + (16 << 20)] {
+            let seconds = period(&mut pass, stored).as_secs();
+            assert!((40..=41).contains(&seconds), "{stored} bytes: {seconds} s");
+        }
+        let rate = (20 << 30) / period(&mut pass, 20 << 30).as_secs();
+        assert!(rate < 5 << 19, "{rate} bytes a second");
+    }
 
     #[test]
     fn it_comes_by_all_groups_and_stops_when_told() {
