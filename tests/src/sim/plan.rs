@@ -263,6 +263,7 @@ impl Plan {
         plan.draw_lost_disks(&mut Random::from_seed(seed ^ 0x1057));
         plan.draw_leases(&mut Random::from_seed(seed ^ 0x1ea5));
         plan.draw_lost_votes(&mut Random::from_seed(seed ^ 0x107e));
+        plan.draw_witnesses(&mut Random::from_seed(seed ^ 0x3175));
         plan
     }
 

@@ -102,4 +102,14 @@ impl Plan {
         // Who is to hold what else is decided once there.
         self.faults.retain(|(fault, _)| *fault != Fault::WrongDisk);
     }
+
+    /// A witness takes a spare node, and no damage: its partition has two copies. By chance alone hardly any run would have one.
+    pub(super) fn draw_witnesses(&mut self, rng: &mut Random) {
+        if self.upkeep.moving.is_some() && rng.hit(Odds::percent(25)) {
+            self.nodes = self.nodes.max(5);
+            // Nodes are retired by the operator who replaces disks.
+            let left_out = [Fault::Rot, Fault::LostDisk, Fault::Retirement, Fault::LostVotes];
+            self.faults.retain(|(fault, _)| !left_out.contains(fault));
+        }
+    }
 }
