@@ -296,6 +296,16 @@ impl Admin {
         self.ask_status(node, api::NodeStatusRequest::default()).await
     }
 
+    /// What a broker's process has done since it began; `None` if its version does not say.
+    ///
+    /// # Errors
+    /// There is no such node, or it does not answer.
+    pub async fn node_spent(&self, node: NodeId) -> Result<Option<api::Spent>, AdminError> {
+        // One group, where none would mean all.
+        let request = api::NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
+        Ok(self.ask_status(node, request).await?.spent)
+    }
+
     async fn ask_status(
         &self,
         node: NodeId,

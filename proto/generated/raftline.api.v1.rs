@@ -572,6 +572,26 @@ pub struct NodeStatusReply {
     /// What it answers those who decide over its process. Missing: an older version does not say.
     #[prost(message, optional, tag = "22")]
     pub health: ::core::option::Option<NodeHealth>,
+    /// Missing: an older version does not say.
+    #[prost(message, optional, tag = "23")]
+    pub spent: ::core::option::Option<Spent>,
+}
+/// What a broker's process has done since it began.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Spent {
+    /// Another process has another.
+    #[prost(uint64, tag = "1")]
+    pub boot: u64,
+    /// Processor time of all its threads.
+    #[prost(uint64, tag = "2")]
+    pub cpu_us: u64,
+    #[prost(uint64, tag = "3")]
+    pub sync_rounds: u64,
+    #[prost(uint64, tag = "4")]
+    pub synced_files: u64,
+    /// To the logs of its replicas.
+    #[prost(uint64, tag = "5")]
+    pub appended_bytes: u64,
 }
 /// Each list says what is against it, for people, and is empty if nothing is. The same as /health/... of the HTTP listener.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

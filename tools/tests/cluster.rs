@@ -140,6 +140,40 @@ fn the_bench_measures_and_the_files_verify() {
 }
 
 #[test]
+fn the_bench_makes_the_load_that_is_asked_for_and_says_what_it_cost() {
+    let broker = Broker::start();
+    let page = broker.data().join("bench.html");
+    let load = "--rate 400 --duration 1 --warmup 0 --topic mixed --topics 2 --partitions 2 --keys 3 --size 500 \
+                --size-max 1500 --values text -z zstd --html";
+    let load: Vec<_> = load.split_whitespace().chain(page.to_str()).collect();
+    for bench in ["produce", "e2e"] {
+        let result = broker.json(&[&["bench", bench], &load[..]].concat(), b"");
+        let number = |path| {
+            result.pointer(path).and_then(|found| found.as_f64()).unwrap_or_else(|| panic!("{result}"))
+        };
+        assert!((510.0..1490.0).contains(&(number("/bytes") / number("/records"))), "{result}");
+        assert!(
+            number("/costs/brokers/cpu_seconds") > 0.0 && number("/costs/load_cpu_seconds") > 0.0,
+            "{result}"
+        );
+        assert!(
+            number("/costs/brokers/sync_rounds") > 0.0 && number("/timeline/1/from_second") > 0.0,
+            "{result}"
+        );
+        let html = std::fs::read_to_string(&page).expect("a page");
+        assert!(
+            html.contains(&format!("<h1>raftline bench {bench}")) && html.matches("<svg").count() == 3,
+            "{html}"
+        );
+        assert!(!html.contains("NaN") && !html.contains("src=") && !html.contains("href="), "{html}");
+    }
+    let read = broker.ok(&["consume", "mixed-2", "--from", "start", "--until-end", "-o", "json"], b"");
+    let read = String::from_utf8_lossy(&read);
+    assert!(read.contains("key-2") && !read.contains("key-3") && read.contains("GET /shop"), "{read}");
+    assert!(broker.refused(&["bench", "produce", "--size-max", "9"], b"").contains("less than --size 1024"));
+}
+
+#[test]
 fn an_offset_that_only_some_partitions_have_is_read_there() {
     let broker = Broker::start();
     broker.ok(&["topic", "create", "t", "-p", "2"], b"");

@@ -170,6 +170,12 @@ impl Peers {
         self.shared.known.all().iter().map(|(node, peer)| (*node, peer.queues.bytes())).collect()
     }
 
+    /// What this process is known to its peers by.
+    #[must_use]
+    pub fn boot(&self) -> BootId {
+        self.shared.local.boot
+    }
+
     /// How many messages to peers found no room in their queues.
     #[must_use]
     pub fn dropped(&self) -> u64 {

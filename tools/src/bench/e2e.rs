@@ -1,10 +1,10 @@
 //! `raftline bench e2e`: each record carries when it was due; a consumer in the same process reads it and looks at
 //! the same clock.
 
-use super::load::{self, Schedule, Settled, Values};
+use super::load::{self, Schedule, Settled};
 use super::produce::{schedule, settings, show};
 use super::report::{Latencies, Measured, print_result};
-use super::{LoadArgs, ensure_topic};
+use super::{LoadArgs, costs, ensure_topics};
 use crate::cli::Common;
 use crate::clock;
 use anyhow::{Context as _, bail};
@@ -31,14 +31,16 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
         bail!("--size has to be at least {MARK_BYTES} for e2e: every record carries a mark of that size");
     }
     let rate = Some(args.rate.unwrap_or(RATE_DEFAULT));
-    let disk = args.measure_disk()?;
+    let (values, disk) = (args.values(MARK_BYTES)?, args.measure_disk()?);
     let client = common.client().await?;
-    let partitions = ensure_topic(&client, &args).await?;
+    let partitions = ensure_topics(&client, &args).await?;
     let mut consumer = client.consumer(ConsumerConfig::default());
-    for partition in (0..partitions).map(PartitionIndex) {
-        // Where the end is now, so that nothing of this run is missed while the subscription is on its way.
-        let end = client.admin().offset(&args.topic, partition, StartAt::End).await?;
-        consumer.assign(args.topic.as_str(), partition, StartAt::Offset(end));
+    for (topic, count) in args.targets().topics.iter().zip(&partitions) {
+        for partition in (0..*count).map(PartitionIndex) {
+            // Where the end is now, so that nothing of this run is missed while the subscription is on its way.
+            let end = client.admin().offset(topic, partition, StartAt::End).await?;
+            consumer.assign(&**topic, partition, StartAt::Offset(end));
+        }
     }
     let run: u64 = rand::random();
     let (schedule, time) = schedule(&args, rate);
@@ -46,14 +48,14 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     let bar = tokio::spawn(show(time, arrived.clone()));
     let (total, expected) = watch::channel(None);
     let reader = tokio::spawn(read(consumer, run, schedule, arrived, expected));
-    let values = Values::new(args.size - MARK_BYTES);
+    let costs = tokio::spawn(costs::measure(client.clone(), schedule));
     let mut tasks = Vec::new();
     for _ in 0..args.producers {
         let producer = common.client().await?.producer(args.producer_config(common));
         let mut values = values.clone();
         let value = move |due: Instant| marked(run, due - schedule.start, &values.take());
         let acknowledged = Arc::new(AtomicU64::new(0));
-        let load = load::run(producer, Arc::from(args.topic.as_str()), schedule, value, acknowledged.clone());
+        let load = load::run(producer, args.targets(), schedule, value, acknowledged.clone());
         tasks.push(tokio::spawn(async move {
             load.await.map(|settled| (settled, acknowledged.load(Ordering::Relaxed)))
         }));
@@ -68,21 +70,24 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     // The reader ends by itself once this many have arrived.
     let _ = total.send(Some(acknowledged));
     let read = tokio::time::timeout(common.timeout(), reader).await;
-    let latencies = read.with_context(|| {
+    let (latencies, bytes) = read.with_context(|| {
         format!("not everything that was acknowledged arrived within --timeout {} s", common.timeout)
     })???;
     bar.abort();
     let records = latencies.count();
     let measured = Measured {
         records,
-        bytes: records * args.size as u64,
+        bytes,
+        timeline: settled.timeline(&schedule),
+        costs: Some(costs.await?),
+        html: args.html.clone(),
         time: Duration::from_secs_f64(args.duration),
         failed: settled.failed,
         failure: settled.failure.map(|failure| failure.to_string()),
         latencies: Some(latencies),
         disk,
     };
-    print_result(common, "e2e", settings(&args, partitions, rate), &measured)
+    print_result(common, "e2e", settings(&args, partitions[0], rate), &measured)
 }
 
 fn marked(run: u64, due: Duration, filling: &[u8]) -> Bytes {
@@ -106,12 +111,12 @@ async fn read(
     schedule: Schedule,
     arrived: Arc<AtomicU64>,
     mut expected: watch::Receiver<Option<u64>>,
-) -> anyhow::Result<Latencies> {
-    let mut latencies = Latencies::default();
+) -> anyhow::Result<(Latencies, u64)> {
+    let (mut latencies, mut bytes) = (Latencies::default(), 0);
     loop {
         let all = *expected.borrow();
         if all.is_some_and(|all| arrived.load(Ordering::Relaxed) >= all) {
-            return Ok(latencies);
+            return Ok((latencies, bytes));
         }
         let record = tokio::select! {
             record = consumer.next() => record?,
@@ -125,6 +130,7 @@ async fn read(
         arrived.fetch_add(1, Ordering::Relaxed);
         if due >= schedule.measure_from {
             latencies.note(clock::monotonic().duration_since(due));
+            bytes += record.value.map_or(0, |value| value.len() as u64);
         }
     }
 }

@@ -1,12 +1,16 @@
 //! Sending at a pace, or as fast as it goes, and settling what was sent.
 
-use super::report::Latencies;
+use super::Filling;
+use super::report::{Latencies, Span};
+use super::timer::Timer;
 use crate::clock;
 use bytes::Bytes;
 use raftline_client::{DeliveryError, Producer, Record, Ticket};
-use rand::RngCore;
-use std::sync::Arc;
+use rand::{Rng, RngCore};
+use std::collections::HashMap;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -24,6 +28,31 @@ pub struct Schedule {
     pub rate: Option<f64>,
 }
 
+/// Into so many parts the measured time is cut for its curves.
+const SPANS: u32 = 40;
+
+impl Schedule {
+    /// Rounded up, so that there is none more.
+    fn span(&self) -> Duration {
+        (self.end - self.measure_from) / SPANS + Duration::from_nanos(1)
+    }
+
+    /// `None` outside the measured time.
+    fn span_of(&self, at: Instant) -> Option<usize> {
+        let since = at.checked_duration_since(self.measure_from).filter(|_| at < self.end)?;
+        usize::try_from(since.as_nanos() / self.span().as_nanos()).ok()
+    }
+}
+
+/// Where records go, in turn.
+#[derive(Clone, Debug)]
+pub struct Targets {
+    /// At least one.
+    pub topics: Vec<Arc<str>>,
+    /// How many keys each topic gets; `None`: records have none.
+    pub keys: Option<u64>,
+}
+
 /// What one producer's load came to.
 #[derive(Debug, Default)]
 pub struct Settled {
@@ -31,6 +60,10 @@ pub struct Settled {
     pub latencies: Latencies,
     /// Measured records.
     pub records: u64,
+    /// The bytes of their values.
+    pub bytes: u64,
+    /// For each part of the measured time, how many were acknowledged in it, and the latencies of those that were due.
+    spans: Vec<(u64, Latencies)>,
     /// Records that failed, measured or not.
     pub failed: u64,
     /// The first failure.
@@ -44,32 +77,82 @@ impl Settled {
         self.records += other.records;
         self.failed += other.failed;
         self.failure = self.failure.take().or(other.failure);
+        self.bytes += other.bytes;
+        for (nth, (records, latencies)) in other.spans.iter().enumerate() {
+            self.span(nth).0 += records;
+            self.span(nth).1.add(latencies);
+        }
+    }
+
+    /// The measured time, part by part.
+    pub fn timeline(&self, schedule: &Schedule) -> Vec<Span> {
+        let seconds = schedule.span().as_secs_f64();
+        let span = |(nth, (records, latencies)): (u32, &(u64, Latencies))| Span {
+            from_second: f64::from(nth) * seconds,
+            records_per_second: whole(*records) / seconds,
+            p99_us: latencies.summary().p99,
+        };
+        (0..).zip(&self.spans).map(span).collect()
+    }
+
+    fn span(&mut self, nth: usize) -> &mut (u64, Latencies) {
+        self.spans.resize_with(self.spans.len().max(nth + 1), Default::default);
+        &mut self.spans[nth]
+    }
+
+    fn acknowledged(&mut self, schedule: &Schedule, due: Instant, bytes: usize) {
+        let now = clock::monotonic();
+        if let Some(nth) = schedule.span_of(now) {
+            self.records += 1;
+            self.bytes += bytes as u64;
+            self.span(nth).0 += 1;
+        }
+        // By when it was due: a record that was due in the measured time counts however late it is.
+        if let Some(nth) = schedule.span_of(due) {
+            self.latencies.note(now.duration_since(due));
+            self.span(nth).1.note(now.duration_since(due));
+        }
     }
 }
 
-/// Values of one size. A few megabytes of random bytes, of which each value is a slice.
+/// A few megabytes, of which each value is a slice.
 #[derive(Clone, Debug)]
 pub struct Values {
     bytes: Bytes,
-    size: usize,
+    sizes: RangeInclusive<usize>,
     at: usize,
 }
 
 impl Values {
-    /// Of `size` bytes each.
-    pub fn new(size: usize) -> Self {
+    /// Of so many bytes each.
+    pub fn new(sizes: RangeInclusive<usize>, filling: Filling) -> Self {
         const POOL: usize = 4 << 20;
-        let mut bytes = vec![0; POOL + size];
-        rand::rng().fill_bytes(&mut bytes);
-        Self { bytes: bytes.into(), size, at: 0 }
+        let (mut bytes, mut rng) = (Vec::new(), rand::rng());
+        match filling {
+            Filling::Random => {
+                bytes.resize(POOL + sizes.end(), 0);
+                rng.fill_bytes(&mut bytes);
+            }
+            Filling::Text => {
+                while bytes.len() < POOL + sizes.end() {
+                    let (host, item, sent): (u8, u16, u16) = rng.random();
+                    let line = format!(
+                        "10.0.0.{host} - - \"GET /shop/items/{item} HTTP/1.1\" 200 {sent} \"Mozilla/5.0 (X11; Linux)\"\n"
+                    );
+                    bytes.extend(line.bytes());
+                }
+            }
+        }
+        Self { bytes: bytes.into(), sizes, at: 0 }
     }
 
     /// The next one.
     pub fn take(&mut self) -> Bytes {
         // A prime step: neighbours in a batch do not overlap in a pattern that packs well.
         const STEP: usize = 65_537;
-        self.at = (self.at + STEP) % (self.bytes.len() - self.size + 1);
-        self.bytes.slice(self.at..self.at + self.size)
+        self.at = (self.at + STEP) % (self.bytes.len() - self.sizes.end() + 1);
+        let size = rand::rng().random_range(self.sizes.clone());
+        self.bytes.slice(self.at..self.at + size)
     }
 }
 
@@ -80,14 +163,14 @@ impl Values {
 /// A record was not even taken.
 pub async fn run(
     producer: Producer,
-    topic: Arc<str>,
+    targets: Targets,
     schedule: Schedule,
     mut value: impl FnMut(Instant) -> Bytes,
     acknowledged: Arc<AtomicU64>,
 ) -> anyhow::Result<Settled> {
-    let mut settlers: Vec<Settler> = Vec::new();
-    let mut sent = 0_u64;
-    loop {
+    let (mut settlers, settled) = (HashMap::new(), Arc::<Mutex<Settled>>::default());
+    let (mut sent, mut timer) = (0_u64, Timer::new()?);
+    for (nth, topic) in targets.topics.iter().enumerate().cycle() {
         let now = clock::monotonic();
         let due = match schedule.rate {
             None => now,
@@ -97,56 +180,53 @@ pub async fn run(
             break;
         }
         if let Some(early) = due.checked_duration_since(now).filter(|early| !early.is_zero()) {
-            tokio::time::sleep(early).await;
+            timer.sleep(early).await?;
         }
-        let ticket = producer.send(Record::to(topic.clone()).value(value(due))).await?;
-        let partition = ticket.partition().get() as usize;
+        let value = value(due);
+        let (bytes, mut record) = (value.len(), Record::to(Arc::clone(topic)).value(value));
+        if let Some(keys) = targets.keys {
+            record = record.key(format!("key-{}", sent / targets.topics.len() as u64 % keys));
+        }
+        let ticket = producer.send(record).await?;
         // One settler a partition: a slow partition must not hide when the others' records were acknowledged.
-        while settlers.len() <= partition {
+        let settler = settlers.entry((nth, ticket.partition())).or_insert_with(|| {
             // No bound of its own: the producer's bytes in flight bound what waits here.
-            let (sender, receiver) = mpsc::unbounded_channel();
-            let task = tokio::spawn(settle(receiver, schedule, acknowledged.clone()));
-            settlers.push(Settler { tickets: sender, task });
-        }
+            let (tickets, receiver) = mpsc::unbounded_channel();
+            let task = tokio::spawn(settle(receiver, schedule, Arc::clone(&settled), acknowledged.clone()));
+            Settler { tickets, task }
+        });
         // The settler reads until its sender is dropped.
-        let _ = settlers[partition].tickets.send((due, ticket));
+        let _ = settler.tickets.send((due, bytes, ticket));
         sent += 1;
     }
-    let mut settled = Settled::default();
-    for Settler { tickets, task } in settlers {
+    for Settler { tickets, task } in settlers.into_values() {
         drop(tickets);
-        settled.add(task.await?);
+        task.await?;
     }
-    Ok(settled)
+    Ok(std::mem::take(&mut settled.lock().unwrap_or_else(PoisonError::into_inner)))
 }
 
-/// The task that awaits one partition's tickets.
+/// The task that awaits one partition's tickets, each with when its record was due and the size of its value.
 struct Settler {
-    tickets: mpsc::UnboundedSender<(Instant, Ticket)>,
-    task: JoinHandle<Settled>,
+    tickets: mpsc::UnboundedSender<(Instant, usize, Ticket)>,
+    task: JoinHandle<()>,
 }
 
 async fn settle(
-    mut tickets: mpsc::UnboundedReceiver<(Instant, Ticket)>,
+    mut tickets: mpsc::UnboundedReceiver<(Instant, usize, Ticket)>,
     schedule: Schedule,
+    settled: Arc<Mutex<Settled>>,
     acknowledged: Arc<AtomicU64>,
-) -> Settled {
-    let mut settled = Settled::default();
+) {
     let mut waiting = Vec::new();
     while tickets.recv_many(&mut waiting, 256).await > 0 {
-        for (due, ticket) in waiting.drain(..) {
+        for (due, bytes, ticket) in waiting.drain(..) {
             let outcome = ticket.await;
-            let now = clock::monotonic();
+            let mut settled = settled.lock().unwrap_or_else(PoisonError::into_inner);
             match outcome {
                 Ok(_) => {
                     acknowledged.fetch_add(1, Ordering::Relaxed);
-                    if (schedule.measure_from..schedule.end).contains(&now) {
-                        settled.records += 1;
-                    }
-                    // By when it was due: a record that was due in the measured time counts however late it is.
-                    if due >= schedule.measure_from {
-                        settled.latencies.note(now.duration_since(due));
-                    }
+                    settled.acknowledged(&schedule, due, bytes);
                 }
                 Err(error) => {
                     settled.failed += 1;
@@ -155,7 +235,6 @@ async fn settle(
             }
         }
     }
-    settled
 }
 
 #[allow(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]

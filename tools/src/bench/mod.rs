@@ -5,22 +5,26 @@
 //! coordinated omission). Without a rate, as much is sent as the cluster takes, and latency is mostly queueing.
 //!
 //! In reading order: this file (the options), [`load`] (sending at a pace), [`produce`], [`consume`], [`e2e`],
-//! [`disk`] (the disk by itself), [`report`].
+//! [`disk`] (the disk by itself), `costs`, [`report`], `page`.
 
 pub mod consume;
+mod costs;
 pub mod disk;
 pub mod e2e;
 pub mod load;
+mod page;
 pub mod produce;
 pub mod report;
+mod timer;
 
 use self::disk::DiskRate;
 use crate::cli::Common;
 use crate::produce::{Acks, Packing};
 use anyhow::{Context as _, bail};
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use raftline_client::{Client, ErrorCode, NewTopic, ProducerConfig};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// What to measure.
@@ -40,6 +44,9 @@ pub struct LoadArgs {
     /// Made with --partitions if it does not exist, and kept for `bench consume`.
     #[arg(long, default_value = "bench")]
     pub topic: String,
+    /// Topics that get records in turn: --topic, and the same name with -2, -3 and so on.
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    pub topics: u32,
     /// Partitions of the topic if it is made.
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     pub partitions: u32,
@@ -49,6 +56,15 @@ pub struct LoadArgs {
     /// Bytes of a record's value.
     #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = parse_size)]
     pub size: usize,
+    /// Sizes are spread evenly from --size to this [default: all have --size].
+    #[arg(long, value_name = "BYTES", value_parser = parse_size)]
+    pub size_max: Option<usize>,
+    /// What the values are made of.
+    #[arg(long, value_enum, default_value_t)]
+    pub values: Filling,
+    /// Records have so many keys in turn, which choose their partitions [default: no keys].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub keys: Option<u64>,
     /// Records a second, over all producers [default: as many as the cluster takes; 1000 for e2e].
     #[arg(long, value_name = "R", value_parser = parse_rate, allow_negative_numbers = true)]
     pub rate: Option<f64>,
@@ -64,7 +80,7 @@ pub struct LoadArgs {
     /// When a record counts as stored.
     #[arg(long, value_enum, default_value_t)]
     pub acks: Acks,
-    /// How batches are packed. The values are random bytes, which pack badly.
+    /// How batches are packed. See --values.
     #[arg(long, short = 'z', value_enum, default_value_t)]
     pub compression: Packing,
     /// A batch is closed at this size.
@@ -79,9 +95,40 @@ pub struct LoadArgs {
     /// Measure, before the load begins, how fast the disk that holds this folder syncs, and print it beside the result.
     #[arg(long, value_name = "DIR")]
     pub disk_dir: Option<PathBuf>,
+    /// Also write the result, with its curves, as a page that needs nothing else.
+    #[arg(long, value_name = "FILE")]
+    pub html: Option<PathBuf>,
+}
+
+/// What values are made of.
+#[derive(Clone, Copy, Debug, Default, ValueEnum)]
+pub enum Filling {
+    /// Random bytes, which no codec packs.
+    #[default]
+    Random,
+    /// Lines like those of a web server's log, which pack well.
+    Text,
 }
 
 impl LoadArgs {
+    /// Values that leave room for so many bytes more.
+    fn values(&self, less: usize) -> anyhow::Result<load::Values> {
+        let size_max = self.size_max.unwrap_or(self.size);
+        if size_max < self.size {
+            bail!(
+                "--size-max {size_max} is less than --size {}: give the larger one as --size-max",
+                self.size
+            );
+        }
+        Ok(load::Values::new(self.size - less..=size_max - less, self.values))
+    }
+
+    fn targets(&self) -> load::Targets {
+        let later = (2..=self.topics).map(|nth| format!("{}-{nth}", self.topic));
+        let topics = std::iter::once(self.topic.clone()).chain(later).map(Arc::from).collect();
+        load::Targets { topics, keys: self.keys }
+    }
+
     /// What the disk does by itself, if that was asked for.
     fn measure_disk(&self) -> anyhow::Result<Option<DiskRate>> {
         self.disk_dir.as_deref().map(disk::measure).transpose()
@@ -130,19 +177,25 @@ pub async fn run(common: &Common, command: BenchCommand) -> anyhow::Result<()> {
     }
 }
 
-/// Makes the topic if need be, and tells how many partitions it has.
-async fn ensure_topic(client: &Client, args: &LoadArgs) -> anyhow::Result<u32> {
+/// Makes the topics if need be, and tells how many partitions each has.
+async fn ensure_topics(client: &Client, args: &LoadArgs) -> anyhow::Result<Vec<u32>> {
+    let mut partitions = Vec::new();
+    for name in args.targets().topics {
+        partitions.push(ensure_topic(client, &name, args).await?);
+    }
+    Ok(partitions)
+}
+
+async fn ensure_topic(client: &Client, name: &str, args: &LoadArgs) -> anyhow::Result<u32> {
     let topic = NewTopic {
-        name: args.topic.clone(),
+        name: name.to_owned(),
         partitions: args.partitions,
         replication: args.replication.unwrap_or(0),
         ..NewTopic::default()
     };
     match client.admin().create_topic(&topic).await {
         Ok(partitions) => Ok(partitions),
-        Err(error) if error.code() == Some(ErrorCode::TopicExists) => {
-            partitions_of(client, &args.topic).await
-        }
+        Err(error) if error.code() == Some(ErrorCode::TopicExists) => partitions_of(client, name).await,
         Err(error) => Err(error).context("the topic for the bench cannot be made"),
     }
 }

@@ -1,8 +1,8 @@
 //! `raftline bench produce`.
 
-use super::load::{self, Schedule, Settled, Values};
+use super::load::{self, Schedule, Settled};
 use super::report::{Measured, print_result, progress};
-use super::{LoadArgs, ensure_topic};
+use super::{LoadArgs, costs, ensure_topics};
 use crate::cli::Common;
 use crate::clock;
 use crate::output::count;
@@ -17,22 +17,22 @@ use std::time::Duration;
 /// # Errors
 /// The cluster cannot be reached, or nothing was acknowledged.
 pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
-    let disk = args.measure_disk()?;
-    let partitions = ensure_topic(&common.client().await?, args).await?;
+    let (values, disk) = (args.values(0)?, args.measure_disk()?);
+    let client = common.client().await?;
+    let partitions = ensure_topics(&client, args).await?[0];
     let mut producers = Vec::new();
     for _ in 0..args.producers {
         producers.push(common.client().await?.producer(args.producer_config(common)));
     }
-    let topic: Arc<str> = Arc::from(args.topic.as_str());
-    let values = Values::new(args.size);
     let (schedule, time) = schedule(args, args.rate);
+    let costs = tokio::spawn(costs::measure(client, schedule));
     let acknowledged = Arc::new(AtomicU64::new(0));
     let bar = tokio::spawn(show(time, acknowledged.clone()));
     let mut tasks = Vec::new();
     for producer in producers {
         let mut values = values.clone();
         let value = move |_| values.take();
-        tasks.push(tokio::spawn(load::run(producer, topic.clone(), schedule, value, acknowledged.clone())));
+        tasks.push(tokio::spawn(load::run(producer, args.targets(), schedule, value, acknowledged.clone())));
     }
     let mut settled = Settled::default();
     for task in tasks {
@@ -49,7 +49,10 @@ pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
     }
     let measured = Measured {
         records: settled.records,
-        bytes: settled.records * args.size as u64,
+        bytes: settled.bytes,
+        timeline: settled.timeline(&schedule),
+        costs: Some(costs.await?),
+        html: args.html.clone(),
         time: Duration::from_secs_f64(args.duration),
         failed: settled.failed,
         failure: settled.failure.map(|failure| failure.to_string()),
@@ -74,6 +77,10 @@ pub fn settings(args: &LoadArgs, partitions: u32, rate: Option<f64>) -> Value {
         "topic": args.topic,
         "partitions": partitions,
         "size": args.size,
+        "size_max": args.size_max.unwrap_or(args.size),
+        "topics": args.topics,
+        "keys": args.keys,
+        "values": format!("{:?}", args.values).to_lowercase(),
         "rate": rate,
         "duration": args.duration,
         "warmup": args.warmup,

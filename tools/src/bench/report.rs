@@ -1,14 +1,17 @@
 //! Latencies and rates, and how they are printed.
 
+use super::costs::Costs;
 use super::disk::DiskRate;
+use super::page;
 use crate::cli::Common;
 use crate::output::{OutputFormat, count, print, print_json};
-use anyhow::bail;
+use anyhow::{Context as _, bail};
 use hdrhistogram::Histogram;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::io::IsTerminal;
+use std::path::PathBuf;
 use std::time::Duration;
 
 /// Latencies in microseconds, three digits kept.
@@ -40,6 +43,12 @@ impl Latencies {
         self.0.len()
     }
 
+    /// Percentiles, each with its latency.
+    pub fn curve(&self) -> impl Iterator<Item = (f64, u64)> {
+        let ranks = [0.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9, 99.99, 100.0];
+        ranks.into_iter().map(|rank| (rank, self.0.value_at_percentile(rank)))
+    }
+
     /// For a report.
     pub fn summary(&self) -> LatencySummary {
         let at = |percentile| self.0.value_at_percentile(percentile);
@@ -67,8 +76,18 @@ pub struct LatencySummary {
     pub max: u64,
 }
 
+/// A part of the measured time.
+#[derive(Clone, Debug, Serialize)]
+pub struct Span {
+    pub from_second: f64,
+    /// Acknowledged in it.
+    pub records_per_second: f64,
+    /// Until the acknowledgement, of the records that were due in it; 0 if none was.
+    pub p99_us: u64,
+}
+
 /// What was measured.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct Measured {
     /// Records within the measured time.
     pub records: u64,
@@ -84,6 +103,12 @@ pub struct Measured {
     pub latencies: Option<Latencies>,
     /// What the disk did by itself, just before.
     pub disk: Option<DiskRate>,
+    /// If they were asked for.
+    pub(super) costs: Option<Costs>,
+    /// Empty if nothing was produced.
+    pub timeline: Vec<Span>,
+    /// Where the page is to go.
+    pub html: Option<PathBuf>,
 }
 
 /// Prints the result: what was set, then what came out.
@@ -96,33 +121,51 @@ pub fn print_result(
     settings: Value,
     measured: &Measured,
 ) -> anyhow::Result<()> {
-    print_figures(common, bench, settings, measured)?;
+    let figures = for_people(measured);
+    match common.output {
+        OutputFormat::Json => print_json(&for_programs(bench, &settings, measured))?,
+        OutputFormat::Text => print(&figures)?,
+    }
+    if let Some(file) = &measured.html {
+        std::fs::write(file, page::render(bench, &settings, &figures, measured))
+            .with_context(|| format!("cannot write {}: name another file with --html", file.display()))?;
+    }
     match &measured.failure {
         Some(failure) => bail!("{} records failed, the first with: {failure}", count(measured.failed)),
         None => Ok(()),
     }
 }
 
-fn print_figures(common: &Common, bench: &str, settings: Value, measured: &Measured) -> anyhow::Result<()> {
-    let seconds = measured.time.as_secs_f64().max(f64::MIN_POSITIVE);
-    let records_per_second = measured.records as f64 / seconds;
-    let megabytes_per_second = measured.bytes as f64 / seconds / 1e6;
-    let latency = measured.latencies.as_ref().map(Latencies::summary);
-    if common.output == OutputFormat::Json {
-        return Ok(print_json(&json!({
-            "bench": bench,
-            "settings": settings,
-            "seconds": seconds,
-            "records": measured.records,
-            "bytes": measured.bytes,
-            "records_per_second": records_per_second,
-            "mb_per_second": megabytes_per_second,
-            "failed": measured.failed,
-            "failure": measured.failure,
-            "latency_us": latency,
-            "disk": measured.disk,
-        }))?);
+impl Measured {
+    /// Its seconds, and records and megabytes in each.
+    fn rates(&self) -> (f64, f64, f64) {
+        let seconds = self.time.as_secs_f64().max(f64::MIN_POSITIVE);
+        (seconds, self.records as f64 / seconds, self.bytes as f64 / seconds / 1e6)
     }
+}
+
+fn for_programs(bench: &str, settings: &Value, measured: &Measured) -> Value {
+    let (seconds, records_per_second, megabytes_per_second) = measured.rates();
+    json!({
+        "bench": bench,
+        "settings": settings,
+        "seconds": seconds,
+        "records": measured.records,
+        "bytes": measured.bytes,
+        "records_per_second": records_per_second,
+        "mb_per_second": megabytes_per_second,
+        "failed": measured.failed,
+        "failure": measured.failure,
+        "latency_us": measured.latencies.as_ref().map(Latencies::summary),
+        "disk": measured.disk,
+        "costs": measured.costs,
+        "timeline": measured.timeline,
+    })
+}
+
+fn for_people(measured: &Measured) -> String {
+    let (seconds, records_per_second, megabytes_per_second) = measured.rates();
+    let latency = measured.latencies.as_ref().map(Latencies::summary);
     let mut text = format!(
         "{} records in {seconds:.1} s: {} records/s, {megabytes_per_second:.1} MB/s\n",
         count(measured.records),
@@ -141,10 +184,13 @@ fn print_figures(common: &Common, bench: &str, settings: Value, measured: &Measu
             ms(latency.max),
         );
     }
+    if let Some(costs) = &measured.costs {
+        text += &costs.lines(measured.records, seconds);
+    }
     if let Some(disk) = &measured.disk {
         text += &disk.line();
     }
-    Ok(print(&text)?)
+    text
 }
 
 #[allow(
@@ -174,15 +220,8 @@ mod tests {
     #[test]
     fn a_run_that_lost_records_is_no_success() {
         let common = crate::cli::Cli::parse_from(["raftline", "bench", "produce"]).common;
-        let mut measured = Measured {
-            records: 9,
-            bytes: 9,
-            time: Duration::from_secs(1),
-            failed: 0,
-            failure: None,
-            latencies: None,
-            disk: None,
-        };
+        let mut measured =
+            Measured { records: 9, bytes: 9, time: Duration::from_secs(1), ..Measured::default() };
         assert!(print_result(&common, "produce", json!({}), &measured).is_ok());
         (measured.failed, measured.failure) = (1, Some("no answer".into()));
         let error = print_result(&common, "produce", json!({}), &measured).expect_err("one failed");

@@ -56,6 +56,11 @@ pub(crate) struct ProcessUse {
     pub(crate) resident_bytes: u64,
 }
 
+/// Of all threads of this process, to the nanosecond.
+pub(crate) fn cpu_time() -> std::time::Duration {
+    rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+}
+
 pub(crate) fn process() -> ProcessUse {
     let text = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
     read_stat(&text, rustix::param::clock_ticks_per_second(), rustix::param::page_size() as u64)

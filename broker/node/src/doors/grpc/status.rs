@@ -10,7 +10,7 @@ use crate::services::leadership::NotHandedOver;
 use crate::services::replicas::ReplicaReport;
 use raftline_proto::api::{
     AdminReply, AlarmStatus, Condition, Dropped, Error, ErrorCode, FollowerStatus, NodeHealth,
-    NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, TransferRequest,
+    NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent, TransferRequest,
 };
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_raft::types::Role;
@@ -83,6 +83,13 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             not_live: broker.not_live(),
             not_ready: broker.not_ready(),
             not_safe_to_stop,
+        }),
+        spent: Some(Spent {
+            boot: broker.peers.boot().0,
+            cpu_us: host::cpu_time().as_micros().try_into().unwrap_or(u64::MAX),
+            sync_rounds: broker.view.counts.syncs.measured().count,
+            synced_files: broker.view.counts.synced_files.get(),
+            appended_bytes: broker.view.counts.appended_bytes.get(),
         }),
         connections_refused: broker.places.iter().any(|places| places.were_short(TROUBLE_KEPT)),
     }

@@ -1,0 +1,101 @@
+//! What brokers and load have spent in the measured time.
+
+use super::load::Schedule;
+use raftline_client::Client;
+use raftline_client::proto::api::Spent;
+use raftline_client::proto::ids::NodeId;
+use rustix::time::{ClockId, clock_gettime};
+use serde::Serialize;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// For whatever the brokers did meanwhile, also for other clients.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Costs {
+    /// Processor time of this process.
+    pub load_cpu_seconds: f64,
+    /// `None` unless all brokers have told theirs, and none was started anew meanwhile.
+    pub brokers: Option<BrokerCosts>,
+}
+
+/// Of all brokers together.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub struct BrokerCosts {
+    pub cpu_seconds: f64,
+    pub sync_rounds: u64,
+    pub synced_files: u64,
+    /// To logs, of all replicas.
+    pub appended_bytes: u64,
+}
+
+/// Asks at the beginning and at the end of the measured time.
+pub async fn measure(client: Client, schedule: Schedule) -> Costs {
+    let brokers = client.admin().cluster(Vec::new()).await.map(|cluster| cluster.brokers).unwrap_or_default();
+    let nodes: Vec<NodeId> = brokers.iter().map(|broker| NodeId(broker.node)).collect();
+    let sample = async |at: std::time::Instant| {
+        tokio::time::sleep_until(at.into()).await;
+        let own = Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
+        let mut told = BTreeMap::new();
+        for node in &nodes {
+            told.insert(*node, client.admin().node_spent(*node).await.ok().flatten());
+        }
+        (own, told)
+    };
+    let (before, after) = (sample(schedule.measure_from).await, sample(schedule.end).await);
+    let brokers = between(before.1.into_values().zip(after.1.into_values())).filter(|_| !nodes.is_empty());
+    Costs { load_cpu_seconds: after.0.saturating_sub(before.0).as_secs_f64(), brokers }
+}
+
+fn between(mut told: impl Iterator<Item = (Option<Spent>, Option<Spent>)>) -> Option<BrokerCosts> {
+    told.try_fold(BrokerCosts::default(), |sum, (before, after)| {
+        let (before, after) = before.zip(after).filter(|(before, after)| before.boot == after.boot)?;
+        Some(BrokerCosts {
+            cpu_seconds: sum.cpu_seconds
+                + Duration::from_micros(after.cpu_us.checked_sub(before.cpu_us)?).as_secs_f64(),
+            sync_rounds: sum.sync_rounds + after.sync_rounds.checked_sub(before.sync_rounds)?,
+            synced_files: sum.synced_files + after.synced_files.checked_sub(before.synced_files)?,
+            appended_bytes: sum.appended_bytes + after.appended_bytes.checked_sub(before.appended_bytes)?,
+        })
+    })
+}
+
+impl Costs {
+    /// Lines for people, of so many records in so many seconds.
+    pub fn lines(&self, records: u64, seconds: f64) -> String {
+        let load = self.load_cpu_seconds / seconds;
+        let Some(brokers) = &self.brokers else {
+            return format!("cores: load {load:.2}; not all brokers have told theirs\n");
+        };
+        format!(
+            "cores: brokers {:.2}, load {load:.2}; {:.0} records for each second of both\n\
+             all brokers, a second: {:.0} sync rounds, {:.0} files synced, {:.1} MB appended\n",
+            brokers.cpu_seconds / seconds,
+            records as f64 / (brokers.cpu_seconds + self.load_cpu_seconds),
+            brokers.sync_rounds as f64 / seconds,
+            brokers.synced_files as f64 / seconds,
+            brokers.appended_bytes as f64 / seconds / 1e6,
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sum_is_of_all_brokers_or_of_none() {
+        let at = |boot, count: u64| {
+            Some(Spent {
+                boot,
+                cpu_us: count * 1_000_000,
+                sync_rounds: count,
+                synced_files: 2 * count,
+                appended_bytes: 3 * count,
+            })
+        };
+        let sum = BrokerCosts { cpu_seconds: 5.0, sync_rounds: 5, synced_files: 10, appended_bytes: 15 };
+        assert_eq!(between([(at(1, 1), at(1, 3)), (at(2, 7), at(2, 10))].into_iter()), Some(sum));
+        assert_eq!(between([(at(1, 1), at(1, 3)), (at(2, 7), None)].into_iter()), None);
+        assert_eq!(between([(at(1, 1), at(9, 3))].into_iter()), None, "another process");
+    }
+}
