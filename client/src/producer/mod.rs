@@ -1,7 +1,9 @@
 //! The producer: records in, tickets out. In reading order: this file (the handle), [`ticket`], [`queue`] (where
 //! records gather), [`batch`], [`lane`] (order and retries, pure), [`sender`] (the task), [`stream`] (the wire).
 
+mod backlog;
 mod batch;
+mod identify;
 mod lane;
 mod queue;
 mod sender;

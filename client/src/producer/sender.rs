@@ -2,16 +2,17 @@
 //! came of their batches. Rules of order and retry are the lanes'; this file does the errands.
 
 use super::Shared;
+use super::backlog::{Backlog, LOOK_AGAIN, Request};
 use super::batch::Identity;
+use super::identify::identify;
 use super::lane::{Advice, Lane, LaneConfig, Outgoing, StreamId};
 use super::queue::Queue;
 use super::stream;
 use super::ticket::{BatchDelivery, Ticket};
-use crate::ask::first_answer;
 use crate::clock;
 use crate::cluster::{Backoff, Cluster, NO_LEADER, View, left, refusal};
 use crate::config::Idempotence;
-use crate::connection::{Use, describe_status};
+use crate::connection::Use;
 use crate::error::Attempts;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, Term};
@@ -63,6 +64,8 @@ struct Entry {
     identity: Option<Identity>,
     /// The leader in views up to this version was found wrong.
     stale_view: Option<u64>,
+    /// Where its last batch went.
+    sent_to: Option<NodeId>,
     stall_check_at: Option<Instant>,
     /// Where the entry stands in the timers.
     timer: Option<Instant>,
@@ -85,8 +88,7 @@ pub(crate) struct Sender {
     answers: mpsc::UnboundedSender<Event>,
     lanes: Vec<Entry>,
     streams: HashMap<NodeId, Stream>,
-    /// Requests by correlation id: whose batch, and its number there.
-    under_way: HashMap<u64, (usize, u64)>,
+    under_way: Backlog,
     /// Correlation ids and stream ids come from here.
     next_id: u64,
     identity: Option<Identity>,
@@ -111,7 +113,7 @@ impl Sender {
             answers,
             lanes: Vec::new(),
             streams: HashMap::new(),
-            under_way: HashMap::new(),
+            under_way: Backlog::default(),
             next_id: 0,
             identity: None,
             identifying: false,
@@ -193,6 +195,7 @@ impl Sender {
                 backoff: Backoff::new(&self.cluster.config),
                 identity: None,
                 stale_view: None,
+                sent_to: None,
                 stall_check_at: None,
                 timer: None,
                 dirty: false,
@@ -216,7 +219,9 @@ impl Sender {
     }
 
     fn reply(&mut self, reply: api::ProduceReply) {
-        let Some((index, number)) = self.under_way.remove(&reply.correlation_id) else { return };
+        let Some(Request { lane: index, number, .. }) = self.under_way.remove(reply.correlation_id) else {
+            return;
+        };
         self.mark(index);
         let entry = &mut self.lanes[index];
         match reply.result {
@@ -295,7 +300,7 @@ impl Sender {
             }
         }
         let lanes = &self.lanes;
-        self.under_way.retain(|_, (lane, _)| lanes[*lane].lane.stream().is_some());
+        self.under_way.retain(|request| request.node != node && lanes[request.lane].lane.stream().is_some());
     }
 
     fn refreshed(&mut self, result: Result<Arc<View>, Attempts>) {
@@ -363,17 +368,18 @@ impl Sender {
             // What has just been sent, or dialled, may never be answered, and then nothing else wakes this lane.
             self.check_stall(index, now);
         }
-        self.set_timer(index, gathering_since);
+        self.set_timer(index, gathering_since, now);
     }
 
     /// Hands what has gathered to the lane; what the lane has no room for goes on gathering, and its age is told.
     fn take_gathered(&mut self, index: usize, now: Instant) -> Option<Instant> {
+        let linger = self.linger(index);
         let entry = &mut self.lanes[index];
         let config = &self.shared.config;
         let room = entry.lane.has_room();
         let (taken, left_since) = entry.queue.take(|since| {
             let age = now.saturating_duration_since(since);
-            room && age >= config.linger || age >= config.delivery_timeout
+            room && age >= linger || age >= config.delivery_timeout
         });
         for gathered in taken {
             let deadline = gathered.since + config.delivery_timeout;
@@ -383,6 +389,13 @@ impl Sender {
             entry.queue.note_usable(true);
         }
         left_since
+    }
+
+    /// How long a batch of this lane that is not full waits for company.
+    fn linger(&self, index: usize) -> Duration {
+        let config = &self.shared.config;
+        let by_backlog = self.lanes[index].sent_to.map_or(Duration::ZERO, |node| self.under_way.wait(node));
+        config.linger.max(by_backlog.min(config.delivery_timeout / 4))
     }
 
     fn give_identity(&mut self, index: usize) {
@@ -441,10 +454,11 @@ impl Sender {
     }
 
     fn send(&mut self, index: usize, node: NodeId, outgoing: Outgoing) {
+        self.lanes[index].sent_to = Some(node);
         let queue = &self.lanes[index].queue;
         self.next_id += 1;
         let correlation_id = self.next_id;
-        self.under_way.insert(correlation_id, (index, outgoing.number));
+        self.under_way.insert(correlation_id, Request { node, lane: index, number: outgoing.number });
         let timeout = left(outgoing.deadline).unwrap_or(Duration::from_millis(1));
         let request = api::ProduceRequest {
             correlation_id,
@@ -479,7 +493,7 @@ impl Sender {
             let reason = format!("node {node} did not answer, and node {leader} leads now");
             entry.lane.stream_lost(id, &reason);
             entry.stall_check_at = None;
-            self.under_way.retain(|_, (lane, _)| *lane != index);
+            self.under_way.retain(|request| request.lane != index);
             return;
         }
         if entry.stall_check_at.is_none_or(|at| at <= now) {
@@ -504,12 +518,12 @@ impl Sender {
         Some((leader, stream.dialled_at))
     }
 
-    fn set_timer(&mut self, index: usize, gathering_since: Option<Instant>) {
-        let config = &self.shared.config;
+    fn set_timer(&mut self, index: usize, gathering_since: Option<Instant>, now: Instant) {
+        let (config, linger) = (&self.shared.config, self.linger(index));
         let entry = &mut self.lanes[index];
-        let gathering = gathering_since.map(|since| {
-            let wait = if entry.lane.has_room() { config.linger } else { config.delivery_timeout };
-            since + wait
+        let gathering = gathering_since.map(|since| match entry.lane.has_room() {
+            true => (since + linger).min(now + LOOK_AGAIN).max(since + config.linger),
+            false => since + config.delivery_timeout,
         });
         let at = [entry.lane.wake_at(), gathering, entry.stall_check_at].into_iter().flatten().min();
         if at == entry.timer {
@@ -550,34 +564,6 @@ impl Sender {
 
 /// The longest that a broker is asked to wait for the quorum in one attempt.
 const BROKER_TIMEOUT_MS_MAX: u32 = 30_000;
-
-/// Asks brokers for a producer id until one gives it or the sender is gone. An id more than is used costs nothing.
-async fn identify(cluster: Arc<Cluster>, answers: mpsc::UnboundedSender<Event>) {
-    let mut backoff = Backoff::new(&cluster.config);
-    while !answers.is_closed() {
-        let identity = first_answer(cluster.candidates(None), |address| {
-            let cluster = cluster.clone();
-            async move {
-                let mut stub =
-                    cluster.connections.stub(Use::Requests, &address).map_err(|error| error.to_string())?;
-                // One that stands still would hold up the next round, in which the others may know more.
-                tokio::select! {
-                    answer = stub.init_producer(api::InitProducerRequest::default()) => match answer {
-                        Ok(reply) => Identity::of(&reply.into_inner()),
-                        Err(status) => Err(describe_status(&status)),
-                    },
-                    () = cluster.silence(&address) => Err("no answer".to_owned()),
-                }
-            }
-        });
-        if let Ok((identity, _)) = identity.await {
-            // The sender may have ended meanwhile.
-            let _ = answers.send(Event::Identified(identity));
-            return;
-        }
-        tokio::time::sleep(backoff.pause()).await;
-    }
-}
 
 async fn sleep_until(at: Option<Instant>) {
     match at {

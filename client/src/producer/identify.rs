@@ -1,0 +1,38 @@
+//! Getting a producer id.
+
+use super::batch::Identity;
+use super::sender::Event;
+use crate::ask::first_answer;
+use crate::cluster::{Backoff, Cluster};
+use crate::connection::{Use, describe_status};
+use raftline_proto::api;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// Asks brokers for a producer id until one gives it or the sender is gone. An id more than is used costs nothing.
+pub(super) async fn identify(cluster: Arc<Cluster>, answers: mpsc::UnboundedSender<Event>) {
+    let mut backoff = Backoff::new(&cluster.config);
+    while !answers.is_closed() {
+        let identity = first_answer(cluster.candidates(None), |address| {
+            let cluster = cluster.clone();
+            async move {
+                let mut stub =
+                    cluster.connections.stub(Use::Requests, &address).map_err(|error| error.to_string())?;
+                // One that stands still would hold up the next round, in which the others may know more.
+                tokio::select! {
+                    answer = stub.init_producer(api::InitProducerRequest::default()) => match answer {
+                        Ok(reply) => Identity::of(&reply.into_inner()),
+                        Err(status) => Err(describe_status(&status)),
+                    },
+                    () = cluster.silence(&address) => Err("no answer".to_owned()),
+                }
+            }
+        });
+        if let Ok((identity, _)) = identity.await {
+            // The sender may have ended meanwhile.
+            let _ = answers.send(Event::Identified(identity));
+            return;
+        }
+        tokio::time::sleep(backoff.pause()).await;
+    }
+}
