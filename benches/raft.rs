@@ -115,7 +115,7 @@ impl Group {
             match output {
                 Output::SaveHardState(hard_state) => self.tell(at, Input::HardStateDurable { hard_state }),
                 Output::Append(entry) => self.log.push(entry),
-                Output::Send { to, message } => {
+                Output::Send { to, message } | Output::SendUnhurried { to, message } => {
                     self.wires.push_back(Wire {
                         from: name(at),
                         to: place(to),

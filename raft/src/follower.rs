@@ -1,7 +1,7 @@
 //! Following a leader: taking its entries, and telling it what is held here, once it is.
 
 use crate::raft::{Raft, RoleState};
-use crate::types::{AckWanted, Alarm, AppendResult, Entry, LogStart, Message, Output, Round};
+use crate::types::{AckWanted, Alarm, AppendResult, Entry, LogStart, Message, Output, Round, Urgency};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
@@ -24,14 +24,8 @@ pub(crate) struct Following {
     round: Round,
     /// The round last told.
     round_told: Round,
-    /// Whether an answer is due at the end of the batch.
-    answer: Acknowledgement,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Acknowledgement {
-    Due,
-    None,
+    /// The answer that is due at the end of the batch.
+    answer: Option<Urgency>,
 }
 
 impl Following {
@@ -45,7 +39,7 @@ impl Following {
             told: Index::ZERO,
             round: Round(0),
             round_told: Round(0),
-            answer: Acknowledgement::None,
+            answer: None,
         }
     }
 
@@ -56,7 +50,7 @@ impl Following {
 
     /// The leader is to hear from this replica again, whatever it has heard.
     pub(crate) fn tell_again(&mut self) {
-        self.answer = Acknowledgement::Due;
+        self.answer = Some(Urgency::Now);
     }
 
     /// The log could not keep what comes after `last`.
@@ -203,11 +197,13 @@ impl Raft {
         };
         // Appends of one term may overtake each other: an older one verifies less.
         following.verified = following.verified.max(through);
+        let is_notice = append.entries.is_empty() && append.commit > following.leader_commit;
         following.hear_commit(append.commit);
-        let at_once =
-            fresh.is_empty() || append.ack == AckWanted::Memory || following.round > following.round_told;
-        if at_once {
-            following.answer = Acknowledgement::Due;
+        if append.ack == AckWanted::Memory || following.round > following.round_told {
+            following.answer = Some(Urgency::Now);
+        } else if fresh.is_empty() {
+            let urgency = if is_notice { Urgency::Unhurried } else { Urgency::Now };
+            following.answer = following.answer.max(Some(urgency));
         }
         self.advance_follower_commit(outputs);
     }
@@ -241,7 +237,7 @@ impl Raft {
         let durable = self.log.durable();
         let RoleState::Follower(following) = &mut self.state else { return };
         if following.verified.min(durable) > following.told {
-            following.answer = Acknowledgement::Due;
+            following.answer = Some(Urgency::Now);
         }
         let through = following.leader_commit.min(following.verified).min(durable);
         let holds_all = through == following.leader_commit;
@@ -290,7 +286,7 @@ impl Raft {
         };
         following.verified = following.verified.max(first.index);
         following.hear_commit(commit);
-        following.answer = Acknowledgement::Due;
+        following.answer = Some(Urgency::Now);
         self.advance_follower_commit(outputs);
     }
 
@@ -328,8 +324,8 @@ impl Raft {
         }
         let durable = self.log.durable();
         let RoleState::Follower(following) = &mut self.state else { return };
-        let (Acknowledgement::Due, Some(leader)) = (following.answer, self.leader) else { return };
-        following.answer = Acknowledgement::None;
+        let (Some(urgency), Some(leader)) = (following.answer, self.leader) else { return };
+        following.answer = None;
         let received = following.verified;
         // What is durable past `verified` may be an older leader's: the present one must not count it as its own.
         let durable = durable.min(received);
@@ -337,22 +333,25 @@ impl Raft {
         following.round_told = following.round;
         // Nobody counts on its vote before that is durable: it would forget that it had joined.
         let joining = self.saved.joining || self.hard_state.joining;
-        self.answer(
-            leader,
-            AppendResult::Matched { durable, received, commit: self.commit, joining },
-            outputs,
-        );
+        let message = self.reply(AppendResult::Matched { durable, received, commit: self.commit, joining });
+        outputs.push(match urgency {
+            Urgency::Now => Output::Send { to: leader, message },
+            Urgency::Unhurried => Output::SendUnhurried { to: leader, message },
+        });
     }
 
     fn answer(&self, to: NodeId, result: AppendResult, outputs: &mut Vec<Output>) {
+        outputs.push(Output::Send { to, message: self.reply(result) });
+    }
+
+    fn reply(&self, result: AppendResult) -> Message {
         // A rejection leaves at once and may be of a term that is not durable yet: it confirms nobody.
         let round = match (&self.state, result) {
             (RoleState::Follower(following), AppendResult::Matched { .. }) => following.round,
             (RoleState::Follower(_), AppendResult::Rejected { .. } | AppendResult::Torn { .. })
             | (RoleState::PreCandidate(_) | RoleState::Candidate(_) | RoleState::Leader(_), _) => Round(0),
         };
-        let message = Message::AppendReply { term: self.hard_state.term, result, round };
-        outputs.push(Output::Send { to, message });
+        Message::AppendReply { term: self.hard_state.term, result, round }
     }
 }
 

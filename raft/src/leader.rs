@@ -379,6 +379,7 @@ impl Raft {
                 commit: order.commit,
                 ack,
                 round: order.round,
+                urgency: order.urgency,
             });
         }
     }

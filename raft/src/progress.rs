@@ -2,7 +2,7 @@
 
 use crate::config::Config;
 use crate::limits;
-use crate::types::Round;
+use crate::types::{Round, Urgency};
 use alloc::collections::VecDeque;
 use core::time::Duration;
 use raftline_proto::ids::{Index, NodeId};
@@ -117,6 +117,7 @@ pub(crate) struct NextAppend {
     pub(crate) commit: Index,
     /// The round told with it.
     pub(crate) round: Round,
+    pub(crate) urgency: Urgency,
 }
 
 impl Progress {
@@ -214,7 +215,7 @@ impl Progress {
         config: &Config,
     ) -> Option<NextAppend> {
         let next = self.next;
-        let bare = NextAppend { from: next, up_to: next, bytes_max: 0, commit, round };
+        let bare = NextAppend { from: next, up_to: next, bytes_max: 0, commit, round, urgency: Urgency::Now };
         let notice = match self.notice {
             BareAppend::Due => Some(bare),
             BareAppend::None => None,
@@ -233,8 +234,10 @@ impl Progress {
                 let window = config.in_flight_bytes_max.saturating_sub(self.in_flight_bytes);
                 if next <= last && window > 0 && self.in_flight.len() < config.in_flight_messages_max {
                     Some(NextAppend { up_to: last.next(), bytes_max: window, ..bare })
-                } else if self.sent_commit < commit || self.sent_round < self.wanted {
+                } else if self.sent_round < self.wanted {
                     Some(bare)
+                } else if self.sent_commit < commit {
+                    notice.or(Some(NextAppend { urgency: Urgency::Unhurried, ..bare }))
                 } else {
                     notice
                 }

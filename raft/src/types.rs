@@ -153,9 +153,12 @@ pub enum Output {
         ack: AckWanted,
         /// The leader's latest question whether it still leads.
         round: Round,
+        urgency: Urgency,
     },
     /// Send a message without entries.
     Send { to: NodeId, message: Message },
+    /// The same for an answer that is [`Urgency::Unhurried`].
+    SendUnhurried { to: NodeId, message: Message },
     /// The commit index moved: entries through here are committed.
     Committed {
         /// The new commit index.
@@ -180,6 +183,16 @@ pub enum Output {
     MembershipChanged(Membership),
     /// Something that cannot happen did; the group is to be quarantined or the process stopped.
     Alarm(Alarm),
+}
+
+/// Whether anything waits for a message. Safety rests on neither: any message may be late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Urgency {
+    /// Its only news is a commit index, or that one was heard. It may wait for another message to the same node, for much less than
+    /// [`crate::Config::resend`].
+    Unhurried,
+    /// A commit, a read or an election may wait for it.
+    Now,
 }
 
 /// What a replica is.

@@ -65,6 +65,7 @@ impl<D: Disk> Log<D> {
             offset: Offset::ZERO,
             skip_below: Index::ZERO,
             ahead: WINDOW_BYTES,
+            source: Source::Disk,
             window: Window { bytes: Bytes::new(), nth, at: 0 },
         };
         cursor.enter_segment();
@@ -75,20 +76,18 @@ impl<D: Disk> Log<D> {
     }
 
     /// The bytes `[from, up_to)` of a segment's file.
-    fn bytes_of(&self, segment: &Segment, from: u64, up_to: u64) -> Result<Bytes, ReadError> {
+    fn bytes_of(&self, segment: &Segment, from: u64, up_to: u64, within: Source) -> Result<Bytes, ReadError> {
         assert!(up_to <= segment.end, "bytes {from}..{up_to} of a segment that ends at {}", segment.end);
         let file = || self.files.path(segment.header.sequence);
-        match self.files.get(segment.header.sequence) {
-            Ok(open) => open.read(from, up_to),
-            Err(source) if source.kind() == io::ErrorKind::NotFound => Err(source),
-            Err(source) => return Err(ReadError::Io { file: file(), source }),
-        }
-        .map_err(|source| ReadError::Unreadable {
-            file: file(),
-            at: from,
-            position: segment.position(from),
-            source,
-        })
+        let read = match (self.files.get(segment.header.sequence), within) {
+            (Ok(open), Source::Disk) => open.read(from, up_to).map(Some),
+            (Ok(open), Source::Memory) => open.read_in_memory(from, up_to),
+            (Err(source), _) if source.kind() == io::ErrorKind::NotFound => Err(source),
+            (Err(source), _) => return Err(ReadError::Io { file: file(), source }),
+        };
+        let position = segment.position(from);
+        read.map_err(|source| ReadError::Unreadable { file: file(), at: from, position, source })?
+            .ok_or_else(|| ReadError::Io { file: file(), source: io::ErrorKind::WouldBlock.into() })
     }
 }
 
@@ -105,7 +104,16 @@ pub(crate) struct EntryCursor<'a, D: Disk> {
     skip_below: Index,
     /// How much is read at once.
     ahead: u64,
+    source: Source,
     window: Window,
+}
+
+/// How far a read goes for its bytes.
+#[derive(Clone, Copy)]
+enum Source {
+    Disk,
+    /// What is not there is an error of the kind `WouldBlock`.
+    Memory,
 }
 
 /// A piece of a segment that was read.
@@ -177,6 +185,22 @@ impl<D: Disk> EntryCursor<'_, D> {
         self.ahead = bytes.clamp(WINDOW_BYTES, WINDOW_BYTES_MAX);
     }
 
+    /// For who may not wait for the disk.
+    pub(crate) fn in_memory(self) -> Self {
+        Self { source: Source::Memory, ..self }
+    }
+
+    /// As [`EntryCursor::frame`], for who compares the checksum anyway. That of a frame which no sync has begun for was computed, or
+    /// compared, a moment ago.
+    pub(crate) fn frame_for_peer(&mut self, step: &Step) -> Result<&Window, ReadError> {
+        match self.log.segments.get(step.nth) {
+            Some(segment) if segment.position(step.at) >= self.log.durability.ticketed => {
+                self.look(segment, step.nth, step.at, step.end()).map(|()| &self.window)
+            }
+            Some(_) | None => self.frame(step),
+        }
+    }
+
     /// The window with all bytes of a frame that [`EntryCursor::next`] gave, once their checksum is found to be right.
     pub(crate) fn frame(&mut self, step: &Step) -> Result<&Window, ReadError> {
         let Some(segment) = self.log.segments.get(step.nth) else { return Ok(&self.window) };
@@ -195,7 +219,7 @@ impl<D: Disk> EntryCursor<'_, D> {
     /// Reads the header of the segment that the walk is in, and compares it with what is known.
     pub(crate) fn segment_header(&self) -> Result<(), ReadError> {
         let Some(segment) = self.log.segments.get(self.nth) else { return Ok(()) };
-        let head = self.log.bytes_of(segment, 0, segment.header.entries_at())?;
+        let head = self.log.bytes_of(segment, 0, segment.header.entries_at(), self.source)?;
         match SegmentHeader::decode(&head) {
             Ok(header) if header == segment.header => Ok(()),
             Ok(header) => {
@@ -210,7 +234,8 @@ impl<D: Disk> EntryCursor<'_, D> {
     fn look(&mut self, segment: &Segment, nth: usize, from: u64, up_to: u64) -> Result<(), ReadError> {
         if !self.window.holds(nth, from, up_to) {
             let end = segment.end.min(up_to.max(from + self.ahead));
-            self.window = Window { bytes: self.log.bytes_of(segment, from, end)?, nth, at: from };
+            self.window =
+                Window { bytes: self.log.bytes_of(segment, from, end, self.source)?, nth, at: from };
         }
         Ok(())
     }

@@ -183,4 +183,12 @@ pub trait DiskFile: Send + Sync + 'static {
     /// # Errors
     /// `UnexpectedEof` if the file ends before `up_to`.
     fn read(&self, from: u64, up_to: u64) -> io::Result<Bytes>;
+
+    /// The same, or `None` if that might wait for the disk.
+    ///
+    /// # Errors
+    /// As [`DiskFile::read`].
+    fn read_in_memory(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
+        self.read(from, up_to).map(Some)
+    }
 }

@@ -21,6 +21,7 @@ mod demand;
 pub mod disk;
 mod durable;
 pub mod error;
+mod excerpt;
 mod files;
 mod footer;
 mod index;
@@ -52,6 +53,7 @@ pub use compact::{Compacted, Compaction, CompactionFacts, CompactionRule, Placem
 pub use demand::{Demand, Room};
 pub use disk::{DirHold, Disk, DiskFile, is_bad_sector, is_shortage};
 pub use error::{AdoptError, AppendError, CompactionError, Damage, OpenError, PUT_IT_BACK, ReadError};
+pub use excerpt::{BegunRead, Excerpt};
 pub use files::{OPEN_FILES_MAX, log_dir, logs_dir};
 pub use footer::FooterJob;
 pub use journal::{JournalJob, JournalJobDone, JournalWrite, LapLimits, Overlay, SharedJournal};

@@ -179,16 +179,45 @@ impl<D: Disk> Log<D> {
             .first()
             .map_or((EntryId::ZERO, Offset::ZERO), |first| (first.header.previous, first.header.base_offset));
         let mut log = Self {
-            group,
-            options,
-            files: OpenFiles::new(disk, dir.to_path_buf()),
-            segments: recovered.segments,
             sealed: !recovered.tail_is_zero,
             next_sequence: recovered.next_sequence,
-            start,
             terms: recovered.terms,
             memberships: recovered.memberships,
             outlines: recovered.outlines,
+            blank: recovered.blank,
+            recovery: recovered.facts,
+            ..Self::of(group, options, OpenFiles::new(disk, dir.to_path_buf()), start, recovered.segments)
+        };
+        log.durability.last = log.last();
+        log.durability.through = log.end_position();
+        log.durability.ticketed = log.durability.through;
+        Ok((log, recovered.dead))
+    }
+
+    /// A log that knows these of its segments alone, for reading.
+    pub(crate) fn with_only(&self, files: OpenFiles<D>, segments: Vec<Segment>) -> Self {
+        let log = Self::of(self.group, self.options, files, self.start, segments);
+        Self { terms: self.terms.clone(), read_only: true, ..log }
+    }
+
+    fn of(
+        group: GroupId,
+        options: LogOptions,
+        files: OpenFiles<D>,
+        start: (EntryId, Offset),
+        segments: Vec<Segment>,
+    ) -> Self {
+        Self {
+            group,
+            options,
+            files,
+            segments,
+            sealed: false,
+            next_sequence: 0,
+            start,
+            terms: Vec::new(),
+            memberships: Memberships::default(),
+            outlines: VecDeque::new(),
             write_buffer: WriteBuffer::default(),
             durability: Durability {
                 last: EntryId::ZERO,
@@ -207,16 +236,12 @@ impl<D: Disk> Log<D> {
             beginning: None,
             let_go: None,
             filling: None,
-            blank: recovered.blank,
+            blank: None,
             making_blank: false,
-            recovery: recovered.facts,
+            recovery: Recovery::default(),
             read_only: false,
             compacting: Weak::new(),
-        };
-        log.durability.last = log.last();
-        log.durability.through = log.end_position();
-        log.durability.ticketed = log.durability.through;
-        Ok((log, recovered.dead))
+        }
     }
 
     /// Makes durable what was found above the floor. It was read from the page cache, perhaps: the process that wrote

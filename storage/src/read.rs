@@ -10,7 +10,7 @@
 use crate::cursor::{EntryCursor, Window};
 use crate::disk::Disk;
 use crate::error::ReadError;
-use crate::index::batch_time_max;
+use crate::index::{Point, batch_time_max};
 use crate::log::Log;
 use bytes::Bytes;
 use raftline_proto::batch::BatchView;
@@ -44,7 +44,14 @@ pub struct BatchesRead {
 }
 
 /// How much that is no batch a read goes past, once it has one: snapshots are large.
-const PASSED_OVER_BYTES_MAX: u64 = 1 << 20;
+pub(crate) const PASSED_OVER_BYTES_MAX: u64 = 1 << 20;
+
+/// Whether who is given entries compares their checksums.
+#[derive(Clone, Copy)]
+enum Receiver {
+    Trusts,
+    Checks,
+}
 
 /// Entries of one window that stand back to back.
 struct Part {
@@ -60,11 +67,30 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`ReadError::Trimmed`] if the log starts later; another one if not even the first can be read.
     pub fn read_entries(&self, from: Index, up_to: Index, bytes_max: u64) -> Result<EntriesRead, ReadError> {
+        self.read_entries_for(Receiver::Trusts, from, up_to, bytes_max)
+    }
+
+    /// The same for another replica, which compares all checksums: those of entries that were written since the last sync began are not
+    /// compared here as well.
+    ///
+    /// # Errors
+    /// As [`Log::read_entries`].
+    pub fn read_for_peer(&self, from: Index, up_to: Index, bytes_max: u64) -> Result<EntriesRead, ReadError> {
+        self.read_entries_for(Receiver::Checks, from, up_to, bytes_max)
+    }
+
+    fn read_entries_for(
+        &self,
+        receiver: Receiver,
+        from: Index,
+        up_to: Index,
+        bytes_max: u64,
+    ) -> Result<EntriesRead, ReadError> {
         if from <= self.start.0.index {
             return Err(self.trimmed());
         }
         let mut read = EntriesRead { up_to: from, ..EntriesRead::default() };
-        match self.read_entries_into(&mut read, up_to, bytes_max) {
+        match self.read_entries_into(receiver, &mut read, up_to, bytes_max) {
             Err(error) if read.bytes == 0 => Err(error),
             done => {
                 read.failed = done.err();
@@ -75,6 +101,7 @@ impl<D: Disk> Log<D> {
 
     fn read_entries_into(
         &self,
+        receiver: Receiver,
         read: &mut EntriesRead,
         up_to: Index,
         bytes_max: u64,
@@ -99,7 +126,11 @@ impl<D: Disk> Log<D> {
             if step.header.id.index >= up_to || (read.bytes > 0 && read.bytes + bytes > bytes_max) {
                 break Ok(());
             }
-            let window = match cursor.frame(&step) {
+            let frame = match receiver {
+                Receiver::Trusts => cursor.frame(&step),
+                Receiver::Checks => cursor.frame_for_peer(&step),
+            };
+            let window = match frame {
                 Ok(window) => window,
                 Err(error) => break Err(error),
             };
@@ -130,49 +161,16 @@ impl<D: Disk> Log<D> {
         up_to: Offset,
         bytes_max: u64,
     ) -> Result<BatchesRead, ReadError> {
-        if from < self.start.1 {
-            return Err(self.trimmed());
-        }
-        let mut read = BatchesRead::default();
-        match self.read_batches_into(&mut read, from, up_to, bytes_max) {
-            Err(error) if read.batches.is_empty() => Err(error),
-            done => {
-                read.failed = done.err();
-                Ok(read)
-            }
-        }
+        let Some((nth, point)) = self.place_of(from)? else { return Ok(BatchesRead::default()) };
+        self.cursor_from(nth, point).read_batches((from, up_to), bytes_max)
     }
 
-    fn read_batches_into(
-        &self,
-        read: &mut BatchesRead,
-        from: Offset,
-        up_to: Offset,
-        bytes_max: u64,
-    ) -> Result<(), ReadError> {
-        let Some(nth) = self.segment_of_offset(from) else { return Ok(()) };
-        let mut cursor = self.cursor_from(nth, self.segments[nth].index.by_offset(from));
-        cursor.ahead(bytes_max);
-        let mut passed_over = 0;
-        while let Some(step) = cursor.next_below(up_to)? {
-            let header = step.header;
-            let bytes = u64::from(header.payload_bytes);
-            if read.bytes > 0 && (read.bytes + bytes > bytes_max || passed_over > PASSED_OVER_BYTES_MAX) {
-                break;
-            }
-            // Also of what is passed over: a count of records that is not right would hide some.
-            let payload = cursor.payload(&step)?;
-            if header.next_offset() > up_to {
-                break;
-            }
-            if header.kind == EntryKind::Data && header.next_offset() > from {
-                read.batches.push(payload);
-                read.bytes += bytes;
-            } else if read.bytes > 0 {
-                passed_over += bytes;
-            }
+    /// The segment, and the point in it, from which a walk comes to an offset; `None` if there is no segment.
+    pub(crate) fn place_of(&self, offset: Offset) -> Result<Option<(usize, Option<Point>)>, ReadError> {
+        if offset < self.start.1 {
+            return Err(self.trimmed());
         }
-        Ok(())
+        Ok(self.segment_of_offset(offset).map(|nth| (nth, self.segments[nth].index.by_offset(offset))))
     }
 
     /// The first record with a timestamp of `timestamp` or later, among the batches that end at or below `up_to`: its
@@ -273,6 +271,53 @@ impl<D: Disk> Log<D> {
         let count = self.segments.partition_point(|segment| segment.header.base_offset <= offset);
         debug_assert!(first.header.base_offset <= offset, "the caller has checked against the start");
         count.checked_sub(1)
+    }
+}
+
+impl<D: Disk> EntryCursor<'_, D> {
+    /// [`Log::read_batches`], from where this stands.
+    pub(crate) fn read_batches(
+        mut self,
+        offsets: (Offset, Offset),
+        bytes_max: u64,
+    ) -> Result<BatchesRead, ReadError> {
+        let mut read = BatchesRead::default();
+        match self.read_batches_into(&mut read, offsets, bytes_max) {
+            Err(error) if read.batches.is_empty() => Err(error),
+            done => {
+                read.failed = done.err();
+                Ok(read)
+            }
+        }
+    }
+
+    fn read_batches_into(
+        &mut self,
+        read: &mut BatchesRead,
+        (from, up_to): (Offset, Offset),
+        bytes_max: u64,
+    ) -> Result<(), ReadError> {
+        self.ahead(bytes_max);
+        let mut passed_over = 0;
+        while let Some(step) = self.next_below(up_to)? {
+            let header = step.header;
+            let bytes = u64::from(header.payload_bytes);
+            if read.bytes > 0 && (read.bytes + bytes > bytes_max || passed_over > PASSED_OVER_BYTES_MAX) {
+                break;
+            }
+            // Also of what is passed over: a count of records that is not right would hide some.
+            let payload = self.payload(&step)?;
+            if header.next_offset() > up_to {
+                break;
+            }
+            if header.kind == EntryKind::Data && header.next_offset() > from {
+                read.batches.push(payload);
+                read.bytes += bytes;
+            } else if read.bytes > 0 {
+                passed_over += bytes;
+            }
+        }
+        Ok(())
     }
 }
 

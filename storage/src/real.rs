@@ -304,6 +304,10 @@ impl DiskFile for RealFile {
         })
     }
 
+    fn read_in_memory(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
+        self.mapped(from, up_to)
+    }
+
     fn read(&self, from: u64, up_to: u64) -> io::Result<Bytes> {
         if from >= up_to {
             return Ok(Bytes::new());

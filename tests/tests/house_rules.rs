@@ -61,6 +61,7 @@ const HOUSES: [House; 3] = [
             "capacity",
             "clock",
             "config",
+            "eager",
             "free_addresses",
             "identity",
             "limits",

@@ -1,6 +1,6 @@
 //! The engine: shard threads, the pulse, the sync pool and the preallocator of one broker, started and stopped together.
 //!
-//! In reading order: this file, `shard_thread` (the turn), [`inbox`], [`handle`], [`payload`] and `sinks` (the way in and out),
+//! In reading order: this file, `shard_thread` (the turn), `relay` (who takes it), [`inbox`], [`seat`], [`handle`], [`payload`] and `sinks` (the way in and out),
 //! [`executor`] (effects on disk), [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `disk_probe`, [`shard_dirs`], [`readmission`]; [`coordinator`] (the cluster's decisions); [`machine_log`] (what state machines ask their logs); [`view`] (what is
 //! published) with `leaderships`, `leader_news` and `leader_lines` (who leads what); [`pulse`] (signs of life);
 //! `counts` and `refusals` (what is told as metrics); `clock_note` (how the wall clock stood when a process ran here last).
@@ -22,8 +22,10 @@ pub mod preallocator;
 pub mod pulse;
 pub mod readmission;
 mod refusals;
+mod relay;
 mod reports;
 pub mod scrubber;
+pub mod seat;
 pub mod shard_dirs;
 pub(crate) mod shard_thread;
 mod sinks;
@@ -50,7 +52,7 @@ use crate::ballast;
 use crate::capacity;
 use crate::clock::Clock;
 use crate::engine::disk_probe::DiskProbe;
-use crate::engine::executor::{CompactionJob, Executor, FileWork, OpenJob};
+use crate::engine::executor::{CompactionJob, Executor, FileWork, OpenJob, ReadJob};
 use crate::engine::handle::Shards;
 use crate::engine::inbox::InboxBounds;
 use crate::engine::payload::PeerSender;
@@ -112,6 +114,7 @@ pub struct Engine {
     pulse_thread: JoinHandle<()>,
     pool: Arc<SyncPool<RealDisk>>,
     openers: Arc<ThreadPool<(usize, OpenJob<RealDisk>)>>,
+    readers: Arc<ThreadPool<(usize, ReadJob<RealDisk>)>>,
     filer: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
     compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
     preallocator: Preallocator<RealDisk>,
@@ -159,6 +162,14 @@ impl Engine {
                 shards.notify(shard, Completion::Opened(Box::new(job.run())));
             };
             Arc::new(ThreadPool::start("open", limits::OPEN_LANES, open)?)
+        };
+        let readers = {
+            let shards = shards.clone();
+            let read = move |(shard, job): (usize, ReadJob<RealDisk>)| {
+                shards.notify(shard, Completion::Read(Box::new(job.run())));
+                crate::allocator::trim_own_end();
+            };
+            Arc::new(ThreadPool::start("read", limits::READ_LANES, read)?)
         };
         let filer = {
             let shards = shards.clone();
@@ -256,6 +267,7 @@ impl Engine {
                 view: Arc::clone(&view),
                 pool: Arc::clone(&pool),
                 openers: Arc::clone(&openers),
+                readers: Arc::clone(&readers),
                 filer: Arc::clone(&filer),
                 compactor: Arc::clone(&compactor),
                 allocations: preallocator.allocations(),
@@ -273,6 +285,7 @@ impl Engine {
             pulse_thread,
             pool,
             openers,
+            readers,
             filer,
             compactor,
             preallocator,
@@ -358,6 +371,9 @@ impl Engine {
         self.preallocator.stop();
         if let Some(openers) = Arc::into_inner(self.openers) {
             openers.stop(Queued::Drop);
+        }
+        if let Some(readers) = Arc::into_inner(self.readers) {
+            readers.stop(Queued::Drop);
         }
         if let Some(filer) = Arc::into_inner(self.filer) {
             filer.stop(Queued::Drop);

@@ -19,6 +19,7 @@ mod capacity;
 pub mod clock;
 pub mod config;
 mod doors;
+mod eager;
 pub mod engine;
 pub mod free_addresses;
 mod greeting;

@@ -21,6 +21,18 @@ pub const TURN_EVENTS_MAX: usize = 128;
 /// bug in it.
 pub const PARK_MAX: Duration = Duration::from_secs(1);
 
+/// While one thread of a shard syncs, its deadlines are late by so much at most: the other one looks so often,
+pub const STANDBY_MAX: Duration = Duration::from_millis(20);
+
+/// until they have gone to sleep so many times since the last sync.
+pub const STANDBY_SLEEPS: u32 = 16;
+
+/// A shard writes the answers to Kafka's produces itself if a turn has no more than these.
+pub const REPLIES_WRITTEN_MAX: usize = 2;
+
+/// A commit notice, or the answer to one, waits so long at most for another message to the same peer.
+pub const UNHURRIED_WAIT_MAX: Duration = Duration::from_millis(5);
+
 /// Entries in one `Replay` event while a group opens.
 pub const REPLAY_ENTRIES_MAX: usize = 4096;
 
@@ -179,6 +191,12 @@ pub const FETCH_BYTES: u64 = 1 << 20;
 
 /// The most that a fetch may ask for. A single batch may still be larger.
 pub const FETCH_BYTES_MAX: u64 = 8 << 20;
+
+/// Threads that read for consumers what is large or not in memory.
+pub const READ_LANES: usize = 4;
+
+/// How many such reads a shard has with them at once: each holds a file open, and up to four while it runs.
+pub const READS_OUT_MAX: usize = 8;
 
 /// Bytes read for fetches and peers that are in memory until their sockets have taken them. Beyond it a fetch gets one
 /// batch a partition.

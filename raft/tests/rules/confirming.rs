@@ -4,7 +4,7 @@ use crate::support::id;
 use crate::tested::{A, B, Tested, config, entry, recovered};
 use raftline_proto::ids::{EntryId, Index, NodeId, Term};
 use raftline_raft::types::{
-    AckWanted, AppendResult, Input, Message, Output, ProposeError, Recovered, Role, Round,
+    AckWanted, AppendResult, Input, Message, Output, ProposeError, Recovered, Role, Round, Urgency,
 };
 use std::time::Duration;
 
@@ -208,4 +208,49 @@ fn a_follower_keeps_its_promise_though_the_leader_seems_dead() {
     tested.now = tested.now + config(3).election_timeout_min;
     tested.vote(B, 2, id(1, 1));
     assert_eq!(tested.raft.hard_state().voted_for, Some(B));
+}
+
+#[test]
+fn a_commit_notice_is_unhurried_unless_a_question_goes_with_it() {
+    let urgencies = |outputs: Vec<Output>| -> Vec<Urgency> {
+        let of = |output| match output {
+            Output::Replicate { urgency, .. } => Some(urgency),
+            _ => None,
+        };
+        outputs.into_iter().filter_map(of).collect()
+    };
+    for (is_asked, urgency) in [(false, Urgency::Unhurried), (true, Urgency::Now)] {
+        let (mut tested, mut outputs) = (leader(), Vec::new());
+        tested.raft.propose(tested.now, 100, None, &mut outputs).unwrap();
+        assert_eq!(urgencies(tested.tell(Input::Tick)), [Urgency::Now; 2], "entries");
+        tested.synced();
+        if is_asked {
+            ask(&mut tested);
+        }
+        let term = tested.raft.term().get();
+        assert_eq!(urgencies(tested.matched(A, term, 2)), [urgency; 2]);
+    }
+}
+
+#[test]
+fn the_answer_to_a_commit_notice_is_unhurried_and_no_other() {
+    let urgency = |outputs: Vec<Output>| {
+        outputs.iter().find_map(|output| match output {
+            Output::Send { .. } => Some(Urgency::Now),
+            Output::SendUnhurried { .. } => Some(Urgency::Unhurried),
+            _ => None,
+        })
+    };
+    let bare = |commit, round| Message::Append {
+        term: Term(1),
+        previous: id(1, 3),
+        commit: Index(commit),
+        ack: AckWanted::Durable,
+        round: Round(round),
+    };
+    let mut tested = Tested::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]));
+    assert_eq!(urgency(tested.hear(A, bare(1, 0))), Some(Urgency::Now), "what is durable is news");
+    assert_eq!(urgency(tested.hear(A, bare(2, 0))), Some(Urgency::Unhurried));
+    assert_eq!(urgency(tested.hear(A, bare(2, 0))), Some(Urgency::Now), "the leader asks again");
+    assert_eq!(urgency(tested.hear(A, bare(3, 1))), Some(Urgency::Now), "a read waits for it");
 }

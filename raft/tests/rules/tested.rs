@@ -155,7 +155,7 @@ impl Tested {
 
 pub fn sent(outputs: &[Output]) -> Vec<(NodeId, Message)> {
     let send = |output: &Output| match output {
-        Output::Send { to, message } => Some((*to, message.clone())),
+        Output::Send { to, message } | Output::SendUnhurried { to, message } => Some((*to, message.clone())),
         _ => None,
     };
     outputs.iter().filter_map(send).collect()

@@ -124,7 +124,7 @@ pub fn output(by: NodeId, output: &Output) -> Option<String> {
         Output::Accept { skip } => format!("accepts without the first {skip}"),
         Output::Truncate { from } => format!("truncates from {from}"),
         Output::Reset { start, .. } => format!("begins anew after {}", start.previous),
-        Output::Replicate { .. } | Output::Send { .. } => return None,
+        Output::Replicate { .. } | Output::Send { .. } | Output::SendUnhurried { .. } => return None,
         Output::Committed { through } => format!("commits through {through}"),
         Output::Received { through } => format!("has a majority in memory through {through}"),
         Output::Confirmed { through } => format!("is confirmed as the leader in round {}", through.0),

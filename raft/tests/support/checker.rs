@@ -106,6 +106,7 @@ impl Checker {
                 Output::SaveHardState(_)
                 | Output::Replicate { .. }
                 | Output::Send { .. }
+                | Output::SendUnhurried { .. }
                 | Output::Confirmed { .. }
                 | Output::RoleChanged { .. } => {}
             }

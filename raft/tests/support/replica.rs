@@ -191,7 +191,7 @@ impl Replica {
                 }
                 Output::Reset { start, membership } => self.disk.reset(*start, membership.as_deref()),
                 Output::Replicate { .. } => answers.push(self.replicate(output, done)),
-                Output::Send { to, message } => {
+                Output::Send { to, message } | Output::SendUnhurried { to, message } => {
                     self.check_promise(*to, message);
                     done.wires.push(Wire {
                         from: self.config.node,
@@ -224,7 +224,7 @@ impl Replica {
 
     /// Fills an append from the log, as storage would.
     fn replicate(&mut self, order: &Output, done: &mut Done) -> Input<'static> {
-        let &Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round } = order
+        let &Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round, .. } = order
         else {
             unreachable!("only called for orders to replicate");
         };

@@ -404,6 +404,12 @@ impl DiskFile for SimFile {
         Ok(())
     }
 
+    /// A quarter of all ranges are not, and always the same.
+    fn read_in_memory(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
+        let is_cold = Rng::new(from.rotate_left(32) ^ up_to).next().is_multiple_of(4);
+        (!is_cold).then(|| self.read(from, up_to)).transpose()
+    }
+
     fn read(&self, from: u64, up_to: u64) -> io::Result<Bytes> {
         let bytes = self.bytes.lock();
         let found =

@@ -194,6 +194,45 @@ fn a_flipped_bit_is_never_given_away_whoever_reads() {
     }
 }
 
+#[test]
+fn a_peer_is_given_unchecked_only_what_no_sync_has_begun_for() {
+    let (disk, mut log) = fresh(1 << 20);
+    // More than the copy for the journal is read from.
+    fill(&mut log, 1, 200, 100);
+    let file = segment_files(&disk).remove(0);
+    disk.damage(&file, 64 + 9 * 148 + 100, b"rot").unwrap();
+    let up_to = |read: Result<raftline_storage::EntriesRead, _>| read.map(|read| read.up_to).ok();
+    assert_eq!(up_to(log.read_for_peer(Index(1), Index(201), u64::MAX)), Some(Index(201)));
+    assert_eq!(up_to(log.read_entries(Index(1), Index(201), u64::MAX)), Some(Index(10)));
+    sync(&mut log);
+    assert_eq!(up_to(log.read_for_peer(Index(1), Index(201), u64::MAX)), Some(Index(10)));
+}
+
+#[test]
+fn a_read_gives_the_same_on_whichever_thread_it_is_done() {
+    let (_, mut log) = fresh(40_000);
+    fill(&mut log, 1, 3000, 100);
+    let (mut here, mut elsewhere) = (0, 0);
+    for from in (0..log.next_offset().0).step_by(97).map(Offset) {
+        for bytes_max in [1, 5000, 200_000, u64::MAX] {
+            let read = match log.begin_read(from, log.next_offset(), bytes_max).unwrap() {
+                raftline_storage::BegunRead::Done(read) => {
+                    assert!(read.bytes <= 128 << 10, "{} bytes on the log's thread", read.bytes);
+                    here += 1;
+                    read
+                }
+                raftline_storage::BegunRead::Elsewhere(excerpt) => {
+                    elsewhere += usize::from(bytes_max == 1);
+                    excerpt.read().unwrap()
+                }
+            };
+            let expected = log.read_batches(from, log.next_offset(), bytes_max).unwrap();
+            assert!(read.batches == expected.batches, "{bytes_max} bytes from {from}");
+        }
+    }
+    assert!(here > 0 && elsewhere > 0, "small reads go by what is in memory: {here}, {elsewhere}");
+}
+
 /// Each bit of a log, one by one: whoever asks for something is told the same as before, or of the damage.
 #[test]
 fn no_flipped_bit_changes_an_answer() {

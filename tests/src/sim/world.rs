@@ -34,7 +34,7 @@ pub mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftline_broker::engine::executor::{CompactionDone, CompactionJob, FileWork};
+use raftline_broker::engine::executor::{CompactionDone, CompactionJob, FileWork, ReadJob};
 use raftline_broker::engine::payload::PeerMessage;
 use raftline_proto::ids::{BootId, EntryId, GroupId, NodeId};
 use raftline_proto::time::Monotonic;
@@ -146,6 +146,8 @@ pub(super) enum Step {
     Allocate { life: Life, shard: usize, group: GroupId, allocation: Box<Allocation<SimDisk>> },
     /// Files get other names, or are removed.
     Files { life: Life, shard: usize, work: Box<FileWork<SimDisk>> },
+    /// Another thread has come round to a read.
+    Read { life: Life, shard: usize, job: ReadJob<SimDisk> },
     /// A log's compaction is run, or what was done is taken over.
     Compact { life: Life, shard: usize, work: Box<CompactionWork> },
     /// A node's pulse, planned for this moment.
@@ -285,6 +287,7 @@ impl World {
             Step::Allocate { life, shard, group, allocation } => {
                 self.bounded(life.node, |world| world.allocate(life, shard, group, *allocation));
             }
+            Step::Read { life, shard, job } => self.read_elsewhere(life, shard, job),
             Step::Files { life, shard, work } => {
                 self.bounded(life.node, |world| world.work_on_files(life, shard, *work));
             }

@@ -35,6 +35,7 @@ use crate::log_limit::LogLimit;
 mod admitting;
 mod appending;
 mod compacting;
+mod fetching;
 mod filing;
 mod journaling;
 mod opening;
@@ -54,6 +55,8 @@ mod voteless;
 use admitting::HeldBack;
 use compacting::Compactions;
 pub use compacting::{CompactionDone, CompactionJob};
+use fetching::LateReads;
+pub use fetching::{ReadDone, ReadJob};
 use filing::{Departure, FootersDue};
 pub use filing::{FileWork, FileWorkDone};
 pub use journaling::open_journal;
@@ -105,6 +108,7 @@ pub struct Executor<D: Disk> {
     owing: BTreeSet<GroupId>,
     /// Events whose entries wait for room.
     held_back: HeldBack,
+    late_reads: LateReads,
     /// Directories of deleted groups, renamed, to be removed.
     trash: Vec<PathBuf>,
     /// Files of segments that are no part of their logs any more.
@@ -199,6 +203,7 @@ impl<D: Disk> Executor<D> {
             short_until: None,
             owing: BTreeSet::new(),
             held_back: HeldBack::default(),
+            late_reads: LateReads::default(),
             trash: Vec::new(),
             old_files: Vec::new(),
             nameless: Vec::new(),
@@ -349,6 +354,7 @@ impl<D: Disk> Executor<D> {
         groups
             + unopened
             + self.held_back.groups()
+            + self.late_reads.len()
             + self.trash.len()
             + self.old_files.len()
             + self.nameless.len()
@@ -472,14 +478,14 @@ impl<D: Disk> Executor<D> {
                     log.reset(start.previous, start.offset, membership.clone())
                 });
             }
-            Effect::Replicate { group, to, from, up_to, bytes_max, message, headers_only } => {
+            Effect::Replicate { group, to, from, up_to, bytes_max, message, headers_only, urgency } => {
                 self.replicate(
-                    Replicate { group, to, from, up_to, bytes_max, message, headers_only },
+                    Replicate { group, to, from, up_to, bytes_max, message, headers_only, urgency },
                     outside,
                     answers,
                 );
             }
-            Effect::Send { group, to, message } => self.say(group, to, message, outside),
+            Effect::Send { group, to, message, urgency } => self.say(group, to, (message, urgency), outside),
             Effect::SendSide { group, to, message } => {
                 serving::send_side(group, to, message, Vec::new(), outside)
             }

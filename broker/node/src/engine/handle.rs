@@ -242,6 +242,11 @@ impl Shards {
         self.senders[shard].notify(completion);
     }
 
+    /// See [`Sender::note`].
+    pub(crate) fn note(&self, shard: usize, completion: Completion) {
+        self.senders[shard].note(completion);
+    }
+
     fn next_request(&self) -> RequestId {
         RequestId(self.next_request.fetch_add(1, Ordering::Relaxed))
     }

@@ -1,4 +1,4 @@
-//! A shard's inbox: a bounded ring that many threads publish into and one thread takes from, parking when idle.
+//! A shard's inbox: a bounded ring that many threads publish into and one thread at a time takes from.
 //!
 //! Two ways in. [`Sender::push`] goes through the ring and is refused when the ring's permits are used up: that is
 //! the back-pressure at the door. [`Sender::notify`] is for the few things that must never be lost (a finished
@@ -12,12 +12,9 @@
 //!   fewer permits than slots, and a permit comes back after its slot was given back, so it finds a slot.
 //! * *A slot keeps its value after it was read*, and with it every byte that hangs on it. Values are moved out: a
 //!   slot is a mutex around an option. The lock is never contended, as the ring hands a slot to one side at a time.
-//! * *A parked consumer can miss a wake-up.* The consumer stores "parked", fences, looks again and only then parks;
-//!   a producer publishes, fences and then looks at "parked". Whichever fence comes second sees the other's store:
-//!   either the consumer sees the value, or the producer sees "parked" and unparks.
+//! * *A parked consumer can miss a wake-up.* See [`Seat`].
 
 use std::sync::Arc;
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
 use std::thread::Thread;
 use std::time::Duration;
@@ -28,6 +25,7 @@ use disruptor::{
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::engine::seat::Seat;
 use crate::limits;
 
 /// What an inbox can hold.
@@ -79,8 +77,7 @@ pub fn inbox<T: Send + 'static, N: Send + 'static>(bounds: InboxBounds) -> (Send
         queued: AtomicUsize::new(0),
         bytes: AtomicUsize::new(0),
         closed: AtomicBool::new(false),
-        parked: AtomicBool::new(false),
-        consumer: OnceLock::new(),
+        seat: Arc::default(),
         completions: Mutex::new(Vec::new()),
         noticed: AtomicBool::new(false),
         room: Notify::new(),
@@ -120,7 +117,7 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         match value {
             Some((value, _)) => Err(value),
             None => {
-                self.shared.wake();
+                self.shared.seat.call();
                 Ok(())
             }
         }
@@ -158,9 +155,14 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
 
     /// Queues a completion, which is never refused, and wakes the consumer if it is parked.
     pub fn notify(&self, completion: N) {
+        self.note(completion);
+        self.shared.seat.call();
+    }
+
+    /// The same for a consumer's own thread, which tries to take the seat next: it wakes nobody.
+    pub(crate) fn note(&self, completion: N) {
         self.shared.completions.lock().push(completion);
         self.shared.noticed.store(true, Ordering::Release);
-        self.shared.wake();
     }
 
     /// Whether something is there for the consumer to take.
@@ -211,17 +213,26 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         }
     }
 
-    /// Parks until something is queued or `at_most` has passed. Returns at once if something is there already.
+    /// For threads that take turns at this inbox.
+    pub(crate) fn seat(&self) -> Arc<Seat> {
+        Arc::clone(&self.shared.seat)
+    }
+
+    /// Gives the seat up: `next` is woken by what comes from now on. Says whether something is there already, which has woken nobody.
+    #[must_use]
+    pub(crate) fn leave(&self, next: Thread) -> bool {
+        self.shared.seat.leave(next);
+        self.poller.has_available() || self.shared.noticed.load(Ordering::Relaxed)
+    }
+
+    /// For the only consumer: parks until something is queued or `at_most` has passed. Returns at once if something is there already.
     pub fn park(&self, at_most: Duration) {
-        self.shared.consumer.get_or_init(std::thread::current);
-        self.shared.parked.store(true, Ordering::Relaxed);
-        fence(Ordering::SeqCst);
-        let idle = !self.poller.has_available() && !self.shared.noticed.load(Ordering::Relaxed);
-        if idle {
+        if !self.leave(std::thread::current()) {
             std::thread::park_timeout(at_most);
             self.shared.wakes.fetch_add(1, Ordering::Relaxed);
         }
-        self.shared.parked.store(false, Ordering::Relaxed);
+        // Nobody else wants it.
+        let _ = self.shared.seat.take();
     }
 
     /// How often [`Receiver::park`] has slept: an idle inbox keeps this still.
@@ -247,8 +258,7 @@ struct InboxState<N> {
     queued: AtomicUsize,
     bytes: AtomicUsize,
     closed: AtomicBool,
-    parked: AtomicBool,
-    consumer: OnceLock<Thread>,
+    seat: Arc<Seat>,
     completions: Mutex<Vec<N>>,
     noticed: AtomicBool,
     room: Notify,
@@ -287,16 +297,6 @@ impl<N> InboxState<N> {
             self.room.notify_waiters();
         }
     }
-
-    fn wake(&self) {
-        fence(Ordering::SeqCst);
-        if self.parked.load(Ordering::Relaxed)
-            && self.parked.swap(false, Ordering::Relaxed)
-            && let Some(consumer) = self.consumer.get()
-        {
-            consumer.unpark();
-        }
-    }
 }
 
 /// Counts one waiter for room, also when its future is dropped.
@@ -332,7 +332,7 @@ mod tests {
     }
 
     fn wait_until_parked<T, N>(sender: &Sender<T, N>) {
-        while !sender.shared.parked.load(Ordering::SeqCst) {
+        while !sender.shared.seat.is_vacant() {
             thread::yield_now();
         }
     }

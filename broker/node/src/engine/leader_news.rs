@@ -185,6 +185,16 @@ mod tests {
     }
 
     impl PeerSender for Sent {
+        fn send_by(&mut self, _: Monotonic, to: NodeId, message: PeerMessage) -> SendOutcome {
+            self.send(to, message)
+        }
+
+        fn flush_unhurried(&mut self, _: Monotonic) {}
+
+        fn deadline(&self) -> Option<Monotonic> {
+            None
+        }
+
         fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
             if self.full {
                 return SendOutcome::Busy;

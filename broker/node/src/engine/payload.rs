@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
-use raftline_proto::time::Timestamp;
+use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::Message;
 use raftline_shard::pulse::Sign;
 use raftline_shard::types::{ReplicaDescription, Reply, SideMessage};
@@ -97,6 +97,12 @@ pub enum SendOutcome {
 pub trait PeerSender: Send + 'static {
     /// Queues a message. Never blocks.
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome;
+    /// Queues a message that leaves with the next one on its connection, or at `due`.
+    fn send_by(&mut self, due: Monotonic, to: NodeId, message: PeerMessage) -> SendOutcome;
+    /// What is due by `now` leaves with the next flush.
+    fn flush_unhurried(&mut self, now: Monotonic);
+    /// When the first message is due that waits.
+    fn deadline(&self) -> Option<Monotonic>;
     /// The turn is over: what was queued leaves now. Never blocks.
     fn flush(&mut self);
 }

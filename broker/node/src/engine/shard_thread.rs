@@ -8,7 +8,8 @@ use crate::engine::readmission::Readmitted;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::thread::{Builder, JoinHandle};
+use std::thread::{Builder, JoinHandle, Thread};
+use std::time::Duration;
 
 use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
@@ -27,13 +28,15 @@ use tokio::sync::mpsc;
 use crate::clock::Clock;
 use crate::engine::AbortOnPanic;
 use crate::engine::executor::{
-    CompactionDone, CompactionJob, Executor, FileWork, FileWorkDone, OpenJob, OpenedLog, Outside, SyncRound,
+    CompactionDone, CompactionJob, Executor, FileWork, FileWorkDone, OpenJob, OpenedLog, Outside, ReadDone,
+    ReadJob, SyncRound,
 };
 use crate::engine::handle::{Shards, Submission};
 use crate::engine::inbox::Receiver;
 use crate::engine::payload::{OutReply, Payload, PeerMessage, PeerSender, SendOutcome};
 use crate::engine::preallocator::Allocations;
 use crate::engine::pulse::ShardActivity;
+use crate::engine::relay::{self, After, Turns};
 use crate::engine::sinks::TurnReplies;
 use crate::engine::sync_pool::SyncPool;
 use crate::engine::thread_pool::ThreadPool;
@@ -54,6 +57,8 @@ pub(crate) enum Completion {
     Allocated { group: GroupId, allocation: Allocation<RealDisk>, result: io::Result<()> },
     /// A log was opened, or not.
     Opened(Box<OpenedLog<RealDisk>>),
+    /// Records were read for a consumer.
+    Read(Box<ReadDone>),
     /// A compaction came to its end.
     Compacted(Box<CompactionDone<RealDisk>>),
     /// Files were renamed and removed.
@@ -75,6 +80,7 @@ pub(crate) struct ShardLinks {
     pub(crate) view: Arc<NodeView>,
     pub(crate) pool: Arc<SyncPool<RealDisk>>,
     pub(crate) openers: Arc<ThreadPool<(usize, OpenJob<RealDisk>)>>,
+    pub(crate) readers: Arc<ThreadPool<(usize, ReadJob<RealDisk>)>>,
     pub(crate) filer: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
     pub(crate) compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
     pub(crate) allocations: Allocations<RealDisk>,
@@ -122,6 +128,8 @@ impl<S: PeerSender> ShardThread<S> {
                 inbox,
                 clock,
                 world: World {
+                    own_inbox: Arc::new(links.shards.clone()),
+                    own_round: None,
                     links,
                     peers,
                     clock,
@@ -142,25 +150,14 @@ impl<S: PeerSender> ShardThread<S> {
 
     fn run(mut self) -> io::Result<()> {
         self.shard.start(&mut self.effects);
-        loop {
-            self.timed_turn();
-            if self.stopping && !self.executor.is_syncing() {
-                break;
-            }
-            if self.executor.take_calm() {
-                self.effects.shrink_to_fit();
-                self.answers.shrink_to_fit();
-                self.completions.shrink_to_fit();
-                crate::allocator::trim();
-            }
-            if self.answers.is_empty() {
-                self.park();
-            }
-        }
+        let seat = self.inbox.seat();
+        // A broker that goes on without a shard would hang its clients.
+        let mut ended = relay::run(self, &seat).expect("a shard's second thread can be started");
+        ended.world.peers.flush_unhurried(Monotonic(u64::MAX));
         // Nobody waits for the journal's last checkpoint, and clients wait for the heirs: these may share the machine.
         let _ = rustix::process::nice(limits::STOP_NICENESS);
-        let result = self.executor.shutdown(&mut self.world);
-        self.world.flush();
+        let result = ended.executor.shutdown(&mut ended.world);
+        ended.world.flush();
         result
     }
 
@@ -201,6 +198,7 @@ impl<S: PeerSender> ShardThread<S> {
                 Completion::Opened(opened) => {
                     self.executor.log_opened(*opened, &mut self.world, &mut self.answers);
                 }
+                Completion::Read(done) => self.executor.read_done(*done, &mut self.world, &mut self.answers),
                 Completion::Compacted(done) => {
                     self.executor.compaction_done(*done, &mut self.world, &mut self.answers);
                 }
@@ -239,15 +237,53 @@ impl<S: PeerSender> ShardThread<S> {
         if counters != self.counted {
             self.world.links.view.drops.count(std::mem::replace(&mut self.counted, counters), counters);
         }
+        self.world.peers.flush_unhurried(now.monotonic);
         self.world.flush();
     }
 
-    fn park(&self) {
-        let deadline = earlier(self.shard.deadline(), self.executor.deadline());
-        let at_most = deadline.map_or(limits::PARK_MAX, |deadline| deadline.since(self.clock.monotonic()));
-        if !at_most.is_zero() {
-            self.inbox.park(at_most.min(limits::PARK_MAX));
+    /// Until the next turn is due, though nothing comes in.
+    fn wait(&self) -> Duration {
+        if !self.answers.is_empty() {
+            return Duration::ZERO;
         }
+        let deadlines = [self.shard.deadline(), self.executor.deadline(), self.world.peers.deadline()];
+        let deadline = deadlines.into_iter().flatten().min();
+        deadline.map_or(limits::PARK_MAX, |due| due.since(self.clock.monotonic()).min(limits::PARK_MAX))
+    }
+}
+
+impl<S: PeerSender> Turns for ShardThread<S> {
+    type Errand = Box<dyn FnOnce()>;
+
+    fn turns(&mut self) -> After<Self::Errand> {
+        self.timed_turn();
+        // A leader hears what has left for its followers. That is quickly done, and would wake the other thread.
+        if !self.answers.is_empty() {
+            self.timed_turn();
+        }
+        if let Some(round) = self.world.own_round.take() {
+            let (shard, shards) = (self.world.links.shard, Arc::clone(&self.world.own_inbox));
+            let sync = move || {
+                let result = round.run();
+                shards.note(shard, Completion::Synced { round, result });
+            };
+            return After::Errand(Box::new(sync), self.wait());
+        }
+        if self.stopping && !self.executor.is_syncing() {
+            return After::End;
+        }
+        if self.executor.take_calm() {
+            self.effects.shrink_to_fit();
+            self.answers.shrink_to_fit();
+            self.completions.shrink_to_fit();
+            crate::allocator::trim();
+        }
+        crate::allocator::trim_own_end();
+        After::Wait(self.wait())
+    }
+
+    fn leave(&self, next: Thread) -> bool {
+        self.inbox.leave(next)
     }
 }
 
@@ -276,20 +312,15 @@ fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
     }
 }
 
-/// The earlier of two deadlines.
-fn earlier(first: Option<Monotonic>, second: Option<Monotonic>) -> Option<Monotonic> {
-    match (first, second) {
-        (Some(first), Some(second)) => Some(first.min(second)),
-        (first, second) => first.or(second),
-    }
-}
-
 /// The node around a shard.
 struct World<S: PeerSender> {
     links: ShardLinks,
     peers: S,
     clock: Clock,
     replies: TurnReplies,
+    /// A round that the thread which began it runs itself, and where it says so.
+    own_round: Option<SyncRound<RealDisk>>,
+    own_inbox: Arc<Shards>,
     /// When the last sync began.
     sync_began: Monotonic,
     /// Whether leaderships have changed in this turn.
@@ -323,6 +354,10 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         self.peers.send(to, message)
     }
 
+    fn send_unhurried(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
+        self.peers.send_by(self.clock.after(limits::UNHURRIED_WAIT_MAX), to, message)
+    }
+
     fn reply(&mut self, request: RequestId, reply: OutReply) {
         if let OutReply::Shard(reply) = &reply {
             self.links.view.counts.refusals.count(reply);
@@ -336,7 +371,11 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         self.links.view.counts.synced_files.add(round.files());
         self.links.view.counts.journaled_appends.add(round.journaled());
         self.links.busy.begin_sync(self.links.shard, now);
-        self.links.pool.submit(self.links.shard, round);
+        if round.is_one_sync() {
+            self.own_round = Some(round);
+        } else {
+            self.links.pool.submit(self.links.shard, round);
+        }
     }
 
     fn may_journal(&self) -> bool {
@@ -345,6 +384,11 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
 
     fn open_log(&mut self, job: OpenJob<RealDisk>) -> Option<OpenJob<RealDisk>> {
         self.links.openers.submit([(self.links.shard, job)]);
+        None
+    }
+
+    fn read(&mut self, job: ReadJob<RealDisk>) -> Option<ReadJob<RealDisk>> {
+        self.links.readers.submit([(self.links.shard, job)]);
         None
     }
 

@@ -1,8 +1,10 @@
 //! Where the answers to requests go that the shards hold: beside the shards, so that somebody is answered even if the shard
 //! that holds his request does not go on.
 
+use crate::eager;
 use crate::engine::handle::ReplySink;
 use crate::engine::payload::{OutReply, Payload};
+use crate::limits;
 use parking_lot::Mutex;
 use raftline_proto::ids::Term;
 use raftline_shard::types::{
@@ -129,8 +131,8 @@ impl Sinks {
     }
 }
 
-/// The replies of one turn of a shard, which go out once its writes are done and its sync is under way: waking a client first
-/// would let it take the core from the disk's work. Until then their sinks stay where they are: a write may not come to
+/// The replies of one turn of a shard, which go out once its writes are done: waking a client first
+/// would let it take the core from them. Until then their sinks stay where they are: a write may not come to
 /// its end.
 #[derive(Debug, Default)]
 pub(crate) struct TurnReplies(Vec<(RequestId, OutReply)>);
@@ -143,8 +145,10 @@ impl TurnReplies {
 
     /// Sends them, in order.
     pub(crate) fn send(&mut self, sinks: &Sinks, shard: usize) {
+        let are_few = self.0.len() <= limits::REPLIES_WRITTEN_MAX;
         for (request, reply) in self.0.drain(..) {
             match sinks.take(shard, request) {
+                Some(sink) if are_few => eager::with_time(|| sink.send(reply)),
                 Some(sink) => sink.send(reply),
                 // This shard did not go on for a while: whoever asked has been told so.
                 None => tracing::debug!(request = request.0, ?reply, "a reply that comes too late"),

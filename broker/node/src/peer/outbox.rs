@@ -9,8 +9,9 @@ use crate::limits::{
 };
 use parking_lot::Mutex;
 use raftline_proto::ids::NodeId;
+use raftline_proto::time::Monotonic;
 use raftline_raft::types::Message;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -216,28 +217,52 @@ const QUEUE_KEPT: usize = 1024;
 pub struct Outbox {
     peers: Arc<KnownPeers>,
     /// The queues that got something in this turn.
-    touched: Vec<(NodeId, ConnectionClass)>,
+    touched: Vec<Lane>,
+    /// Those that have unhurried messages alone, and when the first of each is due.
+    waiting: BTreeMap<Lane, Monotonic>,
 }
+
+type Lane = (NodeId, ConnectionClass);
 
 impl Outbox {
     pub(super) const fn new(peers: Arc<KnownPeers>) -> Self {
-        Self { peers, touched: Vec::new() }
+        Self { peers, touched: Vec::new(), waiting: BTreeMap::new() }
+    }
+
+    /// The queue that has taken it.
+    fn push(&self, to: NodeId, message: PeerMessage) -> Option<Lane> {
+        let class = ConnectionClass::of(&message.body);
+        let outcome = self.peers.lend(to, |peer| peer.queues.queue(class).push(message));
+        (outcome == Some(SendOutcome::Sent)).then_some((to, class))
     }
 }
 
 impl PeerSender for Outbox {
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
-        let class = ConnectionClass::of(&message.body);
-        let sent = self.peers.lend(to, |peer| peer.queues.queue(class).push(message));
-        let outcome = sent.unwrap_or(SendOutcome::Busy);
-        if outcome == SendOutcome::Sent && !self.touched.contains(&(to, class)) {
-            self.touched.push((to, class));
+        let Some(lane) = self.push(to, message) else { return SendOutcome::Busy };
+        if !self.touched.contains(&lane) {
+            self.touched.push(lane);
         }
-        outcome
+        SendOutcome::Sent
+    }
+
+    fn send_by(&mut self, due: Monotonic, to: NodeId, message: PeerMessage) -> SendOutcome {
+        let Some(lane) = self.push(to, message) else { return SendOutcome::Busy };
+        self.waiting.entry(lane).or_insert(due);
+        SendOutcome::Sent
+    }
+
+    fn flush_unhurried(&mut self, now: Monotonic) {
+        self.touched.extend(self.waiting.iter().filter(|(_, due)| **due <= now).map(|(lane, _)| *lane));
+    }
+
+    fn deadline(&self) -> Option<Monotonic> {
+        self.waiting.values().min().copied()
     }
 
     fn flush(&mut self) {
         for (peer, class) in self.touched.drain(..) {
+            self.waiting.remove(&(peer, class));
             self.peers.lend(peer, |peer| peer.queues.queue(class).wake());
         }
     }
@@ -303,6 +328,41 @@ mod tests {
         queue.close(second);
         assert_eq!(outbox.send(PEER, alive()), SendOutcome::Busy);
         assert_eq!(taken(queue, second), None);
+    }
+
+    #[test]
+    fn what_is_unhurried_leaves_with_the_next_message_of_its_connection_or_when_it_is_due() {
+        struct Woken(std::sync::mpsc::Sender<()>);
+        impl std::task::Wake for Woken {
+            fn wake(self: Arc<Self>) {
+                self.0.send(()).unwrap();
+            }
+        }
+        let ((mut outbox, peer), (woken, wakes)) = (outbox(), std::sync::mpsc::channel());
+        let waker = Waker::from(Arc::new(Woken(woken)));
+        let [control, bulk] =
+            [ConnectionClass::Control, ConnectionClass::Bulk].map(|it| peer.queues.queue(it));
+        let connection = bulk.attach();
+        bulk.open(connection);
+        control.open(control.attach());
+        let turn_ends = |outbox: &mut Outbox, now| {
+            outbox.flush_unhurried(Monotonic(now));
+            outbox.flush();
+            let left = wakes.try_recv().ok().and_then(|()| taken(bulk, connection));
+            if left.is_some() {
+                assert!(bulk.poll_batch(connection, &mut Context::from_waker(&waker)).is_pending());
+            }
+            (left, outbox.deadline())
+        };
+        assert!(bulk.poll_batch(connection, &mut Context::from_waker(&waker)).is_pending());
+        outbox.send_by(Monotonic(5), PEER, append(0));
+        outbox.send_by(Monotonic(6), PEER, append(0));
+        outbox.send(PEER, alive());
+        assert_eq!(turn_ends(&mut outbox, 4), (None, Some(Monotonic(5))));
+        assert_eq!(turn_ends(&mut outbox, 5), (Some(2), None));
+        outbox.send_by(Monotonic(11), PEER, append(0));
+        outbox.send(PEER, append(9));
+        assert_eq!(turn_ends(&mut outbox, 6), (Some(2), None));
     }
 
     #[test]

@@ -36,7 +36,7 @@ use raftline_proto::metadata::{PartitionRecord, UnsafeRecovery};
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::Raft;
 use raftline_raft::config::{Config, FirstCampaign};
-use raftline_raft::types::{LogStart, Message, Output, Recovered, Role};
+use raftline_raft::types::{LogStart, Message, Output, Recovered, Role, Urgency};
 use reads::Barrier;
 use shipping::Shipment;
 use status::RaftStatus;
@@ -431,7 +431,7 @@ impl Group {
         *again = (turn.now.monotonic + wait, (wait * 2).min(turn.config.timings.retention_interval));
         for to in membership.all().filter(|node| *node != self.node) {
             let message = Message::SteppedDown { term: *term };
-            turn.effects.push(Effect::Send { group: self.id, to, message });
+            turn.effects.push(Effect::Send { group: self.id, to, message, urgency: Urgency::Now });
         }
     }
 

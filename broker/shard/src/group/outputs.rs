@@ -9,7 +9,9 @@ use alloc::vec::Vec;
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo};
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Offset, Term};
 use raftline_raft::Pursuit;
-use raftline_raft::types::{Alarm, Entry, Input, LogStart, Message, Output, ProposeError, Role, Round};
+use raftline_raft::types::{
+    Alarm, Entry, Input, LogStart, Message, Output, ProposeError, Role, Round, Urgency,
+};
 
 /// A leader's entries, and their bytes.
 pub(crate) struct Received<P> {
@@ -163,7 +165,7 @@ impl Group {
                 return OutputNews::Dropped(self.tail.truncate(from));
             }
             Output::Reset { start, membership } => return OutputNews::Reset(start, membership),
-            Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round } => {
+            Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round, urgency } => {
                 let message = Message::Append { term, previous, commit, ack, round };
                 turn.effects.push(Effect::Replicate {
                     group,
@@ -173,9 +175,15 @@ impl Group {
                     bytes_max,
                     message,
                     headers_only: self.is_witness(to),
+                    urgency,
                 });
             }
-            Output::Send { to, message } => turn.effects.push(Effect::Send { group, to, message }),
+            Output::Send { to, message } => {
+                turn.effects.push(Effect::Send { group, to, message, urgency: Urgency::Now })
+            }
+            Output::SendUnhurried { to, message } => {
+                turn.effects.push(Effect::Send { group, to, message, urgency: Urgency::Unhurried })
+            }
             Output::Committed { through } => {
                 if let (Some(term), Stage::Open(raft)) = (self.leading, &self.stage)
                     && raft.id_at(self.tail.applied()).is_some_and(|before| before.term < term)

@@ -14,7 +14,7 @@ use alloc::vec::Vec;
 use raftline_proto::entry::{EntryHeader, EntryInfo};
 use raftline_proto::ids::{GroupId, HardState, Index, Membership, NodeId, Offset, Term};
 use raftline_proto::time::Timestamp;
-use raftline_raft::types::{LogStart, Message, Role};
+use raftline_raft::types::{LogStart, Message, Role, Urgency};
 
 /// What to do, in order.
 #[derive(Clone, Debug)]
@@ -100,11 +100,12 @@ pub enum Effect<P> {
         message: Message,
         /// Whether a gap goes in the place of each batch: the peer is a witness.
         headers_only: bool,
+        urgency: Urgency,
     },
     /// Send a message to a peer's replica of the group. Votes and their like go ahead of bulk. An
     /// [`AppendReply`](Message::AppendReply) that says "matched" vouches for the entries of every earlier effect: they
     /// are in the log, if not on stable storage, before it leaves; if the disk refused them, it does not leave.
-    Send { group: GroupId, to: NodeId, message: Message },
+    Send { group: GroupId, to: NodeId, message: Message, urgency: Urgency },
     /// Send a side message to a peer's replica of the group.
     SendSide { group: GroupId, to: NodeId, message: SideMessage },
     /// Go a step in the repair of a damaged log.

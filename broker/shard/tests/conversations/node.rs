@@ -372,7 +372,7 @@ impl Node {
                 message: Message::AppendReply { result: AppendResult::Matched { .. }, .. },
                 ..
             } if failed.contains(&group) => {}
-            Effect::Send { group, to, message } => {
+            Effect::Send { group, to, message, .. } => {
                 let message = PeerMessage::Raft { group, message, entries: Vec::new() };
                 out.messages.push((to, message));
             }

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
-use raftline_broker::engine::executor::{CompactionJob, FileWork, Outside, SyncRound};
+use raftline_broker::engine::executor::{CompactionJob, FileWork, Outside, ReadJob, SyncRound};
 use raftline_broker::engine::payload::{OutReply, PeerBody, PeerMessage, SendOutcome};
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
@@ -39,6 +39,7 @@ pub enum Out {
     Compact(CompactionJob<SimDisk>),
     /// Files to rename and to remove.
     Files(Box<FileWork<SimDisk>>),
+    Read(ReadJob<SimDisk>),
     /// A new image.
     Image(Arc<MetadataImage>),
     /// A change of leader or role.
@@ -94,6 +95,11 @@ impl Outside<SimDisk> for Port<'_> {
 
     fn allocate(&mut self, group: GroupId, allocation: Allocation<SimDisk>) {
         self.out.push(Out::Allocate(group, allocation));
+    }
+
+    fn read(&mut self, job: ReadJob<SimDisk>) -> Option<ReadJob<SimDisk>> {
+        self.out.push(Out::Read(job));
+        None
     }
 
     fn work_on_files(&mut self, work: FileWork<SimDisk>) -> Option<FileWork<SimDisk>> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raftline_broker::engine::executor::FileWork;
+use raftline_broker::engine::executor::{FileWork, ReadJob};
 use raftline_broker::engine::payload::Payload;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
@@ -156,6 +156,11 @@ impl World {
                 // Unlinking takes a while, and the process may die before it is done.
                 let at = self.heap.now() + self.rng.span(Duration::from_millis(1), Duration::from_millis(20));
                 self.heap.push(at, Step::Files { life, shard, work });
+            }
+            Out::Read(job) => {
+                let at =
+                    self.heap.now() + self.rng.span(Duration::from_micros(50), Duration::from_millis(20));
+                self.heap.push(at, Step::Read { life, shard, job });
             }
             Out::Image(image) => {
                 self.trace(Place::on(id), "image", image.applied.0, || format!("applied {}", image.applied));
@@ -358,6 +363,17 @@ impl World {
             return;
         }
         self.with_port(life, shard, |unit, port, answers| unit.executor.files_done(done, port, answers));
+        self.plan_turn(life, shard);
+    }
+
+    /// Records are read from what the files hold by now, and the shard hears of it.
+    pub(super) fn read_elsewhere(&mut self, life: Life, shard: usize, job: ReadJob<SimDisk>) {
+        let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) else { return };
+        if node.paused_until > self.heap.now() {
+            self.heap.push(node.paused_until, Step::Read { life, shard, job });
+            return;
+        }
+        self.with_port(life, shard, |unit, port, answers| unit.executor.read_done(job.run(), port, answers));
         self.plan_turn(life, shard);
     }
 

@@ -12,6 +12,7 @@ use super::listener::ListenerState;
 use super::sessions::ConnectionId;
 use super::{dispatch, metadata};
 use crate::doors::wrong_door::{Caller, go_away};
+use crate::eager::eagerly;
 use crate::limits;
 use crate::services::gate::{ANONYMOUS, Denied, RequestContext};
 use bytes::{Bytes, BytesMut};
@@ -56,7 +57,7 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         muted: Duration::ZERO,
         gaps: Arc::default(),
     };
-    let written = tokio::spawn(write_answers(writer, queue));
+    let written = tokio::spawn(eagerly(write_answers(writer, queue)));
     let ended = tokio::select! {
         ended = inbound.run() => ended,
         () = listener.stop.cancelled() => Err(Close::Stopping),
@@ -152,6 +153,8 @@ impl ConnectionReader {
                 let kibibytes = u32::try_from(expected.div_ceil(1024)).unwrap_or(u32::MAX);
                 let share = Arc::clone(&self.listener.frames).acquire_many_owned(kibibytes).await;
                 permit = Some(share.map_err(|_| Close::Stopping)?);
+                // Its memory is counted now. To grow step by step would copy it once more.
+                self.received.reserve((size_of::<i32>() + expected).saturating_sub(arrived));
             }
             let begun = !self.received.is_empty();
             let read = self.reader.read_buf(&mut self.received);
@@ -351,13 +354,10 @@ async fn write_all(writer: &mut WriteHalf<Connection>, mut pieces: ResponseFrame
     let (mut first, mut skip) = (0, 0);
     pieces.retain(|piece| !piece.is_empty());
     while first < pieces.len() {
-        let mut slices = [IoSlice::new(&[]); SLICES_MAX];
-        let mut count = 0;
-        for (slice, piece) in slices.iter_mut().zip(&pieces[first..]) {
-            *slice = IoSlice::new(if count == 0 { &piece[skip..] } else { piece });
-            count += 1;
-        }
-        let mut written = writer.write_vectored(&slices[..count]).await?;
+        let mut slices: Vec<_> =
+            pieces[first..].iter().take(SLICES_MAX).map(|piece| IoSlice::new(piece)).collect();
+        slices[0].advance(skip);
+        let mut written = writer.write_vectored(&slices).await?;
         if written == 0 {
             return Err(io::ErrorKind::WriteZero.into());
         }
@@ -375,5 +375,5 @@ async fn write_all(writer: &mut WriteHalf<Connection>, mut pieces: ResponseFrame
     writer.flush().await
 }
 
-/// Pieces given to the socket at once.
-const SLICES_MAX: usize = 64;
+/// What Linux takes in one call.
+const SLICES_MAX: usize = 1024;

@@ -116,6 +116,7 @@ impl<D: Disk> Executor<D> {
                 }
             }
         }
+        self.late_reads.note_completed(&admitted);
         admitted
     }
 

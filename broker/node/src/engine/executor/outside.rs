@@ -11,6 +11,7 @@ use raftline_shard::types::{CoordinatorCommand, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, Disk};
 
 use super::compacting::CompactionJob;
+use super::fetching::ReadJob;
 use super::filing::FileWork;
 use super::opening::OpenJob;
 use super::round::SyncRound;
@@ -21,6 +22,11 @@ use crate::engine::payload::{OutReply, PeerMessage, SendOutcome};
 pub trait Outside<D: Disk> {
     /// Hands a message to the transport.
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome;
+
+    /// The same for one that may wait a moment for another to the same peer.
+    fn send_unhurried(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
+        self.send(to, message)
+    }
 
     /// Answers a client.
     fn reply(&mut self, request: RequestId, reply: OutReply);
@@ -35,6 +41,12 @@ pub trait Outside<D: Disk> {
     /// Opens a log on another thread ([`OpenJob::run`]); it comes back through [`super::Executor::log_opened`]. Giving
     /// the job back, as a world without threads does, has it run at once.
     fn open_log(&mut self, job: OpenJob<D>) -> Option<OpenJob<D>> {
+        Some(job)
+    }
+
+    /// Reads for a consumer on another thread ([`ReadJob::run`]); it comes back through [`super::Executor::read_done`]. Giving the
+    /// job back has it run at once.
+    fn read(&mut self, job: ReadJob<D>) -> Option<ReadJob<D>> {
         Some(job)
     }
 

@@ -29,6 +29,12 @@ impl<D: Disk> SyncRound<D> {
             + u64::from(self.state.is_some())
     }
 
+    /// Whether no second thread could help with it.
+    #[must_use]
+    pub fn is_one_sync(&self) -> bool {
+        self.files() == 1 && self.logs.iter().all(|(_, log)| log.files().len() <= 1 && log.dirs().is_empty())
+    }
+
     /// How many logs the journal carries.
     #[must_use]
     pub fn journaled(&self) -> u64 {

@@ -1,20 +1,16 @@
-//! Effects that read a group's log: for followers, for consumers.
+//! Effects that read a group's log: for followers, and for those who ask about offsets.
 
 use crate::engine::readmission::VOTES_LOST;
 use bytes::Bytes;
-use raftline_proto::batch::BatchHeader;
 use raftline_proto::command::Command;
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind, decode_run};
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
-use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated};
-use raftline_shard::types::{
-    Event, FailureCause, FetchError, FetchRequest, FindBy, LogRead, Reply, RequestId, SideMessage,
-};
-use raftline_storage::{BatchesRead, Disk, EntriesRead, Listing, Log, PUT_IT_BACK, ReadError, Suspect};
+use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, Urgency};
+use raftline_shard::types::{Event, FailureCause, FetchError, FindBy, Reply, RequestId, SideMessage};
+use raftline_storage::{Disk, EntriesRead, Listing, Log, PUT_IT_BACK, ReadError, Suspect};
 
 use super::{Executor, Group, Outside};
-use crate::engine::payload::{FetchedBatches, OutReply, Payload, PeerBody, PeerMessage, SendOutcome};
-use crate::limits;
+use crate::engine::payload::{OutReply, Payload, PeerBody, PeerMessage, SendOutcome};
 
 /// The fields of an [`raftline_shard::types::Effect::Replicate`].
 pub(super) struct Replicate {
@@ -25,6 +21,7 @@ pub(super) struct Replicate {
     pub(super) bytes_max: u64,
     pub(super) message: Message,
     pub(super) headers_only: bool,
+    pub(super) urgency: Urgency,
 }
 
 impl<D: Disk> Executor<D> {
@@ -35,7 +32,7 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let Replicate { group, to, from, up_to, bytes_max, message, headers_only } = replicate;
+        let Replicate { group, to, from, up_to, bytes_max, message, headers_only, urgency } = replicate;
         let Message::Append { term, .. } = message else {
             panic!("entries go out with an append: {message:?}")
         };
@@ -52,7 +49,9 @@ impl<D: Disk> Executor<D> {
         let read = if from == up_to {
             EntriesRead { up_to, ..EntriesRead::default() }
         } else {
-            match open.log.read_entries(from, up_to, bytes_max) {
+            // A witness gets headers with checksums of their own.
+            let read = if headers_only { Log::read_entries } else { Log::read_for_peer };
+            match read(&open.log, from, up_to, bytes_max) {
                 Ok(read) => read,
                 Err(ReadError::Trimmed { .. }) => {
                     answers.push(answer(from, 0, ReplicateOutcome::Trimmed));
@@ -69,7 +68,7 @@ impl<D: Disk> Executor<D> {
         let parts =
             if headers_only { parts.iter().map(|part| without_records(part)).collect() } else { parts };
         let body = PeerBody::Raft { message, entries: parts };
-        answers.push(match outside.send(to, PeerMessage { group, body }) {
+        answers.push(match send(outside, urgency, to, PeerMessage { group, body }) {
             SendOutcome::Sent => answer(up_to, bytes, ReplicateOutcome::Sent),
             SendOutcome::Busy => answer(from, 0, ReplicateOutcome::Busy),
         });
@@ -84,7 +83,7 @@ impl<D: Disk> Executor<D> {
         &mut self,
         group: GroupId,
         to: NodeId,
-        message: Message,
+        (message, urgency): (Message, Urgency),
         outside: &mut impl Outside<D>,
     ) {
         if let Message::AppendReply { result: AppendResult::Matched { .. }, .. } = message {
@@ -96,46 +95,7 @@ impl<D: Disk> Executor<D> {
         }
         let body = PeerBody::Raft { message, entries: Vec::new() };
         // Refused is as good as lost on the way, which raft copes with.
-        let _ = outside.send(to, PeerMessage { group, body });
-    }
-
-    /// Answers a fetch, or says that there is too little yet.
-    pub(super) fn read(
-        &mut self,
-        read: &LogRead,
-        outside: &mut impl Outside<D>,
-        answers: &mut Vec<Event<Payload>>,
-    ) {
-        let &LogRead { fetch, up_to, force, start_offset } = read;
-        let FetchRequest { request, group, from, bytes_min, bytes_max, .. } = fetch;
-        self.write(group);
-        // Clients that take their answers slowly hold what was read for them: then everybody gets a batch at a time.
-        let is_much = self.disk.bytes_held() >= limits::READ_BYTES_HELD_MAX;
-        let bytes_max = if is_much { bytes_max.min(1) } else { bytes_max };
-        let found = match self.touched(group).map(|open| open.log.read_batches(from, up_to, bytes_max)) {
-            Ok(Ok(found)) => found,
-            Ok(Err(error)) => {
-                let why = why_not_read(&error, from, up_to);
-                outside.reply(request, OutReply::Shard(Reply::Fetched(Err(why))));
-                self.read_failed(group, &error, outside, answers);
-                return;
-            }
-            Err(why) => {
-                outside.reply(request, OutReply::Shard(Reply::Fetched(Err(why))));
-                return;
-            }
-        };
-        let may_wait = !force && !is_much && found.failed.is_none();
-        if may_wait && found.bytes < bytes_min && reaches(&found, up_to) {
-            answers.push(Event::ReadShort { read: *read, bytes: found.bytes });
-            return;
-        }
-        let BatchesRead { batches, bytes: _, failed } = found;
-        let fetched = FetchedBatches { batches, start_offset, high_watermark: up_to };
-        outside.reply(request, OutReply::Fetched(fetched));
-        if let Some(error) = failed {
-            self.read_failed(group, &error, outside, answers);
-        }
+        let _ = send(outside, urgency, to, PeerMessage { group, body });
     }
 
     /// Has a log look at a place where a scrub could not go on.
@@ -272,9 +232,23 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    fn touched(&mut self, group: GroupId) -> Result<&mut Group<D>, FetchError> {
+    pub(super) fn touched(&mut self, group: GroupId) -> Result<&mut Group<D>, FetchError> {
         self.touch(group)
             .ok_or_else(|| FetchError::Storage(format!("the replica of group {group} is not open")))
+    }
+}
+
+fn send<D: Disk>(
+    outside: &mut impl Outside<D>,
+    urgency: Urgency,
+    to: NodeId,
+    message: PeerMessage,
+) -> SendOutcome {
+    // Clients wait until other brokers know of a change of the metadata.
+    if urgency == Urgency::Unhurried && message.group != GroupId::COORDINATOR {
+        outside.send_unhurried(to, message)
+    } else {
+        outside.send(to, message)
     }
 }
 
@@ -304,24 +278,4 @@ pub(super) fn send_side<D: Disk>(
     outside: &mut impl Outside<D>,
 ) {
     let _ = outside.send(to, PeerMessage { group, body: PeerBody::Side { message, entries } });
-}
-
-/// What a consumer is told. The shard let the read pass by the start that it knew; retention may have moved it since,
-/// and the news is on its way to the shard.
-fn why_not_read(error: &ReadError, asked: Offset, high_watermark: Offset) -> FetchError {
-    match *error {
-        ReadError::Trimmed { previous: _, offset } => {
-            FetchError::OffsetOutOfRange { asked, start_offset: offset, high_watermark }
-        }
-        ReadError::Io { .. } | ReadError::Unreadable { .. } | ReadError::Corrupt { .. } => {
-            FetchError::Storage(error.to_string())
-        }
-    }
-}
-
-/// Whether a read got everything below `up_to`. If not, it ended because the next batch would not fit: then waiting
-/// for more is useless, however little it is.
-fn reaches(read: &BatchesRead, up_to: Offset) -> bool {
-    let Some(last) = read.batches.last() else { return true };
-    BatchHeader::decode(last).is_ok_and(|header| header.next_offset() >= up_to)
 }

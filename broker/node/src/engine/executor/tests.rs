@@ -6,7 +6,7 @@ use raftline_proto::batch::{self, Builder, Codec};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, decode_run};
 use raftline_proto::ids::{EntryId, HardState, Membership, NodeId, Offset, Term};
 use raftline_proto::time::Timestamp;
-use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, ReplicateOutcome, Round};
+use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, ReplicateOutcome, Round, Urgency};
 use raftline_shard::types::{FetchError, FindBy, OpenedGroup, Reply, RequestId};
 use raftline_storage::SimDisk;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use std::time::Duration;
 mod admitting;
 mod deleting;
 mod descriptors;
+mod fetching;
 mod journaling;
 mod reading;
 mod rotting;
@@ -158,6 +159,7 @@ fn a_follower_vouches_for_nothing_that_its_disk_refused() {
     let (_, _, bytes) = leader.replicate(1, 3, u64::MAX, 2);
     let run = decode_run(&bytes).unwrap();
     let matched = |received: u64| Effect::Send {
+        urgency: Urgency::Now,
         group: GROUP,
         to: PEER,
         message: Message::AppendReply {
@@ -177,7 +179,12 @@ fn a_follower_vouches_for_nothing_that_its_disk_refused() {
     follower.accept(&run, 0, &bytes);
     follower.effects.push(matched(2));
     let vote = Message::VoteReply { term: Term(2), granted: true };
-    follower.effects.push(Effect::Send { group: GROUP, to: PEER, message: vote.clone() });
+    follower.effects.push(Effect::Send {
+        urgency: Urgency::Now,
+        group: GROUP,
+        to: PEER,
+        message: vote.clone(),
+    });
     let answers = follower.turn();
     assert!(matches!(answers[..], [Event::AppendFailed { last: EntryId::ZERO, .. }]), "{answers:?}");
     let sent: Vec<_> = std::mem::take(&mut follower.world.sent);
@@ -317,6 +324,7 @@ fn a_failed_sync_ends_everything() {
     assert_eq!(machine.world.syncs_failed, 1);
     machine.append(1, &[1]);
     machine.effects.push(Effect::Send {
+        urgency: Urgency::Now,
         group: GROUP,
         to: PEER,
         message: Message::VoteReply { term: Term(1), granted: true },

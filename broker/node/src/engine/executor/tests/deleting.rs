@@ -162,7 +162,7 @@ fn a_failed_sync_of_the_groups_directory_ends_everything() {
     assert_eq!(machine.world.syncs_failed, 1);
     assert!(machine.world.rounds.is_empty());
     let message = Message::SteppedDown { term: Term(1) };
-    machine.effects.push(Effect::Send { group: GROUP, to: PEER, message });
+    machine.effects.push(Effect::Send { urgency: Urgency::Now, group: GROUP, to: PEER, message });
     assert!(machine.turn().is_empty());
     assert!(machine.world.sent.is_empty(), "nothing is performed any more");
     machine.executor.shutdown(&mut machine.world).unwrap();

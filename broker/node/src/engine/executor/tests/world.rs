@@ -29,6 +29,8 @@ pub struct World {
     pub peers_are_busy: bool,
     pub opens_elsewhere: bool,
     pub opens: Vec<OpenJob<SimDisk>>,
+    pub reads_elsewhere: bool,
+    pub reads: Vec<ReadJob<SimDisk>>,
     pub compactions: Vec<CompactionJob<SimDisk>>,
     pub removes_elsewhere: bool,
     pub may_journal: bool,
@@ -66,6 +68,14 @@ impl Outside<SimDisk> for World {
             return Some(job);
         }
         self.opens.push(job);
+        None
+    }
+
+    fn read(&mut self, job: ReadJob<SimDisk>) -> Option<ReadJob<SimDisk>> {
+        if !self.reads_elsewhere {
+            return Some(job);
+        }
+        self.reads.push(job);
         None
     }
 
@@ -293,7 +303,16 @@ pub fn replicate_effect((from, up_to): (Index, Index), bytes_max: u64, term: Ter
         ack: AckWanted::Durable,
         round: Round(0),
     };
-    Effect::Replicate { group: GROUP, to: PEER, from, up_to, bytes_max, message, headers_only: false }
+    Effect::Replicate {
+        group: GROUP,
+        to: PEER,
+        from,
+        up_to,
+        bytes_max,
+        message,
+        headers_only: false,
+        urgency: Urgency::Now,
+    }
 }
 
 pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Effect<Payload> {

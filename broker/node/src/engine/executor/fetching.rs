@@ -1,0 +1,181 @@
+//! Reads for consumers. What is little and in memory is read in the turn; all else on another thread, so that no producer waits for it.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use raftline_proto::batch::BatchHeader;
+use raftline_proto::ids::Offset;
+use raftline_shard::types::{Event, FetchError, FetchRequest, LogRead, Reply, RequestId};
+use raftline_storage::{BatchesRead, BegunRead, Disk, Excerpt, ReadError};
+
+use super::{Executor, Outside};
+use crate::engine::payload::{FetchedBatches, OutReply, Payload};
+use crate::limits;
+
+/// A read that may wait for the disk. Comes back through [`Executor::read_done`].
+pub struct ReadJob<D: Disk> {
+    request: RequestId,
+    excerpt: Box<Excerpt<D>>,
+}
+
+/// What became of a [`ReadJob`].
+pub struct ReadDone {
+    request: RequestId,
+    found: Option<BatchesRead>,
+}
+
+impl<D: Disk> ReadJob<D> {
+    /// Does it.
+    #[must_use]
+    pub fn run(self) -> ReadDone {
+        ReadDone { request: self.request, found: self.excerpt.read() }
+    }
+}
+
+/// The reads that were not answered in their turn. Doors bound how many there are.
+#[derive(Default)]
+pub(super) struct LateReads {
+    reads: BTreeMap<RequestId, LogRead>,
+    /// Those that wait until one of the [`limits::READS_OUT_MAX`] comes back, oldest first. They hold no file.
+    queued: VecDeque<RequestId>,
+    /// Whose clients have said in this turn that they wait no longer.
+    completed: BTreeSet<RequestId>,
+}
+
+impl LateReads {
+    pub(super) fn len(&self) -> usize {
+        self.reads.len()
+    }
+
+    fn has_room(&self) -> bool {
+        self.reads.len() - self.queued.len() < limits::READS_OUT_MAX
+    }
+
+    /// The shard knows nothing of a fetch while it is read: were that to come back short, it would wait on for nobody.
+    pub(super) fn note_completed(&mut self, events: &[Event<Payload>]) {
+        self.completed.clear();
+        for event in events {
+            if let Event::CompleteFetch { request, .. } = event {
+                self.completed.insert(*request);
+                self.reads.entry(*request).and_modify(|read| read.force = true);
+            }
+        }
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Answers a fetch, now or later, or says that there is too little yet.
+    pub(super) fn read(
+        &mut self,
+        read: &LogRead,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let FetchRequest { request, group, from, .. } = read.fetch;
+        let read = LogRead { force: read.force || self.late_reads.completed.contains(&request), ..*read };
+        self.write(group);
+        let bytes_max = self.bytes_max(&read);
+        match self.touched(group).map(|open| open.log.begin_read(from, read.up_to, bytes_max)) {
+            Ok(Ok(BegunRead::Done(found))) => self.answer(&read, Ok(found), outside, answers),
+            Ok(Ok(BegunRead::Elsewhere(excerpt))) => {
+                let has_room = self.late_reads.has_room();
+                self.late_reads.reads.insert(request, read);
+                if !has_room {
+                    self.late_reads.queued.push_back(request);
+                } else if let Some(job) = outside.read(ReadJob { request, excerpt }) {
+                    self.read_done(job.run(), outside, answers);
+                }
+            }
+            Ok(Err(error)) => self.answer(&read, Err(error), outside, answers),
+            Err(why) => outside.reply(request, refusal(why)),
+        }
+    }
+
+    /// A read came back.
+    pub fn read_done(
+        &mut self,
+        done: ReadDone,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let ReadDone { request, found } = done;
+        let Some(read) = self.late_reads.reads.remove(&request) else { return };
+        let bytes_max = self.bytes_max(&read);
+        // The excerpt has brought into memory what can be.
+        let found = self.touched(read.fetch.group).map(|open| {
+            found.map_or_else(|| open.log.read_batches(read.fetch.from, read.up_to, bytes_max), Ok)
+        });
+        match found {
+            Ok(found) => self.answer(&read, found, outside, answers),
+            Err(why) => outside.reply(request, refusal(why)),
+        }
+        while self.late_reads.has_room()
+            && let Some(next) = self.late_reads.queued.pop_front()
+            && let Some(read) = self.late_reads.reads.remove(&next)
+        {
+            self.read(&read, outside, answers);
+        }
+    }
+
+    /// Clients that take their answers slowly hold what was read for them: then everybody gets a batch at a time.
+    fn bytes_max(&self, read: &LogRead) -> u64 {
+        if self.is_much_held() { read.fetch.bytes_max.min(1) } else { read.fetch.bytes_max }
+    }
+
+    fn is_much_held(&self) -> bool {
+        self.disk.bytes_held() >= limits::READ_BYTES_HELD_MAX
+    }
+
+    fn answer(
+        &mut self,
+        read: &LogRead,
+        found: Result<BatchesRead, ReadError>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let &LogRead { fetch, up_to, force, start_offset } = read;
+        let FetchRequest { request, group, from, bytes_min, .. } = fetch;
+        let found = match found {
+            Ok(found) => found,
+            Err(error) => {
+                outside.reply(request, refusal(why_not_read(&error, from, up_to)));
+                self.read_failed(group, &error, outside, answers);
+                return;
+            }
+        };
+        let may_wait = !force && !self.is_much_held() && found.failed.is_none();
+        if may_wait && found.bytes < bytes_min && reaches(&found, up_to) {
+            answers.push(Event::ReadShort { read: *read, bytes: found.bytes });
+            return;
+        }
+        let BatchesRead { batches, bytes: _, failed } = found;
+        let fetched = FetchedBatches { batches, start_offset, high_watermark: up_to };
+        outside.reply(request, OutReply::Fetched(fetched));
+        if let Some(error) = failed {
+            self.read_failed(group, &error, outside, answers);
+        }
+    }
+}
+
+fn refusal(why: FetchError) -> OutReply {
+    OutReply::Shard(Reply::Fetched(Err(why)))
+}
+
+/// What a consumer is told. The shard let the read pass by the start that it knew; retention may have moved it since,
+/// and the news is on its way to the shard.
+fn why_not_read(error: &ReadError, asked: Offset, high_watermark: Offset) -> FetchError {
+    match *error {
+        ReadError::Trimmed { previous: _, offset } => {
+            FetchError::OffsetOutOfRange { asked, start_offset: offset, high_watermark }
+        }
+        ReadError::Io { .. } | ReadError::Unreadable { .. } | ReadError::Corrupt { .. } => {
+            FetchError::Storage(error.to_string())
+        }
+    }
+}
+
+/// Whether a read got everything below `up_to`. If not, it ended because the next batch would not fit: then waiting
+/// for more is useless, however little it is.
+fn reaches(read: &BatchesRead, up_to: Offset) -> bool {
+    let Some(last) = read.batches.last() else { return true };
+    BatchHeader::decode(last).is_ok_and(|header| header.next_offset() >= up_to)
+}

@@ -1,0 +1,100 @@
+//! Reads that other threads do.
+
+use super::*;
+use crate::engine::payload::OutReply;
+use raftline_shard::types::{FetchRequest, LogRead};
+
+/// Batches, of a hundred records each: more than is read in a turn.
+const BATCHES: u64 = 30;
+const END: u64 = BATCHES * 100;
+
+fn filled() -> Machine {
+    let mut machine = Machine::new();
+    machine.open(GROUP);
+    machine.append(1, &(0..BATCHES).map(|_| 100).collect::<Vec<_>>());
+    machine.turn();
+    machine.finish_sync();
+    machine.world.reads_elsewhere = true;
+    machine
+}
+
+fn fetch(machine: &mut Machine, request: u64, bytes_min: u64) -> Vec<Event<Payload>> {
+    let Effect::Read(read) = world::read_effect(0, END, bytes_min, 1 << 20) else { unreachable!() };
+    let fetch = FetchRequest { request: RequestId(request), ..read.fetch };
+    machine.effects.push(Effect::Read(LogRead { fetch, ..read }));
+    machine.turn()
+}
+
+fn finish_read(machine: &mut Machine) -> Vec<Event<Payload>> {
+    let (done, mut answers) = (machine.world.reads.remove(0).run(), Vec::new());
+    machine.executor.read_done(done, &mut machine.world, &mut answers);
+    answers
+}
+
+fn complete(machine: &mut Machine, request: u64) {
+    let event = Event::CompleteFetch { group: GROUP, request: RequestId(request) };
+    machine.executor.admit(machine.now.monotonic, [event], |_| true, &mut machine.world);
+}
+
+/// Of each answer, its request and how many batches it has.
+fn answered(machine: &mut Machine) -> Vec<(u64, u64)> {
+    let count = |(request, reply): (RequestId, OutReply)| match reply {
+        OutReply::Fetched(fetched) => (request.0, fetched.batches.len() as u64),
+        other => panic!("{other:?}"),
+    };
+    machine.world.replies.drain(..).map(count).collect()
+}
+
+#[test]
+fn large_reads_are_done_elsewhere_a_few_at_a_time_while_appends_go_on() {
+    let mut machine = filled();
+    let requests = 0..3 * limits::READS_OUT_MAX as u64;
+    requests.clone().for_each(|request| drop(fetch(&mut machine, request, 1)));
+    machine.append(1, &[1]);
+    machine.turn();
+    assert!(matches!(machine.finish_sync()[..], [Event::LogDurable { .. }]));
+    assert_eq!((answered(&mut machine), machine.world.reads.len()), (vec![], limits::READS_OUT_MAX));
+    while !machine.world.reads.is_empty() {
+        assert!(machine.world.reads.len() <= limits::READS_OUT_MAX);
+        finish_read(&mut machine);
+    }
+    assert_eq!(answered(&mut machine), requests.map(|request| (request, BATCHES)).collect::<Vec<_>>());
+    assert_eq!(machine.executor.waiting(), 0);
+}
+
+#[test]
+fn a_read_that_comes_back_short_waits_on_unless_its_client_has_given_up() {
+    let mut machine = filled();
+    fetch(&mut machine, 1, 1 << 20);
+    assert!(matches!(finish_read(&mut machine)[..], [Event::ReadShort { .. }]));
+    // While it is read.
+    fetch(&mut machine, 2, 1 << 20);
+    complete(&mut machine, 2);
+    assert!(finish_read(&mut machine).is_empty());
+    // In the turn in which it came.
+    complete(&mut machine, 3);
+    fetch(&mut machine, 3, 1 << 20);
+    assert!(finish_read(&mut machine).is_empty());
+    assert_eq!(answered(&mut machine), [(2, BATCHES), (3, BATCHES)]);
+}
+
+#[test]
+fn damage_that_another_thread_comes_upon_closes_the_replica() {
+    let mut machine = filled();
+    fetch(&mut machine, 1, 1);
+    let file = Path::new("/data/groups/7").join(&machine.disk.list(Path::new("/data/groups/7")).unwrap()[0]);
+    machine.disk.damage(&file, 15_000, b"rot").unwrap();
+    assert!(matches!(finish_read(&mut machine)[..], [Event::Failed { cause: FailureCause::Damage, .. }]));
+    assert_eq!(answered(&mut machine), [(1, 1)], "what is sound before it");
+}
+
+#[test]
+fn a_replica_that_has_gone_meanwhile_gives_nothing_and_has_not_failed() {
+    let mut machine = filled();
+    fetch(&mut machine, 1, 1);
+    machine.effects.push(Effect::Delete { group: GROUP, followed: Index(1) });
+    machine.turn();
+    assert!(finish_read(&mut machine).is_empty());
+    assert!(matches!(machine.world.replies[..], [(_, OutReply::Shard(Reply::Fetched(Err(_))))]));
+    assert!(machine.world.failed.is_empty());
+}
