@@ -8,7 +8,7 @@ use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{FetchError, RequestId, ServedBy};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::mpsc;
 
 /// One partition's part of a request.
@@ -86,18 +86,12 @@ impl Partitions {
 
     async fn read_all(&self, reads: &mut [&mut PartitionFetch], enough: Enough) {
         let mut asking = Asking::new(self);
+        let deadline = enough.deadline.filter(|_| !is_enough(reads, enough));
+        let mut all_wait = deadline.is_some();
         for (nth, read) in reads.iter_mut().enumerate() {
-            if !asking.ask(nth, read, None) {
-                read.found = Some(Err(FetchError::Busy));
+            if !asking.ask(nth, read, deadline) {
+                (read.found, all_wait) = (Some(Err(FetchError::Busy)), false);
             }
-        }
-        while let Some((nth, reply)) = asking.next().await {
-            reads[nth].found = Some(fetched(reply));
-        }
-        let Some(deadline) = enough.deadline.filter(|_| !is_enough(reads, enough)) else { return };
-        let mut all_wait = true;
-        for (nth, read) in reads.iter_mut().enumerate() {
-            all_wait &= asking.ask(nth, read, Some(deadline));
         }
         while all_wait && let Some((nth, reply)) = asking.next().await {
             let before = reads[nth].bytes();
@@ -106,13 +100,27 @@ impl Partitions {
             if is_enough(reads, enough) || reads[nth].bytes() <= before {
                 break;
             }
-            all_wait = asking.ask(nth, reads[nth], Some(deadline));
+            all_wait = asking.ask(nth, reads[nth], deadline);
+        }
+        while let Some((nth, reply)) = asking.next_at_hand() {
+            reads[nth].found = Some(fetched(reply));
         }
         // Whoever still waits answers with what it has: nothing is left behind in the shards. So it is, too, where a shard takes no
         // more questions: what was found goes out.
-        asking.end_waits();
+        let mut cut_short = BTreeSet::<u64>::new();
+        if deadline.is_some() {
+            for (group, request) in asking.out.values() {
+                self.end_wait_when_room(*group, *request).await;
+            }
+            cut_short.extend(asking.out.keys());
+        }
         while let Some((nth, reply)) = asking.next().await {
-            reads[nth].found = Some(fetched(reply));
+            let found = fetched(reply);
+            // A leader was asking a majority whether the offset is out of range. Beside a busy partition it would never get to say so.
+            if matches!(found, Err(FetchError::NotYet)) && cut_short.remove(&(nth as u64)) {
+                asking.ask(nth, reads[nth], None);
+            }
+            reads[nth].found = Some(found);
         }
     }
 }
@@ -166,22 +174,27 @@ impl<'a> Asking<'a> {
         if self.out.is_empty() {
             return None;
         }
-        let (tag, reply) = self.inbox.recv().await?;
-        self.out.remove(&tag);
-        Some((usize::try_from(tag).ok()?, reply))
+        let answer = self.inbox.recv().await?;
+        self.take(answer)
     }
 
-    /// Has all that wait answer at once.
-    fn end_waits(&self) {
-        for (group, request) in self.out.values() {
-            self.partitions.end_wait(*group, *request);
-        }
+    /// The next answer, if it is there.
+    fn next_at_hand(&mut self) -> Option<(usize, OutReply)> {
+        let answer = self.inbox.try_recv().ok()?;
+        self.take(answer)
+    }
+
+    fn take(&mut self, (tag, reply): (u64, OutReply)) -> Option<(usize, OutReply)> {
+        self.out.remove(&tag);
+        Some((usize::try_from(tag).ok()?, reply))
     }
 }
 
 impl Drop for Asking<'_> {
-    /// The client is gone, or enough was found: nobody waits for what is still out.
+    /// The client is gone: nobody waits for what is still out.
     fn drop(&mut self) {
-        self.end_waits();
+        for (group, request) in self.out.values() {
+            self.partitions.end_wait(*group, *request);
+        }
     }
 }

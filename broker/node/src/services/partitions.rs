@@ -157,6 +157,12 @@ impl Partitions {
         let _ = self.shards.submit(Event::CompleteFetch { group, request });
     }
 
+    /// The same for who waits for that answer: a fetch of thousands of partitions fills the inbox by itself.
+    pub(super) async fn end_wait_when_room(&self, group: GroupId, request: RequestId) {
+        // The process is stopping.
+        let _ = self.shards.submit_when_room(Event::CompleteFetch { group, request }).await;
+    }
+
     /// Reads; waits for a leader that is too new to know how much is committed.
     ///
     /// # Errors

@@ -183,3 +183,19 @@ fn assert_refused(
     let said = (refused.current_leader.leader_id, refused.current_leader.leader_epoch);
     assert_eq!(said, if version >= 12 { led } else { (BrokerId(-1), -1) }, "version {version}");
 }
+
+/// The leader asks a majority before it says so, and the records are there sooner.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_offset_out_of_range_is_told_beside_records_that_are_at_hand() {
+    let directory = tempfile::tempdir().unwrap();
+    let three = Three::start(directory.path()).await;
+    create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
+    let mut connection = three.connect(three.leader().await.0).await;
+    assert_eq!(connection.produce(9, "t", 0, batch(0, &["a"])).await.error_code, 0);
+    for _ in 0..20 {
+        let answer = connection.ask(4, &fetch("t", &[(0, 0, i32::MAX), (0, 99, i32::MAX)])).await;
+        let codes: Vec<_> = answer.responses[0].partitions.iter().map(|found| found.error_code).collect();
+        assert_eq!(codes, [0, 1]);
+    }
+    three.stop().await;
+}
