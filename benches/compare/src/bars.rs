@@ -1,0 +1,194 @@
+//! What Raftline has to hold. Each bar is a ratio within one run: the median of the turns' ratios.
+
+use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, PACED};
+use crate::limits::Limits;
+use crate::results::{Results, Turn, median, quotient, range};
+use crate::systems::System::{self, Kafka, KafkaFlush, Nats, NatsSync, Rabbitmq, Raftline, RaftlineNative};
+use Bound::{AtLeast, AtMost, Stated};
+use serde::Serialize;
+
+/// One line of the first table.
+#[derive(Serialize)]
+pub struct Bar {
+    pub measure: String,
+    pub bound: Bound,
+    pub value: Option<f64>,
+    /// Of single turns.
+    pub range: Option<(f64, f64)>,
+    pub verdict: Verdict,
+    /// Whether every cluster that it rests on had levelled off. If not, the verdict proves nothing.
+    pub is_warm: bool,
+}
+
+/// The limit itself still counts as met.
+#[derive(Clone, Copy, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Bound {
+    AtMost(f64),
+    AtLeast(f64),
+    /// Shown, and not judged.
+    Stated,
+}
+
+/// A bar whose systems or case were not chosen, or failed, is not measured.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Verdict {
+    Met,
+    Missed,
+    Stated,
+    NotMeasured,
+}
+
+/// Always the same bars in the same order, whatever was measured.
+pub fn bars(results: &Results) -> Vec<Bar> {
+    let mut judge = Judge { results, bars: Vec::new() };
+    judge.small_loads();
+    judge.large_loads();
+    judge.partitions();
+    judge.consuming();
+    judge.bars
+}
+
+struct Judge<'a> {
+    results: &'a Results,
+    bars: Vec<Bar>,
+}
+
+/// A name, and how to read it off a turn.
+type Figure = (&'static str, fn(&Turn) -> Option<f64>);
+/// The same for the machine.
+type Limit = (&'static str, fn(&Limits) -> f64);
+
+impl Judge<'_> {
+    fn small_loads(&mut self) {
+        let sync: Limit = ("a sync's p50", |limits| limits.sync_ms_p50);
+        self.against_limit(PACED, Raftline, P50, sync, AtMost(10.0));
+        self.against_limit(PACED, Raftline, P99, sync, AtMost(40.0));
+        self.against_system(PACED, Kafka, P50, AtMost(0.25));
+        self.against_system(PACED, Kafka, P99, AtMost(0.25));
+        self.against_system(PACED, Kafka, BROKER_CORES, AtMost(0.3));
+        self.against_limit(PACED, RaftlineNative, P50, sync, AtMost(6.0));
+        self.against_limit(PACED, RaftlineNative, P99, sync, AtMost(30.0));
+        self.against_limit(PACED, RaftlineNative, BROKER_CORES, ("one core", |_| 1.0), AtMost(0.35));
+        let floor: Limit = ("2 × (sync + 2 round trips)", Limits::one_record_ms);
+        self.against_limit(Case::Single, Raftline, P50, floor, AtMost(1.2));
+        self.against_limit(Case::Single, RaftlineNative, P50, floor, AtMost(1.2));
+        self.against_system(Case::Single, Kafka, P50, AtMost(0.8));
+    }
+
+    fn large_loads(&mut self) {
+        let efficiency: Figure = ("records a CPU-second", Turn::records_per_cpu_second);
+        self.against_system(FLAT, Kafka, efficiency, AtLeast(1.5));
+        self.against_system(FLAT, KafkaFlush, efficiency, AtLeast(3.5));
+        self.against_system(FLAT, Nats, efficiency, AtLeast(5.0));
+        self.against_system(FLAT, NatsSync, efficiency, Stated);
+        self.against_system(FLAT, Rabbitmq, efficiency, AtLeast(12.0));
+        self.against_system(Case::Half { of: Kafka }, Kafka, P99, AtMost(0.5));
+        self.against_system(Case::Half { of: KafkaFlush }, KafkaFlush, P99, AtMost(0.125));
+    }
+
+    fn partitions(&mut self) {
+        let rate: Figure = ("records/s", |turn| Some(turn.records_per_second()));
+        for (case, few, figure, bound) in [
+            (Case::Paced { partitions: 1024 }, PACED, P50, AtMost(2.0)),
+            (Case::Flat { partitions: 1024 }, FLAT, rate, AtLeast(0.7)),
+            (Case::Flat { partitions: 10_000 }, FLAT, rate, AtLeast(0.3)),
+        ] {
+            for system in [Raftline, RaftlineNative] {
+                let divisors = self.values(few, system, figure);
+                self.push((case, system, figure), "that over 16", divisors, system, bound);
+            }
+        }
+    }
+
+    fn consuming(&mut self) {
+        let figure: Figure = ("MB a broker CPU-second", Turn::megabytes_per_broker_second);
+        let sendfile: Limit = ("a bare sendfile loop", |limits| limits.sendfile_mb_per_cpu_second);
+        self.against_limit(CONSUME_LARGE, Raftline, figure, sendfile, AtLeast(0.6));
+        self.against_limit(CONSUME_SMALL, Raftline, figure, sendfile, Stated);
+    }
+
+    fn against_limit(&mut self, case: Case, system: System, figure: Figure, limit: Limit, bound: Bound) {
+        let divisors = self.results.limit(limit.1).into_iter().cycle();
+        self.push((case, system, figure), limit.0, divisors, system, bound);
+    }
+
+    fn against_system(&mut self, case: Case, other: System, figure: Figure, bound: Bound) {
+        let ours = other.counterpart().expect("Raftline is not held against itself");
+        let divisors = self.values(case, other, figure);
+        self.push((case, ours, figure), other.label(), divisors, other, bound);
+    }
+
+    fn values(&self, case: Case, system: System, figure: Figure) -> Vec<f64> {
+        self.results.row(case, system).iter().flat_map(|row| &row.turns).filter_map(figure.1).collect()
+    }
+
+    fn push(
+        &mut self,
+        (case, system, figure): (Case, System, Figure),
+        against: &str,
+        divisors: impl IntoIterator<Item = f64>,
+        other: System,
+        bound: Bound,
+    ) {
+        let pairs = self.values(case, system, figure).into_iter().zip(divisors);
+        let ratios: Vec<f64> = pairs.filter_map(|(ours, divisor)| quotient(ours, divisor)).collect();
+        let value = median(ratios.iter().copied());
+        self.bars.push(Bar {
+            measure: format!("{}: {} of {} ÷ {against}", case.title(), figure.0, system.label()),
+            bound,
+            value,
+            range: range(ratios),
+            verdict: bound.judge(value),
+            is_warm: self.results.is_warm(system) && self.results.is_warm(other),
+        });
+    }
+}
+
+impl Bound {
+    fn judge(self, value: Option<f64>) -> Verdict {
+        match (self, value) {
+            (_, None) => Verdict::NotMeasured,
+            (Stated, Some(_)) => Verdict::Stated,
+            (AtMost(limit), Some(value)) if value <= limit => Verdict::Met,
+            (AtLeast(limit), Some(value)) if value >= limit => Verdict::Met,
+            (AtMost(_) | AtLeast(_), Some(_)) => Verdict::Missed,
+        }
+    }
+}
+
+const P50: Figure = ("p50", Turn::p50);
+const P99: Figure = ("p99", Turn::p99);
+const BROKER_CORES: Figure = ("brokers' CPU", |turn| Some(turn.cores.brokers));
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::results::{Comparison, Cores, Row};
+
+    fn row(system: System, records: &[u64]) -> Row {
+        let turn = |&records| Turn {
+            seconds: 1.0,
+            records,
+            unsent: 0,
+            records_a_batch: None,
+            cores: Cores { brokers: 1.5, compiling: 0.0, load: 0.5, idle_systems: 0.0, rest: 0.0 },
+            latency: None,
+            rates: Vec::new(),
+        };
+        Row { system, acknowledgement: "", client: String::new(), turns: records.iter().map(turn).collect() }
+    }
+
+    #[test]
+    fn a_bar_is_the_median_of_the_turns_ratios() {
+        let rows =
+            vec![row(Raftline, &[300, 100, 800]), row(Kafka, &[200, 100, 200]), row(KafkaFlush, &[100])];
+        let work = FLAT.work(&Results::default()).unwrap();
+        let results = Results { cases: vec![Comparison { case: FLAT, work, rows }], ..Results::default() };
+        let measured = bars(&results).into_iter().filter(|bar| bar.verdict != Verdict::NotMeasured);
+        let found: Vec<_> = measured.map(|bar| (bar.value, bar.range, bar.verdict, bar.is_warm)).collect();
+        let kafka = (Some(1.5), Some((1.0, 4.0)), Verdict::Met, false);
+        assert_eq!(found, [kafka, (Some(3.0), Some((3.0, 3.0)), Verdict::Missed, false)]);
+    }
+}

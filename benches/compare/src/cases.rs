@@ -1,0 +1,132 @@
+//! What is measured: each scenario is one case or several, and a case is one load for some systems.
+
+use crate::load::{Load, Pace};
+use crate::results::Results;
+use crate::systems::System;
+use clap::ValueEnum;
+use serde::Serialize;
+
+/// What can be chosen on the command line.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Scenario {
+    /// 2,000 records a second over 16 partitions, no linger.
+    Paced,
+    /// One record at a time.
+    Single,
+    /// As much as goes in, over 16 partitions.
+    Flat,
+    /// Half of what each Kafka took flat out; brings `flat` along.
+    Half,
+    /// Raftline paced and flat out over many partitions; brings `paced` and `flat` along.
+    Partitions,
+    /// Reading from the page cache, batches of 64 KiB and of 4 KiB.
+    Consume,
+}
+
+/// One table of the report.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub enum Case {
+    Paced { partitions: u32 },
+    Single,
+    Flat { partitions: u32 },
+    Half { of: System },
+    Consume { batch_records: u32 },
+}
+
+/// What a turn does.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Work {
+    Produce(Load),
+    Consume { batch_records: u32 },
+}
+
+impl Case {
+    /// In the order in which they are measured: a case comes after the one that it is derived from.
+    pub fn all_of(scenarios: &[Scenario], many_partitions: &[u32]) -> Vec<Self> {
+        let has = |wanted: &[Scenario]| wanted.iter().any(|scenario| scenarios.contains(scenario));
+        let mut cases = Vec::new();
+        if has(&[Scenario::Paced, Scenario::Partitions]) {
+            cases.push(PACED);
+        }
+        if has(&[Scenario::Single]) {
+            cases.push(Self::Single);
+        }
+        if has(&[Scenario::Flat, Scenario::Half, Scenario::Partitions]) {
+            cases.push(FLAT);
+        }
+        if has(&[Scenario::Half]) {
+            cases.extend([System::Kafka, System::KafkaFlush].map(|of| Self::Half { of }));
+        }
+        if has(&[Scenario::Partitions]) {
+            for &partitions in many_partitions {
+                cases.extend([Self::Paced { partitions }, Self::Flat { partitions }]);
+            }
+        }
+        if has(&[Scenario::Consume]) {
+            cases.extend([CONSUME_LARGE, CONSUME_SMALL]);
+        }
+        cases
+    }
+
+    /// Those of `chosen` that take part, in the order of their turns. Flat out, librdkafka's ceiling comes last.
+    pub fn systems(self, chosen: &[System]) -> Vec<System> {
+        let takes_part = |system: &System| {
+            let is_raftline = matches!(system, System::Raftline | System::RaftlineNative);
+            match self {
+                Self::Paced { partitions } | Self::Flat { partitions } if partitions > PARTITIONS => {
+                    // The bars hold Raftline against itself here, and Kafka takes minutes for each such turn.
+                    is_raftline
+                }
+                Self::Paced { .. } | Self::Flat { .. } | Self::Single => true,
+                Self::Half { of } => [System::Raftline, of].contains(system),
+                Self::Consume { .. } => is_raftline || *system == System::Kafka,
+            }
+        };
+        let mut systems: Vec<System> = chosen.iter().copied().filter(takes_part).collect();
+        if matches!(self, Self::Flat { .. }) && systems.iter().any(|system| system.uses_librdkafka()) {
+            systems.push(System::ClientAlone);
+        }
+        systems
+    }
+
+    /// `None`: the maximum that is to be halved was not measured.
+    pub fn work(self, so_far: &Results) -> Option<Work> {
+        let produce = |partitions, pace, linger_ms| Work::Produce(Load { partitions, pace, linger_ms });
+        Some(match self {
+            Self::Paced { partitions } => produce(partitions, Pace::Rate(PACED_RATE), 0),
+            Self::Single => produce(1, Pace::OneAtATime, 0),
+            Self::Flat { partitions } => produce(partitions, Pace::FlatOut, LINGER_MS_DEFAULT),
+            Self::Half { of } => {
+                let maximum = so_far.row(FLAT, of)?.median(|turn| Some(turn.records_per_second()))?;
+                produce(PARTITIONS, Pace::Rate((maximum / 2.0).ceil()), LINGER_MS_DEFAULT)
+            }
+            Self::Consume { batch_records } => Work::Consume { batch_records },
+        })
+    }
+
+    pub fn title(self) -> String {
+        match self {
+            Self::Paced { partitions } => format!("{PACED_RATE} records/s over {partitions} partitions"),
+            Self::Single => "One record at a time".into(),
+            Self::Flat { partitions } => format!("Flat out over {partitions} partitions"),
+            Self::Half { of } => format!("Half of the maximum of {}", of.label()),
+            Self::Consume { batch_records } => format!("Consume, warm, batches of {batch_records} KiB"),
+        }
+    }
+}
+
+/// Of every case that does not say otherwise. NATS has as many streams, RabbitMQ as many queues.
+pub const PARTITIONS: u32 = 16;
+/// The case that many partitions are held against for latency.
+pub const PACED: Case = Case::Paced { partitions: PARTITIONS };
+/// The case that many partitions are held against for throughput.
+pub const FLAT: Case = Case::Flat { partitions: PARTITIONS };
+/// A record is 1 KiB, so these are batches of 64 KiB.
+pub const CONSUME_LARGE: Case = Case::Consume { batch_records: 64 };
+/// Batches of 4 KiB.
+pub const CONSUME_SMALL: Case = Case::Consume { batch_records: 4 };
+const PACED_RATE: f64 = 2000.0;
+/// As librdkafka has it unless it is told otherwise.
+const LINGER_MS_DEFAULT: u32 = 5;

@@ -1,0 +1,178 @@
+//! librdkafka, with the same settings for Raftline and for Kafka.
+
+use super::Topic;
+use crate::clock::{self, PATIENCE};
+use crate::clusters::{BROKERS, address};
+use crate::load::{Due, Load, Producer, Tally};
+use crate::systems::{ClusterKind, System};
+use anyhow::{Context as _, anyhow, ensure};
+use bytes::Bytes;
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::consumer::{BaseConsumer, Consumer as _};
+use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, ProducerContext};
+use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+/// As the library that is linked tells it.
+pub fn version() -> String {
+    format!("librdkafka {}", rdkafka::util::get_rdkafka_version().1)
+}
+
+/// What is not set here is librdkafka's default.
+pub fn producer_config(ports: [u16; BROKERS], load: Load) -> ClientConfig {
+    let mut config = config(ports);
+    config.set("acks", "all").set("enable.idempotence", "false").set("linger.ms", load.linger_ms.to_string());
+    config.set("max.in.flight", IN_FLIGHT.to_string()).set("batch.size", BATCH_BYTES.to_string());
+    config
+}
+
+pub(super) fn settings(load: Load) -> String {
+    let linger = load.linger_ms;
+    format!(
+        "librdkafka: linger {linger} ms, batch ≤ {BATCH_BYTES} B, {IN_FLIGHT} requests in flight, not idempotent"
+    )
+}
+
+/// Answers reach `tally` from a thread of the producer's own.
+pub fn producer(config: &ClientConfig, topic: &str, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
+    let producer: Arc<BaseProducer<_>> = Arc::new(config.create_with_context(Reports(tally.clone()))?);
+    let is_closed = Arc::new(AtomicBool::new(false));
+    let shared = (producer.clone(), is_closed.clone());
+    let poller = thread::Builder::new().name("reports".into()).spawn(move || {
+        let (producer, is_closed) = shared;
+        while !is_closed.load(Ordering::Relaxed) {
+            producer.poll(POLL);
+        }
+    })?;
+    Ok(Box::new(KafkaProducer { producer, topic: topic.into(), is_closed, poller: Some(poller) }))
+}
+
+struct KafkaProducer {
+    producer: Arc<BaseProducer<Reports>>,
+    topic: String,
+    is_closed: Arc<AtomicBool>,
+    poller: Option<JoinHandle<()>>,
+}
+
+impl Producer for KafkaProducer {
+    fn send(&mut self, partition: u32, value: Bytes, due: Due) -> anyhow::Result<()> {
+        let record = BaseRecord::<(), [u8], usize>::with_opaque_to(&self.topic, due.0);
+        let record = record.partition(partition.cast_signed()).payload(&value[..]);
+        Ok(self.producer.send(record).map_err(|(error, _)| error)?)
+    }
+}
+
+impl Drop for KafkaProducer {
+    fn drop(&mut self) {
+        self.is_closed.store(true, Ordering::Relaxed);
+        let _ = self.poller.take().map(JoinHandle::join);
+    }
+}
+
+struct Reports(Arc<Tally>);
+
+impl ClientContext for Reports {}
+
+impl ProducerContext for Reports {
+    type DeliveryOpaque = usize;
+
+    fn delivery(&self, result: &DeliveryResult<'_>, due: usize) {
+        self.0.settle(Due(due), result.as_ref().map_err(|(error, _)| error));
+    }
+}
+
+/// Each call of the result reads `records` records, from the topic's beginning.
+pub fn reader(topic: &Topic, records: u32) -> anyhow::Result<Box<dyn FnMut() -> anyhow::Result<()>>> {
+    let mut config = config(topic.cluster.ports);
+    // No group is joined, but librdkafka assigns nothing without a name for one.
+    config.set("group.id", "compare").set("enable.auto.commit", "false").set("check.crcs", "true");
+    // By default a full queue, or the end of a partition, would hold the next fetch up for half a second and more.
+    config.set("fetch.queue.backoff.ms", "5").set("fetch.wait.max.ms", "50");
+    let consumer: BaseConsumer = config.create()?;
+    let mut beginning = TopicPartitionList::new();
+    for partition in 0..topic.partitions {
+        beginning.add_partition_offset(&topic.name, partition.cast_signed(), Offset::Offset(0))?;
+    }
+    Ok(Box::new(move || {
+        consumer.assign(&beginning)?;
+        for read in 0..records {
+            consumer
+                .poll(PATIENCE)
+                .with_context(|| format!("nothing came after {read} of {records} records"))??;
+        }
+        Ok(())
+    }))
+}
+
+pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
+    let admin = admin(topic)?;
+    clock::wait_for("all brokers are known", || {
+        let known = admin.inner().fetch_metadata(None, ASK)?.brokers().len();
+        ensure!(known == BROKERS, "{known} are");
+        Ok(())
+    })?;
+    let replication = TopicReplication::Fixed(BROKERS.try_into()?);
+    let mut new = NewTopic::new(&topic.name, topic.partitions.cast_signed(), replication);
+    if topic.system == System::KafkaFlush {
+        new = new.set("flush.messages", "1");
+    }
+    for result in topic.runtime.block_on(admin.create_topics([&new], &patient()))? {
+        result.map_err(|(name, code)| anyhow!("topic {name} cannot be made: {code}"))?;
+    }
+    clock::wait_for("every partition has a leader and all its replicas in sync", || {
+        let metadata = admin.inner().fetch_metadata(Some(&topic.name), ASK)?;
+        let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
+        let ready = partitions.filter(|one| one.leader() >= 0 && one.isr().len() == BROKERS).count();
+        ensure!(ready == topic.partitions as usize, "{ready} of {} have", topic.partitions);
+        Ok(())
+    })
+}
+
+pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
+    for result in topic.runtime.block_on(admin(topic)?.delete_topics(&[&topic.name], &patient()))? {
+        result.map_err(|(name, code)| anyhow!("topic {name} cannot be deleted: {code}"))?;
+    }
+    if topic.cluster.kind != ClusterKind::Kafka {
+        return Ok(());
+    }
+    // Kafka answers first and is quiet for a moment; then it deletes.
+    let prefix = format!("{}-", topic.name);
+    clock::wait_for("Kafka has deleted the topic's files", || {
+        for node in 1..=BROKERS {
+            for entry in fs::read_dir(topic.cluster.folder.join(node.to_string()))? {
+                let name = entry?.file_name();
+                ensure!(!name.to_string_lossy().starts_with(&prefix), "{name:?} is still there");
+            }
+        }
+        Ok(())
+    })
+}
+
+pub(super) fn admin(topic: &Topic) -> anyhow::Result<AdminClient<DefaultClientContext>> {
+    let mut config = config(topic.cluster.ports);
+    Ok(config.set("socket.timeout.ms", PATIENCE.as_millis().to_string()).create()?)
+}
+
+fn patient() -> AdminOptions {
+    AdminOptions::new().request_timeout(Some(PATIENCE)).operation_timeout(Some(PATIENCE))
+}
+
+fn config(ports: [u16; BROKERS]) -> ClientConfig {
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", ports.map(address).join(",")).set("socket.nagle.disable", "true");
+    config
+}
+
+/// For one question to a broker that is up.
+pub(super) const ASK: Duration = Duration::from_secs(20);
+/// Requests on each broker's connection.
+const IN_FLIGHT: u32 = 5;
+/// As librdkafka has it by default.
+const BATCH_BYTES: u32 = 1_000_000;
+/// Answers are handled as they come. Long, since the crate may spin through the last millisecond of each poll.
+const POLL: Duration = Duration::from_millis(400);

@@ -1,0 +1,126 @@
+//! Each system's client behind one door: make a topic, send to it, delete it.
+
+mod batches;
+pub mod librdkafka;
+pub mod native;
+mod nats;
+mod rabbitmq;
+mod sink;
+mod wire;
+
+pub use sink::Sink;
+
+use crate::clusters::Cluster;
+use crate::load::{Due, Load, Pace, Producer, Tally};
+use crate::systems::{ClusterKind, System};
+use std::fmt::Display;
+use std::sync::Arc;
+use tokio::runtime::Runtime;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+
+/// A topic of three replicas; for NATS and RabbitMQ, a stream or a queue in place of each partition.
+pub struct Topic<'a> {
+    pub system: System,
+    pub cluster: &'a Cluster,
+    pub runtime: &'a Runtime,
+    pub name: String,
+    pub partitions: u32,
+}
+
+impl Topic<'_> {
+    /// Returns once all replicas are there.
+    pub fn create(&self) -> anyhow::Result<()> {
+        match self.cluster.kind {
+            ClusterKind::Raftline | ClusterKind::Kafka => librdkafka::create(self),
+            ClusterKind::Nats | ClusterKind::NatsSync => nats::create(self),
+            ClusterKind::Rabbitmq => rabbitmq::create(self),
+        }
+    }
+
+    pub fn delete(&self) -> anyhow::Result<()> {
+        match self.cluster.kind {
+            ClusterKind::Raftline | ClusterKind::Kafka => librdkafka::delete(self),
+            ClusterKind::Nats | ClusterKind::NatsSync => nats::delete(self),
+            ClusterKind::Rabbitmq => rabbitmq::delete(self),
+        }
+    }
+
+    pub fn producer(&self, load: Load, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
+        match self.cluster.kind {
+            ClusterKind::Raftline if self.system == System::RaftlineNative => native::producer(self, tally),
+            ClusterKind::Raftline | ClusterKind::Kafka => librdkafka::producer(
+                &librdkafka::producer_config(self.cluster.ports, load),
+                &self.name,
+                tally,
+            ),
+            ClusterKind::Nats | ClusterKind::NatsSync => nats::producer(self, tally),
+            ClusterKind::Rabbitmq => rabbitmq::producer(self, tally),
+        }
+    }
+
+    /// Read back from what is stored. `None` where clients make no batches.
+    pub fn records_a_batch(&self) -> anyhow::Result<Option<f64>> {
+        match self.cluster.kind {
+            ClusterKind::Raftline | ClusterKind::Kafka => batches::records_a_batch(self).map(Some),
+            ClusterKind::Nats | ClusterKind::NatsSync | ClusterKind::Rabbitmq => Ok(None),
+        }
+    }
+
+    /// Of the stream or queue that stands for a partition.
+    fn part_name(&self, partition: u32) -> String {
+        format!("{}-{partition}", self.name)
+    }
+}
+
+/// How many records may be under way at once.
+pub fn window(system: System, load: Load) -> usize {
+    match system {
+        _ if load.pace == Pace::OneAtATime => 1,
+        // These have a request for each record, and a longer queue only fills their buffers.
+        System::Nats | System::NatsSync | System::Rabbitmq => 4096,
+        _ => 30_000,
+    }
+}
+
+/// Linger, batch and in-flight settings, in words.
+pub fn settings(system: System, load: Load) -> String {
+    let own = match system {
+        System::Raftline | System::Kafka | System::KafkaFlush | System::ClientAlone => {
+            librdkafka::settings(load)
+        }
+        System::RaftlineNative => native::settings(),
+        System::Nats | System::NatsSync => "async-nats: no linger, no batches, one connection".into(),
+        System::Rabbitmq => "amqprs: no linger, no batches, persistent, confirms, a channel a queue".into(),
+    };
+    format!("{own}; records under way ≤ {}", window(system, load))
+}
+
+/// A task for each partition awaits its answers in order, so a slow partition does not hide when the others were answered.
+struct Awaiters<A>(Vec<UnboundedSender<(Due, A)>>);
+
+impl<A, T, E> Awaiters<A>
+where
+    A: IntoFuture<Output = Result<T, E>, IntoFuture: Send> + Send + 'static,
+    E: Display,
+{
+    fn new(topic: &Topic, tally: &Arc<Tally>) -> Self {
+        let spawn = |_| {
+            // The load's window bounds what waits in here.
+            let (sender, mut answers) = unbounded_channel::<(Due, A)>();
+            let tally = tally.clone();
+            topic.runtime.spawn(async move {
+                while let Some((due, answer)) = answers.recv().await {
+                    tally.settle(due, answer.await);
+                }
+            });
+            sender
+        };
+        Self((0..topic.partitions).map(spawn).collect())
+    }
+
+    fn push(&self, partition: u32, due: Due, answer: A) -> anyhow::Result<()> {
+        let pushed = self.0[partition as usize].send((due, answer));
+        pushed
+            .map_err(|_| anyhow::anyhow!("the task that awaits the answers of partition {partition} is gone"))
+    }
+}

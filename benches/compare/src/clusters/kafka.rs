@@ -1,0 +1,69 @@
+//! Apache Kafka in KRaft mode: each process is broker and controller, as each of Raftline's is.
+
+use super::{BROKERS, Cluster, Folders, address, install};
+use crate::options::Options;
+use crate::processes::{Process, free_ports, output_of};
+use crate::systems::ClusterKind;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+pub(super) fn start(options: &Options, folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluster> {
+    let installed = folders.home.join(format!("systems/kafka-{}", options.kafka_version));
+    install(&[&"kafka", &options.kafka_version, &installed])?;
+    let class_path = fs::read_to_string(installed.join("class-path"))?;
+    let java = || {
+        let mut command = Process::command("java");
+        command.env("CLASSPATH", class_path.trim()).arg("-Dorg.slf4j.simpleLogger.defaultLogLevel=warn");
+        command
+    };
+    let (ports, controller_ports) = (free_ports::<BROKERS>()?, free_ports::<BROKERS>()?);
+    let voters: Vec<String> =
+        (1..).zip(controller_ports).map(|(node, port)| format!("{node}@{}", address(port))).collect();
+    let config = |node: usize| folder.join(format!("{node}.properties"));
+    for node in 1..=BROKERS {
+        let (clients, controller) = (address(ports[node - 1]), address(controller_ports[node - 1]));
+        let own = [
+            format!("node.id={node}"),
+            format!("log.dirs={}", folder.join(node.to_string()).display()),
+            format!("listeners=PLAINTEXT://{clients},CONTROLLER://{controller}"),
+            format!("advertised.listeners=PLAINTEXT://{clients}"),
+            format!("controller.quorum.voters={}", voters.join(",")),
+        ];
+        fs::write(config(node), format!("{}\n{SETTINGS}", own.join("\n")))?;
+        let format = ["-XX:TieredStopAtLevel=1", "kafka.tools.StorageTool", "format", "-t", CLUSTER_ID, "-c"];
+        output_of(java().args(format).arg(config(node)))?;
+    }
+    let mut processes = Vec::new();
+    for node in 1..=BROKERS {
+        let mut command = java();
+        command.args(JVM_FLAGS.split(' ')).arg("kafka.Kafka").arg(config(node));
+        processes.push(Process::start(&mut command, folders.log(ClusterKind::Kafka, node))?);
+    }
+    let jvm = output_of(Command::new("java").arg("--version"))?;
+    let version = format!("Kafka {} on {}", options.kafka_version, jvm.lines().next().unwrap_or_default());
+    Ok(Cluster { kind: ClusterKind::Kafka, version, ports, native_ports: None, folder, processes })
+}
+
+/// None of these is on a record's way. A deleted topic's files go within a second, not a minute later in another turn; the
+/// topic of offsets, which a consumer brings about, adds little to replication; and a pause of up to a day is no failure.
+const SETTINGS: &str = "\
+process.roles=broker,controller
+controller.listener.names=CONTROLLER
+auto.create.topics.enable=false
+log.initial.task.delay.ms=1000
+log.segment.delete.delay.ms=1000
+offsets.topic.num.partitions=1
+broker.session.timeout.ms=86400000
+controller.quorum.fetch.timeout.ms=86400000
+initial.broker.registration.timeout.ms=86400000
+replica.lag.time.max.ms=86400000
+";
+
+/// Those of Kafka's own start scripts. The last keeps the compilers' threads, so that their time can be read.
+const JVM_FLAGS: &str = "-Xms1G -Xmx1G -server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
+-XX:InitiatingHeapOccupancyPercent=35 -XX:+ExplicitGCInvokesConcurrent -XX:MaxInlineLevel=15 \
+-Djava.awt.headless=true -XX:-UseDynamicNumberOfCompilerThreads";
+
+/// Any 16 bytes in Base64.
+const CLUSTER_ID: &str = "cmFmdGxpbmUtY29tcGFyZQ";

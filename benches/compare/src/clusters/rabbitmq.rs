@@ -1,0 +1,63 @@
+//! Debian's RabbitMQ, as three nodes that read nothing of the system's own, with a port mapper to themselves.
+
+use super::{BROKERS, Cluster, Folders, address, install};
+use crate::processes::{Process, free_ports, output_of};
+use crate::systems::ClusterKind;
+use std::fs;
+use std::path::PathBuf;
+use std::process::Command;
+
+pub(super) fn start(folders: &Folders, folder: PathBuf) -> anyhow::Result<Cluster> {
+    install(&[&"rabbitmq"])?;
+    let version =
+        output_of(Command::new("dpkg-query").args(["-Wf", "RabbitMQ ${Version}", "rabbitmq-server"]))?;
+    let (ports, peer_ports, [mapper_port]) =
+        (free_ports::<BROKERS>()?, free_ports::<BROKERS>()?, free_ports()?);
+    let mapper_environment =
+        [("ERL_EPMD_PORT", mapper_port.to_string()), ("ERL_EPMD_ADDRESS", "127.0.0.1".into())];
+    let mapper_log = folders.logs.join("rabbitmq-epmd.log");
+    let mapper = Process::start(Process::command("epmd").envs(mapper_environment.clone()), mapper_log)?;
+    mapper.wait_until_listening(mapper_port)?;
+    let mut processes = Vec::new();
+    for node in 1..=BROKERS {
+        let own = folder.join(node.to_string());
+        fs::create_dir(&own)?;
+        let mut config =
+            format!("listeners.tcp.1 = {}\nlog.console.level = warning\n", address(ports[node - 1]));
+        if node > 1 {
+            config += "cluster_formation.peer_discovery_backend = classic_config\n";
+            config += "cluster_formation.classic_config.nodes.1 = node1@localhost\n";
+        }
+        fs::write(own.join("rabbitmq.conf"), config)?;
+        let mut command = Process::command("/usr/lib/rabbitmq/bin/rabbitmq-server");
+        command.current_dir(&own).envs(mapper_environment.clone()).envs(ENVIRONMENT);
+        command.envs(PATHS.map(|(name, file)| (name, own.join(file))));
+        // The first node leaves its secret there, and the others find it.
+        command.env("HOME", &folder);
+        command.env("RABBITMQ_NODENAME", format!("node{node}@localhost"));
+        command.env("RABBITMQ_DIST_PORT", peer_ports[node - 1].to_string());
+        let process = Process::start(&mut command, folders.log(ClusterKind::Rabbitmq, node))?;
+        // One after the other: a node that finds nobody begins a cluster of its own.
+        process.wait_until_listening(ports[node - 1])?;
+        processes.push(process);
+    }
+    processes.push(mapper);
+    Ok(Cluster { kind: ClusterKind::Rabbitmq, version, ports, native_ports: None, folder, processes })
+}
+
+const ENVIRONMENT: [(&str, &str); 3] = [
+    // The start script then becomes the node instead of its parent, and the node's time is that of the child.
+    ("RUNNING_UNDER_SYSTEMD", "true"),
+    ("RABBITMQ_LOGS", "-"),
+    ("RABBITMQ_SERVER_ADDITIONAL_ERL_ARGS", "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1}"),
+];
+
+/// Each would else be one in /etc or /var.
+const PATHS: [(&str, &str); 6] = [
+    ("RABBITMQ_CONFIG_FILE", "rabbitmq.conf"),
+    ("RABBITMQ_ADVANCED_CONFIG_FILE", "advanced.config"),
+    ("RABBITMQ_CONF_ENV_FILE", "rabbitmq-env.conf"),
+    ("RABBITMQ_ENABLED_PLUGINS_FILE", "enabled_plugins"),
+    ("RABBITMQ_LOG_BASE", "log"),
+    ("RABBITMQ_MNESIA_BASE", "data"),
+];

@@ -1,0 +1,80 @@
+//! The results for people and for programs. The Markdown and the page are two renderings of the same blocks.
+
+mod charts;
+mod render;
+mod tables;
+
+use crate::bars::{Bar, bars};
+use crate::results::Results;
+use crate::warm_up;
+use anyhow::Context as _;
+use charts::Chart;
+use serde::Serialize;
+use std::path::Path;
+
+/// Replaces report.md, report.json and report.html in `folder`.
+pub fn write(results: &Results, folder: &Path) -> anyhow::Result<()> {
+    #[derive(Serialize)]
+    struct Document<'a> {
+        bars: &'a [Bar],
+        #[serde(flatten)]
+        results: &'a Results,
+    }
+    let bars = bars(results);
+    let blocks = blocks(results, &bars);
+    let json = serde_json::to_string_pretty(&Document { bars: &bars, results })?;
+    for (kind, text) in [("json", json), ("md", render::markdown(&blocks)), ("html", render::html(&blocks)?)]
+    {
+        let path = folder.join("report").with_extension(kind);
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+    }
+    Ok(())
+}
+
+enum Block {
+    Heading(String),
+    Text(String),
+    /// The first row is the head.
+    Table(Vec<Vec<String>>),
+    /// Only the page has these.
+    Chart(Chart),
+}
+
+fn blocks(results: &Results, bars: &[Bar]) -> Vec<Block> {
+    let Results { command, machine, lead_in_seconds, turn_seconds, run_seconds, .. } = results;
+    let mut blocks = vec![
+        Block::Text(format!(
+            "{command} took {run_seconds:.0} s on {machine}. {}.",
+            results.versions.join("; ")
+        )),
+        Block::Text(format!(
+            "Three brokers and three replicas; records of 1 KiB of random bytes. Each turn has a new topic, {lead_in_seconds} s \
+             of lead-in and {turn_seconds} s that are measured. Figures are medians of the turns. At a set rate, latency \
+             counts from when a record was due. Kafka is paused while it is not its turn; \
+             \"idle\" is what the others used during a turn, \"rest\" \
+             what kernel threads and other programs did."
+        )),
+    ];
+    blocks.extend(results.failures.iter().map(|failure| Block::Text(format!("FAILED: {failure}"))));
+    blocks.extend(results.notes.iter().cloned().map(Block::Text));
+    blocks.extend([Block::Heading("Bars".into()), tables::bars(bars)]);
+    for comparison in &results.cases {
+        blocks.push(Block::Heading(comparison.case.title()));
+        blocks.extend(tables::comparison(comparison, results));
+        blocks.extend(charts::of_comparison(comparison).into_iter().map(Block::Chart));
+    }
+    blocks.extend([Block::Heading("Limits of the machine".into()), tables::limits(results)]);
+    blocks.extend([
+        Block::Heading("Warm-up".into()),
+        Block::Text(warm_up::RULE.into()),
+        tables::warm_ups(results),
+    ]);
+    blocks.extend(charts::of_warm_ups(&results.warm_ups).into_iter().map(Block::Chart));
+    blocks
+}
+
+/// Three digits that mean something, or all of a whole number.
+fn number(value: f64) -> String {
+    let decimals = [100.0, 10.0, 1.0].into_iter().filter(|step| value < *step).count();
+    format!("{value:.decimals$}")
+}

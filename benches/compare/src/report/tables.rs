@@ -1,0 +1,223 @@
+//! Which figures stand in which table.
+
+use super::{Block, number};
+use crate::bars::{Bar, Bound, Verdict};
+use crate::cases::{Case, FLAT, PACED, PARTITIONS, Work};
+use crate::clusters::BROKERS;
+use crate::limits::Limits;
+use crate::load::{Load, Pace};
+use crate::results::{Comparison, Results, Row, Turn, median, quotient, range};
+use crate::warm_up::{Round, WarmUp};
+
+pub(super) fn bars(bars: &[Bar]) -> Block {
+    let line = |bar: &Bar| {
+        let bound = match bar.bound {
+            Bound::AtMost(limit) => format!("≤ {limit}"),
+            Bound::AtLeast(limit) => format!("≥ {limit}"),
+            Bound::Stated => NOTHING.into(),
+        };
+        let verdict = match bar.verdict {
+            Verdict::Met => "met",
+            Verdict::Missed => "MISSED",
+            Verdict::Stated => "stated",
+            Verdict::NotMeasured => "not measured",
+        };
+        let caveat = if bar.is_warm || bar.value.is_none() { "" } else { " (not warm)" };
+        vec![bar.measure.clone(), cell(bar.value), span(bar.range), bound, format!("{verdict}{caveat}")]
+    };
+    table(&["measure", "ratio", "of single turns", "bar", "verdict"], bars.iter().map(line))
+}
+
+/// The figures with each row's terms, and below them the ratios to Raftline and to the machine's limits.
+pub(super) fn comparison(comparison: &Comparison, results: &Results) -> Vec<Block> {
+    let mut blocks = Vec::new();
+    if let Work::Produce(Load { pace: Pace::Rate(rate), .. }) = comparison.work {
+        blocks.push(Block::Text(format!("{rate} records/s are offered.")));
+        for row in &comparison.rows {
+            let unsent: u64 = row.turns.iter().map(|turn| turn.unsent).sum();
+            blocks.extend((unsent > 0).then(|| {
+                let label = row.system.label();
+                Block::Text(format!(
+                    "{label} fell behind: {unsent} records were never sent; its latencies are lower bounds."
+                ))
+            }));
+        }
+    }
+    let mut figures = figures(comparison.case);
+    figures.push(("acknowledged means".into(), Box::new(|row| row.acknowledgement.into())));
+    figures.push(("client".into(), Box::new(|row| row.client.clone())));
+    for columns in [figures, ratios(comparison.case, results)] {
+        let head: Vec<&str> =
+            ["system"].into_iter().chain(columns.iter().map(|(name, _)| name.as_str())).collect();
+        let line = |row: &Row| {
+            [row.system.label().into()].into_iter().chain(columns.iter().map(|(_, of)| of(row))).collect()
+        };
+        blocks.push(table(&head, comparison.rows.iter().map(line)));
+    }
+    blocks
+}
+
+/// A head, and what stands below it for each row.
+type Column<'a> = (String, Box<dyn Fn(&Row) -> String + 'a>);
+/// A name, and how to read it off a turn.
+type Figure = (&'static str, fn(&Turn) -> Option<f64>);
+
+fn column<'a>(name: &str, of: impl Fn(&Turn) -> Option<f64> + 'a) -> Column<'a> {
+    (name.into(), Box::new(move |row| cell(row.median(&of))))
+}
+
+fn figures<'a>(case: Case) -> Vec<Column<'a>> {
+    let own: &[Figure] = match case {
+        Case::Consume { .. } => &[("MB/s", |turn| Some(turn.megabytes_per_second())), READ_EFFICIENCY],
+        Case::Flat { .. } => &[EFFICIENCY, ("a broker CPU-s", Turn::records_per_broker_second), P50, P99],
+        Case::Paced { .. } | Case::Single | Case::Half { .. } => &[
+            P50,
+            P99,
+            ("p99.9 ms", |turn| Some(turn.latency.as_ref()?.p999)),
+            ("p99.99 ms", |turn| Some(turn.latency.as_ref()?.p9999)),
+        ],
+    };
+    let common: [Figure; 6] = [
+        ("records a batch", |turn| turn.records_a_batch),
+        BROKER_CORES,
+        ("of it JIT", |turn| Some(turn.cores.compiling)),
+        ("load", |turn| Some(turn.cores.load)),
+        ("idle", |turn| Some(turn.cores.idle_systems)),
+        ("rest", |turn| Some(turn.cores.rest)),
+    ];
+    [&[RATE], own, &common].concat().into_iter().map(|(name, of)| column(name, of)).collect()
+}
+
+fn ratios<'a>(case: Case, results: &'a Results) -> Vec<Column<'a>> {
+    let (compared, few): (&[Figure], _) = match case {
+        Case::Consume { .. } => (&[READ_EFFICIENCY], None),
+        Case::Flat { partitions } => {
+            (&[RATE, EFFICIENCY], (partitions != PARTITIONS).then_some((FLAT, RATE)))
+        }
+        Case::Paced { partitions } => {
+            (&[P50, P99, BROKER_CORES], (partitions != PARTITIONS).then_some((PACED, P50)))
+        }
+        Case::Single | Case::Half { .. } => (&[P50, P99, BROKER_CORES], None),
+    };
+    let mut columns: Vec<Column> = Vec::new();
+    for &(name, of) in compared {
+        let ours = move |row: &Row| ratio(results.row(case, row.system.counterpart()?)?, row, of);
+        columns.push((format!("{name}: Raftline ÷ this"), Box::new(move |row| cell(ours(row)))));
+    }
+    if let Some((few, (name, of))) = few {
+        let own = move |row: &Row| ratio(row, results.row(few, row.system)?, of);
+        columns.push((format!("{name} ÷ that over {PARTITIONS}"), Box::new(move |row| cell(own(row)))));
+    }
+    columns.extend(shares(case, results));
+    columns
+}
+
+fn shares(case: Case, results: &Results) -> Vec<Column<'_>> {
+    let share = |name: &str, of: fn(&Turn) -> Option<f64>, limit: fn(&Limits) -> f64| {
+        column(name, move |turn| quotient(of(turn)?, results.limit(limit)?))
+    };
+    // Without brokers there are no replicas.
+    let stored =
+        |turn: &Turn| (turn.cores.brokers > 0.0).then(|| BROKERS as f64 * turn.megabytes_per_second());
+    match case {
+        Case::Paced { .. } | Case::Half { .. } => vec![
+            share("p50 in syncs", Turn::p50, |limits| limits.sync_ms_p50),
+            share("p99 in syncs", Turn::p99, |limits| limits.sync_ms_p50),
+        ],
+        Case::Single => vec![
+            share("p50 ÷ 2 × (sync + 2 round trips)", Turn::p50, Limits::one_record_ms),
+            share("records/s ÷ syncs/s", RATE.1, |limits| limits.syncs_per_second),
+        ],
+        Case::Flat { .. } => vec![
+            share("3 copies ÷ disk", stored, |limits| limits.disk_mb_per_second),
+            share("÷ loopback", stored, |limits| limits.loopback_mb_per_second),
+            share("÷ memcpy", stored, |limits| limits.memcpy_mb_per_second),
+            share("÷ CRC-32C", stored, |limits| limits.crc32c_mb_per_second),
+        ],
+        Case::Consume { .. } => vec![
+            share("÷ sendfile of 64 KiB", READ_EFFICIENCY.1, |limits| limits.sendfile_mb_per_cpu_second),
+            share("÷ sendfile of 1 MiB", READ_EFFICIENCY.1, |limits| {
+                limits.sendfile_large_mb_per_cpu_second
+            }),
+            share(
+                "MB/s ÷ loopback",
+                |turn| Some(turn.megabytes_per_second()),
+                |limits| limits.loopback_mb_per_second,
+            ),
+        ],
+    }
+}
+
+/// Turn by turn, as the bars have it.
+fn ratio(dividend: &Row, divisor: &Row, of: fn(&Turn) -> Option<f64>) -> Option<f64> {
+    median(
+        dividend.turns.iter().zip(&divisor.turns).filter_map(|(one, other)| quotient(of(one)?, of(other)?)),
+    )
+}
+
+pub(super) fn limits(results: &Results) -> Block {
+    let line = |name: &str, of: fn(&Limits) -> f64| {
+        vec![name.into(), cell(results.limit(of)), span(range(results.limits.iter().map(of)))]
+    };
+    let lines = [
+        line("write and sync of 4 KiB, p50 ms", |limits| limits.sync_ms_p50),
+        line("such syncs a second", |limits| limits.syncs_per_second),
+        line("write and sync of 8 MiB, MB/s", |limits| limits.disk_mb_per_second),
+        line("loopback round trip, p50 ms", |limits| limits.round_trip_ms_p50),
+        line("loopback, MB/s", |limits| limits.loopback_mb_per_second),
+        line("sendfile of 64 KiB, MB a CPU-second of the sender", |limits| limits.sendfile_mb_per_cpu_second),
+        line("sendfile of 1 MiB, the same", |limits| limits.sendfile_large_mb_per_cpu_second),
+        line("memcpy from memory, MB/s", |limits| limits.memcpy_mb_per_second),
+        line("CRC-32C in cache, MB/s", |limits| limits.crc32c_mb_per_second),
+    ];
+    table(&["limit", "median", "measured before each case"], lines.into_iter())
+}
+
+pub(super) fn warm_ups(results: &Results) -> Block {
+    let line = |warm_up: &WarmUp| {
+        let ends = warm_up.rounds.first().zip(warm_up.rounds.last());
+        let course = |of: fn(&Round) -> f64| {
+            ends.map_or(NOTHING.into(), |(first, last)| {
+                format!("{} → {}", number(of(first)), number(of(last)))
+            })
+        };
+        let state = match ends {
+            None => "NO WARM-UP",
+            Some(_) if warm_up.is_level => "level",
+            Some(_) => "NOT LEVEL: cut short by --warm-up-max",
+        };
+        vec![
+            warm_up.cluster.name().into(),
+            cell(ends.map(|(_, last)| last.seconds)),
+            warm_up.rounds.len().to_string(),
+            course(|round| round.paced_efficiency),
+            course(|round| round.flat_efficiency),
+            course(|round| 100.0 * round.compiling_share),
+            state.into(),
+        ]
+    };
+    let head =
+        ["cluster", "seconds", "rounds", "records a broker CPU-s, paced", "flat out", "JIT %", "state"];
+    table(&head, results.warm_ups.iter().map(line))
+}
+
+fn table(head: &[&str], lines: impl Iterator<Item = Vec<String>>) -> Block {
+    Block::Table([head.iter().map(|&name| name.into()).collect()].into_iter().chain(lines).collect())
+}
+
+fn cell(value: Option<f64>) -> String {
+    value.map_or(NOTHING.into(), number)
+}
+
+fn span(range: Option<(f64, f64)>) -> String {
+    let range = range.filter(|(least, greatest)| least < greatest);
+    range.map_or(NOTHING.into(), |(least, greatest)| format!("{} to {}", number(least), number(greatest)))
+}
+
+const NOTHING: &str = "–";
+const RATE: Figure = ("records/s", |turn| Some(turn.records_per_second()));
+const EFFICIENCY: Figure = ("records a CPU-s", Turn::records_per_cpu_second);
+const READ_EFFICIENCY: Figure = ("MB a broker CPU-s", Turn::megabytes_per_broker_second);
+const P50: Figure = ("p50 ms", Turn::p50);
+const P99: Figure = ("p99 ms", Turn::p99);
+const BROKER_CORES: Figure = ("brokers' cores", |turn| Some(turn.cores.brokers));

@@ -1,0 +1,102 @@
+//! Who is compared, and what each one promises.
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+/// Brokers, their settings and a client: one row of a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+pub enum System {
+    /// Raftline through librdkafka.
+    Raftline,
+    /// Apache Kafka with its defaults, through librdkafka.
+    Kafka,
+    /// Raftline through its own client.
+    RaftlineNative,
+    /// The same Kafka brokers, on topics with flush.messages=1.
+    KafkaFlush,
+    /// NATS JetStream, streams of three replicas.
+    Nats,
+    /// The same with sync_interval: always.
+    NatsSync,
+    /// RabbitMQ, quorum queues.
+    Rabbitmq,
+    /// librdkafka against brokers that answer at once and store nothing.
+    #[value(skip)]
+    ClientAlone,
+}
+
+/// Which processes serve a system. Systems that differ only in their client or their topics share them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum ClusterKind {
+    Raftline,
+    Nats,
+    NatsSync,
+    Rabbitmq,
+    Kafka,
+}
+
+impl System {
+    /// `None`: the kit answers by itself.
+    pub fn cluster_kind(self) -> Option<ClusterKind> {
+        match self {
+            Self::Raftline | Self::RaftlineNative => Some(ClusterKind::Raftline),
+            Self::Kafka | Self::KafkaFlush => Some(ClusterKind::Kafka),
+            Self::Nats => Some(ClusterKind::Nats),
+            Self::NatsSync => Some(ClusterKind::NatsSync),
+            Self::Rabbitmq => Some(ClusterKind::Rabbitmq),
+            Self::ClientAlone => None,
+        }
+    }
+
+    pub fn uses_librdkafka(self) -> bool {
+        matches!(self, Self::Raftline | Self::Kafka | Self::KafkaFlush | Self::ClientAlone)
+    }
+
+    /// The one of Raftline's two that the bars hold against this system: the same client, or each its own.
+    pub fn counterpart(self) -> Option<Self> {
+        match self {
+            Self::Kafka | Self::KafkaFlush | Self::ClientAlone => Some(Self::Raftline),
+            Self::Nats | Self::NatsSync | Self::Rabbitmq => Some(Self::RaftlineNative),
+            Self::Raftline | Self::RaftlineNative => None,
+        }
+    }
+
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Raftline => "Raftline, librdkafka",
+            Self::RaftlineNative => "Raftline, native",
+            Self::Kafka => "Kafka, defaults",
+            Self::KafkaFlush => "Kafka, flush.messages=1",
+            Self::Nats => "NATS R3, defaults",
+            Self::NatsSync => "NATS R3, sync always",
+            Self::Rabbitmq => "RabbitMQ, quorum queues",
+            Self::ClientAlone => "librdkafka alone (its ceiling)",
+        }
+    }
+
+    /// Where a record is when its producer is told that it was taken.
+    pub fn acknowledgement(self) -> &'static str {
+        match self {
+            Self::Raftline | Self::RaftlineNative | Self::NatsSync | Self::Rabbitmq => "synced on 2 of 3",
+            Self::Kafka => "in the page cache of 3 of 3, not synced",
+            Self::KafkaFlush => "synced on 3 of 3",
+            Self::Nats => "in the page cache of 2 of 3, synced every 2 min",
+            Self::ClientAlone => "nothing: read and thrown away",
+        }
+    }
+}
+
+impl ClusterKind {
+    /// Also the name of its folder and of its logs.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Raftline => "raftline",
+            Self::Kafka => "kafka",
+            Self::Nats => "nats",
+            Self::NatsSync => "nats-sync",
+            Self::Rabbitmq => "rabbitmq",
+        }
+    }
+}

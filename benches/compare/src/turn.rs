@@ -1,0 +1,214 @@
+//! One measurement: a new topic, the load, the topic deleted, and a wait until the machine is quiet again.
+
+use crate::cases::{PARTITIONS, Work};
+use crate::clients::{self, Sink, Topic, librdkafka, native};
+use crate::clock;
+use crate::clusters::Cluster;
+use crate::load::{Load, Pace, Producer, Sender, Tally, Timing};
+use crate::results::{Cores, Latency, Turn};
+use crate::systems::{ClusterKind, System};
+use crate::usage;
+use anyhow::{Context as _, anyhow, ensure};
+use std::cell::Cell;
+use std::fs::File;
+use std::sync::Arc;
+use std::thread;
+use std::time::{Duration, Instant};
+use tokio::runtime::Runtime;
+
+/// All clusters of a run. They stay up throughout, which keeps them warm. What the idle ones use is counted in every turn.
+pub struct Testbed<'a> {
+    pub clusters: Vec<Cluster>,
+    pub runtime: &'a Runtime,
+    /// A cluster that is still busy so long after its turn is not waited for; the next turn's figures show it.
+    pub quiet_wait_max: Duration,
+    pub topics_made: Cell<u32>,
+}
+
+impl Testbed<'_> {
+    /// `None`: the machine is wanted for something else.
+    pub fn give_turn_to(&self, kind: Option<ClusterKind>) {
+        self.clusters.iter().for_each(|cluster| cluster.note_turn_of(kind));
+    }
+
+    pub fn measure(&self, system: System, work: Work, timing: Timing) -> anyhow::Result<Turn> {
+        self.give_turn_to(system.cluster_kind());
+        let Some(cluster) = self.cluster(system) else { return self.measure_client_alone(work, timing) };
+        cluster.check_alive()?;
+        let partitions = match work {
+            Work::Produce(load) => load.partitions,
+            Work::Consume { .. } => PARTITIONS,
+        };
+        let name = format!("turn{}", self.topics_made.replace(self.topics_made.get() + 1));
+        let topic = Topic { system, cluster, runtime: self.runtime, name, partitions };
+        topic.create()?;
+        let turn = self.measure_on(&topic, work, timing);
+        cluster.check_alive()?;
+        let deleted = topic.delete().and_then(|()| self.wait_until_quiet(cluster));
+        turn.and_then(|turn| deleted.map(|()| turn))
+    }
+
+    fn measure_on(&self, topic: &Topic, work: Work, timing: Timing) -> anyhow::Result<Turn> {
+        let turn = match work {
+            Work::Produce(load) => {
+                let tally = Arc::new(Tally::new());
+                self.produce(topic.system, &mut *topic.producer(load, &tally)?, &tally, load, timing)?
+            }
+            Work::Consume { batch_records } => self.consume(topic, batch_records, timing)?,
+        };
+        Ok(Turn { records_a_batch: topic.records_a_batch()?, ..turn })
+    }
+
+    fn measure_client_alone(&self, work: Work, timing: Timing) -> anyhow::Result<Turn> {
+        let Work::Produce(load) = work else { anyhow::bail!("there is nothing to read without a cluster") };
+        let (sink, tally) = (Sink::start(load.partitions)?, Arc::new(Tally::new()));
+        let config = librdkafka::producer_config(sink.ports(), load);
+        let mut producer = librdkafka::producer(&config, Sink::TOPIC, &tally)?;
+        let turn = self.produce(System::ClientAlone, &mut *producer, &tally, load, timing)?;
+        Ok(Turn { records_a_batch: Some(sink.records_a_batch()), ..turn })
+    }
+
+    fn produce(
+        &self,
+        system: System,
+        producer: &mut dyn Producer,
+        tally: &Tally,
+        load: Load,
+        timing: Timing,
+    ) -> anyhow::Result<Turn> {
+        let mut sender = Sender::new(producer, tally, load, clients::window(system, load));
+        // Connections are made and every partition is written to before the clock starts.
+        sender.fill(load.partitions)?;
+        let start = clock::now();
+        let from = start + timing.lead_in;
+        let compiling = self.watch_compilers(system);
+        let (samples, unsent) = thread::scope(|scope| {
+            let sending = thread::Builder::new().name("sender".into());
+            let sending = sending.spawn_scoped(scope, || sender.run(start, from..from + timing.measured))?;
+            let samples = (0..=timing.measured.as_secs()).map(|second| {
+                clock::sleep_until(from + Duration::from_secs(second));
+                self.sample(system, tally.acknowledged())
+            });
+            let samples: anyhow::Result<Vec<Sample>> = samples.collect();
+            let unsent = sending.join().map_err(|_| anyhow!("the sender panicked"))??;
+            anyhow::Ok((samples?, unsent))
+        })?;
+        let latency = Some(Latency::of(&tally.latencies_us()));
+        Ok(Turn { latency, unsent, ..turn_of(&samples, compiling())? })
+    }
+
+    /// Whole passes over the topic are measured, so that nothing is fetched that is not counted.
+    fn consume(&self, topic: &Topic, batch_records: u32, timing: Timing) -> anyhow::Result<Turn> {
+        let load = Load { partitions: topic.partitions, pace: Pace::FlatOut, linger_ms: 1000 };
+        let (mut config, tally) =
+            (librdkafka::producer_config(topic.cluster.ports, load), Arc::new(Tally::new()));
+        // Each batch is a request, and waiting for the replicas with each takes minutes. The first pass waits for them once.
+        config.set("batch.num.messages", batch_records.to_string()).set("acks", "1");
+        let mut producer = librdkafka::producer(&config, &topic.name, &tally)?;
+        Sender::new(&mut *producer, &tally, load, clients::window(topic.system, load))
+            .fill(CONSUMED_RECORDS)?;
+        drop(producer);
+        self.wait_until_quiet(topic.cluster)?;
+        let reader = if topic.system.uses_librdkafka() { librdkafka::reader } else { native::reader };
+        let mut read_all = reader(topic, CONSUMED_RECORDS)?;
+        let compiling = self.watch_compilers(topic.system);
+        let from = clock::now() + timing.lead_in;
+        read_all()?;
+        while clock::now() < from {
+            read_all()?;
+        }
+        let mut samples = vec![self.sample(topic.system, 0)?];
+        while clock::now() < samples[0].moment + timing.measured {
+            read_all()?;
+            samples.push(self.sample(topic.system, samples.len() as u64 * u64::from(CONSUMED_RECORDS))?);
+        }
+        turn_of(&samples, compiling())
+    }
+
+    /// The result tells how many cores a JVM has compiled with since this call. That means reading a file for each of
+    /// hundreds of threads, so it is no part of a sample.
+    fn watch_compilers(&self, system: System) -> impl Fn() -> f64 {
+        let cluster = self.cluster(system);
+        let used = move || cluster.map_or(0.0, Cluster::compiler_seconds);
+        let (before, start) = (used(), clock::now());
+        move || (used() - before) / (clock::now() - start).as_secs_f64()
+    }
+
+    fn sample(&self, system: System, records: u64) -> anyhow::Result<Sample> {
+        let (moment, load) = (clock::now(), usage::of_kit());
+        let (processors, machine_idle) = usage::processors_and_idle()?;
+        let (mut brokers, mut idle_systems) = (0.0, 0.0);
+        for cluster in &self.clusters {
+            if Some(cluster.kind) == system.cluster_kind() {
+                brokers = cluster.cpu_seconds()?;
+            } else {
+                // The death of another cluster fails that one's turns, not this one.
+                idle_systems += cluster.cpu_seconds().unwrap_or_default();
+            }
+        }
+        Ok(Sample { moment, records, processors, brokers, load, idle_systems, machine_idle })
+    }
+
+    /// What a turn leaves behind, dirty pages and files to be freed, must not fall into the next one.
+    fn wait_until_quiet(&self, cluster: &Cluster) -> anyhow::Result<()> {
+        let folder = File::open(&cluster.folder)?;
+        let look = || anyhow::Ok((cluster.cpu_seconds()?, rustix::fs::fstatvfs(&folder)?.f_bfree));
+        let deadline = clock::now() + self.quiet_wait_max;
+        // JVMs never get as quiet as the others, and are paused next.
+        let quiet_cores = if cluster.kind == ClusterKind::Kafka { 3.0 * QUIET_CORES } else { QUIET_CORES };
+        loop {
+            rustix::fs::syncfs(&folder)?;
+            let (used, free_blocks) = look()?;
+            thread::sleep(QUIET_SPAN);
+            let (used_now, free_blocks_now) = look()?;
+            let is_busy = used_now - used > quiet_cores * QUIET_SPAN.as_secs_f64();
+            if (!is_busy && free_blocks_now <= free_blocks) || clock::now() > deadline {
+                return Ok(());
+            }
+        }
+    }
+
+    fn cluster(&self, system: System) -> Option<&Cluster> {
+        self.clusters.iter().find(|cluster| Some(cluster.kind) == system.cluster_kind())
+    }
+}
+
+/// Counters at one moment; times are seconds of a processor.
+struct Sample {
+    moment: Instant,
+    records: u64,
+    processors: usize,
+    brokers: f64,
+    load: f64,
+    idle_systems: f64,
+    machine_idle: f64,
+}
+
+fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
+    let (first, last) = samples.first().zip(samples.last()).context("nothing was sampled")?;
+    let (seconds, records) = ((last.moment - first.moment).as_secs_f64(), last.records - first.records);
+    ensure!(records > 0, "no record came through in {seconds:.1} s");
+    let cores = |of: fn(&Sample) -> f64| (of(last) - of(first)).max(0.0) / seconds;
+    let (brokers, load) = (cores(|sample| sample.brokers), cores(|sample| sample.load));
+    let idle_systems = cores(|sample| sample.idle_systems);
+    let busy = last.processors as f64 - cores(|sample| sample.machine_idle);
+    let rest = (busy - brokers - load - idle_systems).max(0.0);
+    let rate = |[before, after]: &[Sample; 2]| {
+        let rate = (after.records - before.records) as f64 / (after.moment - before.moment).as_secs_f64();
+        ((after.moment - first.moment).as_secs_f64(), rate)
+    };
+    Ok(Turn {
+        seconds,
+        records,
+        cores: Cores { brokers, compiling, load, idle_systems, rest },
+        rates: samples.array_windows().map(rate).collect(),
+        latency: None,
+        unsent: 0,
+        records_a_batch: None,
+    })
+}
+
+/// 128 MiB, more than a processor's caches hold, and a whole number of batches in each partition.
+pub const CONSUMED_RECORDS: u32 = 128 << 10;
+const QUIET_SPAN: Duration = Duration::from_millis(400);
+const QUIET_CORES: f64 = 0.15;

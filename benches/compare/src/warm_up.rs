@@ -1,0 +1,123 @@
+//! Loads a cluster in rounds until it stops getting cheaper. The rule is the same for all; a JVM's rounds are longer.
+
+use crate::cases::{CONSUME_SMALL, Case, FLAT, PACED};
+use crate::clock;
+use crate::load::Timing;
+use crate::results::{Results, median, quotient};
+use crate::systems::{ClusterKind, System};
+use crate::turn::Testbed;
+use anyhow::Context as _;
+use serde::Serialize;
+use std::time::Duration;
+
+/// How one cluster was warmed.
+#[derive(Serialize)]
+pub struct WarmUp {
+    pub cluster: ClusterKind,
+    pub rounds: Vec<Round>,
+    /// By [`RULE`]; else it was cut short, or there was none.
+    pub is_level: bool,
+}
+
+/// Efficiencies are records for a second of the brokers' processor time, over all systems that the cluster serves.
+#[derive(Clone, Copy, Serialize)]
+pub struct Round {
+    /// From the start of the warm-up to the end of this round.
+    pub seconds: f64,
+    pub paced_efficiency: f64,
+    pub flat_efficiency: f64,
+    /// Of the brokers' processor time.
+    pub compiling_share: f64,
+}
+
+impl WarmUp {
+    /// `systems` are those that the cluster serves; `cases` those of the run.
+    pub fn run(
+        testbed: &Testbed,
+        cluster: ClusterKind,
+        systems: &[System],
+        cases: &[Case],
+        time_max: Duration,
+    ) -> anyhow::Result<Self> {
+        // Most of it is small requests: a JVM compiles by how often it has run something.
+        let mut loads = vec![(PACED, 4), (Case::Single, 1), (FLAT, 1)];
+        let is_jvm = cluster == ClusterKind::Kafka;
+        loads.extend((is_jvm && cases.contains(&CONSUME_SMALL)).then_some((CONSUME_SMALL, 1)));
+        let stretch = if is_jvm { 4 } else { 1 };
+        let (start, mut rounds) = (clock::now(), Vec::new());
+        while !is_level(&rounds) && clock::now() - start < time_max {
+            let mut turns = Vec::new();
+            for &(case, seconds) in &loads {
+                let work = case.work(&Results::default()).context("a warm-up has no derived load")?;
+                let timing = Timing { lead_in: LEAD_IN, measured: Duration::from_secs(seconds * stretch) };
+                for system in case.systems(systems).into_iter().filter(|system| systems.contains(system)) {
+                    turns.push((case, testbed.measure(system, work, timing)?));
+                }
+            }
+            let efficiency = |of: Case| {
+                let turns = turns.iter().filter(|(case, _)| *case == of);
+                median(turns.filter_map(|(_, turn)| turn.records_per_broker_second())).unwrap_or_default()
+            };
+            let compiling = turns.iter().map(|(_, turn)| turn.cores.compiling * turn.seconds).sum();
+            let used = turns.iter().map(|(_, turn)| turn.cores.brokers * turn.seconds).sum();
+            let round = Round {
+                seconds: (clock::now() - start).as_secs_f64(),
+                paced_efficiency: efficiency(PACED),
+                flat_efficiency: efficiency(FLAT),
+                compiling_share: quotient(compiling, used).unwrap_or_default(),
+            };
+            eprintln!(
+                "warming {}: {:.0} s; records a broker CPU-second: {:.0} paced, {:.0} flat out; compiling {:.1} %",
+                cluster.name(),
+                round.seconds,
+                round.paced_efficiency,
+                round.flat_efficiency,
+                100.0 * round.compiling_share,
+            );
+            rounds.push(round);
+        }
+        Ok(Self { cluster, is_level: is_level(&rounds), rounds })
+    }
+}
+
+fn is_level(rounds: &[Round]) -> bool {
+    let Some(recent) = rounds.last_chunk::<{ 2 * ROUNDS_COMPARED }>() else { return false };
+    let (before, last) = recent.split_at(ROUNDS_COMPARED);
+    let middle = |rounds: &[Round], of: fn(&Round) -> f64| median(rounds.iter().map(of)).unwrap_or_default();
+    let still_gains = |of| middle(last, of) > middle(before, of) * (1.0 + GAIN_MAX);
+    !still_gains(|round| round.paced_efficiency)
+        && !still_gains(|round| round.flat_efficiency)
+        && middle(last, |round| round.compiling_share) <= COMPILING_SHARE_MAX
+}
+
+/// For the report; the constants below have its numbers.
+pub const RULE: &str = "A cluster is loaded in rounds (paced, one at a time, flat out, and a JVM by reading if that is measured). \
+It is level once the median of its last three rounds is at most 5 % more efficient than that of the three before, paced and flat out, \
+and a JVM's compilers take at most 5 % of the brokers' processor time.";
+const ROUNDS_COMPARED: usize = 3;
+const GAIN_MAX: f64 = 0.05;
+const COMPILING_SHARE_MAX: f64 = 0.05;
+const LEAD_IN: Duration = Duration::from_millis(500);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(paced: &[f64], compiling_share: f64) -> bool {
+        let round = |&paced_efficiency| Round {
+            seconds: 0.0,
+            paced_efficiency,
+            flat_efficiency: 1.0,
+            compiling_share,
+        };
+        is_level(&paced.iter().map(round).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn level_is_who_neither_gains_nor_compiles() {
+        assert!(check(&[10.0, 99.0, 100.0, 101.0, 100.0, 140.0, 102.0], 0.01));
+        assert!(!check(&[100.0; 5], 0.0), "too few rounds tell nothing");
+        assert!(!check(&[100.0, 103.0, 106.0, 109.0, 112.0, 115.0], 0.0));
+        assert!(!check(&[100.0; 6], 0.2));
+    }
+}

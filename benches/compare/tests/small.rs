@@ -1,0 +1,114 @@
+//! The small version against real brokers of every kind. It looks at what is written, and at no figure.
+
+use parking_lot::Mutex;
+use serde_json::Value;
+use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+#[test]
+fn writing_beside_kafka() {
+    let systems = "raftline,kafka,kafka-flush";
+    check(systems, "paced,single,flat,half", &[3, 3, 4, 2, 2], 11);
+}
+
+#[test]
+fn writing_beside_nats_and_rabbitmq() {
+    check("raftline-native,nats,nats-sync,rabbitmq", "paced,single,flat", &[4, 4, 4], 7);
+}
+
+#[test]
+fn many_partitions() {
+    check("raftline,raftline-native", "partitions", &[2, 3, 2, 3], 9);
+}
+
+#[test]
+fn consuming() {
+    check("raftline,raftline-native,kafka", "consume", &[3, 3], 2);
+}
+
+#[test]
+fn ctrl_c_leaves_nothing_behind() {
+    let _alone = MACHINE.lock();
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let mut kit = small(folder.path(), "raftline", "paced,single").stderr(Stdio::piped()).spawn().unwrap();
+    let mut said = BufReader::new(kit.stderr.take().unwrap()).lines().map_while(Result::ok);
+    assert!(said.any(|line| line.contains("turn 1 of")), "no turn was measured");
+    assert_eq!(processes_in(folder.path()).len(), 4, "the kit and its brokers");
+    rustix::process::kill_process(rustix::process::Pid::from_child(&kit), rustix::process::Signal::INT)
+        .unwrap();
+    assert_eq!(kit.wait().unwrap().code(), Some(130));
+    check_nothing_is_left(folder.path());
+}
+
+/// `rows` has the number of systems in each case; `bars` is how many can be judged or stated.
+fn check(systems: &str, scenarios: &str, rows: &[usize], bars: usize) {
+    let _alone = MACHINE.lock();
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder for the test");
+    let output =
+        small(folder.path(), systems, scenarios).stderr(Stdio::inherit()).output().expect("the kit starts");
+    let text = String::from_utf8_lossy(&output.stdout);
+    println!("{text}");
+    assert!(output.status.success(), "{}", output.status);
+    check_nothing_is_left(folder.path());
+    let read = |name: &str| fs::read_to_string(folder.path().join(name)).expect("the report is written");
+    let (page, json) = (read("report.html"), read("report.json"));
+    let json: Value = serde_json::from_str(&json).expect("it is JSON");
+
+    assert_eq!(read("report.md"), text);
+    let cases = list(&json["cases"]);
+    assert_eq!(cases.iter().map(|case| list(&case["rows"]).len()).collect::<Vec<_>>(), rows);
+    for row in cases.iter().flat_map(|case| list(&case["rows"])) {
+        assert_eq!(list(&row["turns"]).len(), 1, "{row}");
+        for terms in ["acknowledgement", "client"].map(|name| row[name].as_str().expect("it is told")) {
+            assert!(!terms.is_empty() && text.contains(terms) && page.contains(terms), "{terms}");
+        }
+    }
+    assert_eq!(list(&json["bars"]).iter().filter(|bar| bar["value"].is_number()).count(), bars);
+    assert_eq!(text.matches("(not warm)").count(), bars, "a cold figure must not pass for a warm one");
+    assert_eq!(list(&json["limits"]).len(), cases.len());
+    for expected in ["librdkafka 2.", "NO WARM-UP", "sendfile of 64 KiB", "acknowledged means"] {
+        assert!(text.contains(expected) && page.contains(expected), "{expected}");
+    }
+    assert!(!text.contains("NaN") && !text.contains(" inf "));
+    assert_eq!(page.matches("<svg").count(), cases.len());
+    assert!(!page.contains("src=") && !page.contains("href="), "the page loads something");
+}
+
+fn small(folder: &Path, systems: &str, scenarios: &str) -> Command {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_raftline-compare"));
+    command.args(["--small", "--systems", systems, "--scenarios", scenarios]);
+    command.arg("--out").arg(folder).arg("--data-dir").arg(folder.join("data"));
+    command
+}
+
+fn check_nothing_is_left(folder: &Path) {
+    // Erlang's helpers end by themselves, a moment after their node.
+    for _ in (0..100).take_while(|_| !processes_in(folder).is_empty()) {
+        std::thread::sleep(std::time::Duration::from_millis(100));
+    }
+    assert_eq!(processes_in(folder), [""; 0]);
+    assert_eq!(fs::read_dir(folder.join("data")).expect("it was made").count(), 0);
+}
+
+/// Command lines of those that were told of `folder`, there or in their environment.
+fn processes_in(folder: &Path) -> Vec<String> {
+    let processes = fs::read_dir("/proc").expect("this is Linux").flatten();
+    let told = processes.filter_map(|process| {
+        let read =
+            |name| Some(String::from_utf8_lossy(&fs::read(process.path().join(name)).ok()?).into_owned());
+        let (command, environment) = (read("cmdline")?, read("environ")?);
+        // By its random name: the kit spells the path in its own way.
+        let name = folder.file_name()?.to_str()?;
+        (command.contains(name) || environment.contains(name)).then_some(command)
+    });
+    told.collect()
+}
+
+fn list(value: &Value) -> &[Value] {
+    value.as_array().expect("a list")
+}
+
+/// Each test wants all processors.
+static MACHINE: Mutex<()> = Mutex::new(());
