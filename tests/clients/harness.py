@@ -116,8 +116,13 @@ class Cluster:
         """The flags by which a broker finds the others."""
         return [f"--peer={peer}=127.0.0.1:{port}" for peer, port in self.peers(broker)]
 
+    def launcher(self):
+        """The command that a broker is run by, if any."""
+        return []
+
     def start(self, broker):
         command = [
+            *self.launcher(),
             self.binary,
             f"--node-id={broker}",
             "--cluster=clients",

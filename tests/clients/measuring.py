@@ -1,6 +1,7 @@
 """What the measuring scripts share: options, figures against their bars, and what the kernel and the logs say of a broker."""
 
 import argparse
+import collections
 import contextlib
 import datetime
 import math
@@ -61,6 +62,15 @@ def stroke(value, most, width=30):
     return ("#" * round(width * value / (most or 1))).ljust(width)
 
 
+def evict(directory):
+    # The kernel keeps dirty pages.
+    os.sync()
+    for path in directory.rglob("*"):
+        if path.is_file():
+            with open(path, "rb") as file:
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def first_logged(cluster, brokers, pattern, since):
     """For each text that the pattern's group matches, the wall clock of the first such line in these brokers' logs."""
     found = {}
@@ -95,9 +105,19 @@ class Process:
         return self._field("io", "read_bytes")
 
     def voluntary_switches(self):
-        """Of the threads that there are now."""
+        return self.switches_by_thread().total()
+
+    def switches_by_thread(self):
+        """Voluntary ones, of the threads that there are now, by their names without numbers."""
+        found = collections.Counter()
+        for thread in os.listdir(f"/proc/{self.pid}/task"):
+            with open(f"/proc/{self.pid}/task/{thread}/comm") as name:
+                found[name.read().rstrip("-0123456789\n")] += self._field(f"task/{thread}/status", "voluntary_ctxt")
+        return found
+
+    def is_traced(self):
         threads = os.listdir(f"/proc/{self.pid}/task")
-        return sum(self._field(f"task/{thread}/status", "voluntary_ctxt_switches") for thread in threads)
+        return all(self._field(f"task/{thread}/status", "TracerPid") for thread in threads)
 
     def descriptors(self):
         return len(os.listdir(f"/proc/{self.pid}/fd"))
