@@ -163,6 +163,10 @@ pub trait DiskFile: Send + Sync + 'static {
         self.allocate(from, up_to)
     }
 
+    /// A hint that a sync will follow: the disk may begin, and write many files side by side. Makes nothing durable. If
+    /// the disk fails in it, that sync does.
+    fn expect_sync(&self) {}
+
     /// Makes durable what was written so far, and the size with it. After one failure every later call fails too: the
     /// kernel drops pages that it could not write, so that a second "success" would mean nothing.
     ///

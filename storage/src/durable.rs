@@ -46,18 +46,18 @@ impl<D: Disk> Log<D> {
             files,
             _holds: durability.dirs.iter().map(|(_, _, hold)| Arc::clone(hold)).collect(),
             dirs: durability.dirs.iter().map(|(dir, ..)| dir.clone()).collect(),
-            through: SyncPoint { position: through, ticket: durability.tickets, is_journaled: false },
+            through: SyncPoint { position: through, ticket: durability.tickets, is_for_journal: false },
         })
     }
 
     /// A ticket was run with success: says through which entry the log, as it is now, is durable. Removes segments that
     /// have been waiting for the durability of those in their place, and of the log's new beginning.
-    pub fn durable_through(&mut self, SyncPoint { position, ticket, is_journaled }: SyncPoint) -> EntryId {
+    pub fn durable_through(&mut self, SyncPoint { position, ticket, is_for_journal }: SyncPoint) -> EntryId {
         let written = self.written_position();
         assert!(position <= written, "a sync through {position}, but nothing was written above {written}");
         let durability = &mut self.durability;
         durability.through = durability.through.max(position);
-        durability.is_journaled = is_journaled;
+        durability.is_for_journal = is_for_journal;
         durability.files.retain(|(_, through)| *through > position);
         durability.dirs.retain(|(_, through, _)| *through > position);
         while let Some((end, id)) = durability.marks.front().copied()

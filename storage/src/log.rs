@@ -95,8 +95,8 @@ pub(crate) struct Durability<D: Disk> {
     pub(crate) tickets: u64,
     /// A copy of the last bytes written since the last ticket, as long as they are few and in one piece.
     pub(crate) redo: Option<Box<Redo>>,
-    /// Whether the journal carried the last ticket that was confirmed.
-    pub(crate) is_journaled: bool,
+    /// Of the last ticket that was confirmed: see [`crate::SyncPoint`].
+    pub(crate) is_for_journal: bool,
 }
 
 impl<D: Disk> Log<D> {
@@ -230,7 +230,7 @@ impl<D: Disk> Log<D> {
                 dead: Vec::new(),
                 tickets: 0,
                 redo: None,
-                is_journaled: false,
+                is_for_journal: false,
             },
             owed: None,
             beginning: None,

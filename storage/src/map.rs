@@ -1,5 +1,5 @@
 //! The read-only map of a segment file, and what becomes of its pages that get lost: the one place with `unsafe` code in
-//! Raftline's storage.
+//! Raftline's storage. So one more call to the page cache stands here, which has no safe wrapper: [`begin_write_back`].
 //!
 //! A read of a mapped page that is not in memory makes the kernel read it from the disk: the thread waits, and if that fails
 //! there is no error to return. So bytes are given out of the map only if the kernel says that all their pages are in memory;
@@ -16,9 +16,19 @@ use rustix::mm::{MapFlags, ProtFlags, mmap_anonymous};
 use std::ffi::c_int;
 use std::fs::File;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
+
+/// Has the kernel begin to write the file's dirty pages. It waits for none of them, and so takes no error away from a later sync.
+pub(crate) fn begin_write_back(file: &File) -> io::Result<()> {
+    // SAFETY: the descriptor is open while `file` is borrowed, and no memory is passed.
+    match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) } {
+        0 => Ok(()),
+        _ => Err(io::Error::last_os_error()),
+    }
+}
 
 /// A file's first `len` bytes, as they were when the map was made and as they grow beneath it.
 pub(crate) struct Map {

@@ -2,7 +2,7 @@
 
 use crate::bytes_in_memory::BytesInMemory;
 use crate::disk::{BadSector, DirHold, Disk, DiskFile, SHORTAGE, is_bad_sector};
-use crate::map::Map;
+use crate::map::{Map, begin_write_back};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
@@ -290,6 +290,20 @@ impl DiskFile for RealFile {
         match self.take_room(from, up_to)? {
             Reservation::Taken => Ok(()),
             Reservation::NotSupported => self.fill_zeros(from, up_to),
+        }
+    }
+
+    fn expect_sync(&self) {
+        // A sandbox may forbid the call, which harms nothing.
+        let is_harm = |error: io::Error| {
+            !matches!(
+                error.raw_os_error(),
+                Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP)
+            )
+        };
+        let _one_at_a_time = self.syncing.lock();
+        if begin_write_back(&self.file).is_err_and(is_harm) {
+            self.sync_failed.store(true, Ordering::Release);
         }
     }
 

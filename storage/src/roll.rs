@@ -195,7 +195,7 @@ impl<D: Disk> Log<D> {
 
     /// How room is best made for rounds as large as the log's. Behind the journal the file itself is synced seldom.
     pub(crate) fn suited(&self) -> Made {
-        if self.durability.is_journaled || self.has_large_rounds() { Made::Reserved } else { Made::Filled }
+        if self.durability.is_for_journal || self.has_large_rounds() { Made::Reserved } else { Made::Filled }
     }
 
     fn has_large_rounds(&self) -> bool {

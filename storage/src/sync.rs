@@ -28,8 +28,8 @@ pub struct SyncPoint {
     pub(crate) position: Position,
     /// Counts the log's tickets: what was changed without moving the end is in those that came after.
     pub(crate) ticket: u64,
-    /// Whether the journal carries it.
-    pub(crate) is_journaled: bool,
+    /// Whether the journal carries it, or would if it had room.
+    pub(crate) is_for_journal: bool,
 }
 
 impl<D: Disk> SyncTicket<D> {
@@ -186,6 +186,9 @@ pub(crate) fn sync_files<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[Path
 }
 
 fn sync_each<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
+    if files.len() > 1 {
+        files.iter().for_each(|file| file.expect_sync());
+    }
     for file in files {
         file.sync_data()?;
     }

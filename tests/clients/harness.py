@@ -196,11 +196,11 @@ class Cluster:
         else:
             shutil.rmtree(self.directory, ignore_errors=True)
 
-    def cli(self, line):
+    def cli(self, line, seconds=180):
         brokers = ",".join(f"127.0.0.1:{self.grpc[broker - 1]}" for broker in self.processes)
         command = [CLI, "--brokers", brokers, *line.split()]
         caught = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-        return subprocess.run(command, env=plain_environment(), timeout=180, **caught)
+        return subprocess.run(command, env=plain_environment(), timeout=seconds, **caught)
 
     def do(self, line):
         done = self.cli(line)

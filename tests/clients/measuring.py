@@ -4,6 +4,7 @@ import argparse
 import collections
 import contextlib
 import datetime
+import json
 import math
 import os
 import re
@@ -35,6 +36,13 @@ def own_cluster(kind=Cluster, **flags):
         yield cluster
         complaints = cluster.complaints()
         assert not complaints, "\n".join(complaints[:10])
+
+
+def bench(cluster, line, seconds=180):
+    """The result of `raftline bench`, which has so long for it."""
+    done = cluster.cli(f"-o json bench {line}", seconds)
+    assert done.returncode == 0, done.stdout[-2000:]
+    return json.loads(done.stdout[done.stdout.index("{") :])
 
 
 def say(line):

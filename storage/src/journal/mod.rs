@@ -169,7 +169,11 @@ impl<D: Disk> SharedJournal<D> {
             }
             return None;
         };
-        let small: Vec<_> = tickets.filter(|ticket| ticket.redo.is_some()).collect();
+        let mut small: Vec<_> = tickets.filter(|ticket| ticket.redo.is_some()).collect();
+        if small.len() >= LOGS_WORTH_A_LAP {
+            // Those that find no room, too. Else they would fill their files with zeros just when the disk is behind with a checkpoint.
+            small.iter_mut().for_each(|ticket| ticket.through.is_for_journal = true);
+        }
         // While a lap is open it takes a single log, too: the sync of its own file would have all to write that the lap has spared it.
         let half = self.laps.iter().position(Lap::is_open).or_else(|| {
             let empty = self.laps.iter().position(|lap| lap.stage == LapStage::Empty);
@@ -182,7 +186,7 @@ impl<D: Disk> SharedJournal<D> {
             match ticket.redo.take_if(|redo| lap.take(redo, &ticket.files[0], self.limits.files)) {
                 Some(redo) => {
                     write.push(*redo, ticket.files.remove(0));
-                    ticket.through.is_journaled = true;
+                    ticket.through.is_for_journal = true;
                 }
                 None => is_full = true,
             }

@@ -43,6 +43,25 @@ fn a_log_with_little_takes_little_of_the_disk_behind_the_journal() {
 }
 
 #[test]
+fn logs_that_overrun_the_journal_write_no_zeros_ahead() {
+    let mut rig = Rig::new(1 << 20);
+    let mut grown_without_it = 0;
+    for _ in 0..40 {
+        rig.append_to_all(1000);
+        // No checkpoint is done, so both laps are soon full.
+        let journaled = rig.sync();
+        for log in &mut rig.logs {
+            let Some(allocation) = log.allocation_wanted() else { continue };
+            assert!(!allocation.can_wait(), "it fills");
+            grown_without_it += usize::from(journaled == 0);
+            let result = allocation.run();
+            log.allocated(allocation, result);
+        }
+    }
+    assert!(grown_without_it > 0);
+}
+
+#[test]
 fn hundreds_of_logs_are_written_back_and_outlast_the_next_power_cut() {
     let count = 300;
     let mut rig = Rig::of(count, LapLimits { bytes: 1 << 20, files: 1000, ..LIMITS }, SEGMENT_BYTES);
