@@ -63,8 +63,8 @@ pub struct ProducerConfig {
     /// How long a batch waits for company. Zero: it leaves as soon as one of the partition's slots in flight is
     /// free, with whatever has gathered by then.
     ///
-    /// While its broker has more than 128 batches of this producer to answer, a batch that is not full waits longer: 0.2 ms for each of those beyond,
-    /// and 250 ms at most.
+    /// While its broker has more than 128 batches of this producer to answer, a batch that is not full waits longer: until its partition has none
+    /// in flight, and at least 0.2 ms for each of those beyond, up to 250 ms.
     pub linger: Duration,
     /// Records handed over and not yet settled, in bytes: above it, sending waits.
     pub in_flight_bytes: usize,

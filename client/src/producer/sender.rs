@@ -376,10 +376,9 @@ impl Sender {
         let linger = self.linger(index);
         let entry = &mut self.lanes[index];
         let config = &self.shared.config;
-        let room = entry.lane.has_room();
         let (taken, left_since) = entry.queue.take(|since| {
             let age = now.saturating_duration_since(since);
-            room && age >= linger || age >= config.delivery_timeout
+            linger.is_some_and(|linger| age >= linger) || age >= config.delivery_timeout
         });
         for gathered in taken {
             let deadline = gathered.since + config.delivery_timeout;
@@ -391,11 +390,12 @@ impl Sender {
         left_since
     }
 
-    /// How long a batch of this lane that is not full waits for company.
-    fn linger(&self, index: usize) -> Duration {
-        let config = &self.shared.config;
-        let by_backlog = self.lanes[index].sent_to.map_or(Duration::ZERO, |node| self.under_way.wait(node));
-        config.linger.max(by_backlog.min(config.delivery_timeout / 4))
+    /// How long a batch of this lane that is not full waits for company; `None`: until an answer comes.
+    fn linger(&self, index: usize) -> Option<Duration> {
+        let (config, Entry { lane, sent_to, .. }) = (&self.shared.config, &self.lanes[index]);
+        let by_backlog = sent_to.map_or(Duration::ZERO, |node| self.under_way.wait(node));
+        let has_room = if by_backlog.is_zero() { lane.has_room() } else { lane.is_empty() };
+        has_room.then(|| config.linger.max(by_backlog.min(config.delivery_timeout / 4)))
     }
 
     fn give_identity(&mut self, index: usize) {
@@ -521,9 +521,9 @@ impl Sender {
     fn set_timer(&mut self, index: usize, gathering_since: Option<Instant>, now: Instant) {
         let (config, linger) = (&self.shared.config, self.linger(index));
         let entry = &mut self.lanes[index];
-        let gathering = gathering_since.map(|since| match entry.lane.has_room() {
-            true => (since + linger).min(now + LOOK_AGAIN).max(since + config.linger),
-            false => since + config.delivery_timeout,
+        let gathering = gathering_since.map(|since| match linger {
+            Some(linger) => (since + linger).min(now + LOOK_AGAIN).max(since + config.linger),
+            None => since + config.delivery_timeout,
         });
         let at = [entry.lane.wake_at(), gathering, entry.stall_check_at].into_iter().flatten().min();
         if at == entry.timer {
