@@ -130,6 +130,10 @@ fn the_bench_measures_and_the_files_verify() {
     );
     let consumed = broker.json(&["bench", "consume", "--topic", "load"], b"");
     assert!(consumed["records"].as_u64() >= produced["records"].as_u64());
+    let shared =
+        broker.json(&["bench", "consume", "--topic", "load", "--groups", "3", "--members", "2"], b"");
+    assert_eq!(shared["records"].as_u64(), consumed["records"].as_u64().map(|records| 3 * records));
+    assert!(!String::from_utf8_lossy(&broker.ok(&["group", "list"], b"")).contains("bench-"));
     let data = broker.data().join("data");
     let data = data.to_str().expect("UTF-8");
     let verified = broker.ok(&["log", "verify", data, "-o", "json"], b"");

@@ -8,11 +8,13 @@ use crate::clock;
 use anyhow::bail;
 use clap::Args;
 use raftline_client::proto::ids::{Offset, PartitionIndex};
-use raftline_client::{ConsumerConfig, StartAt};
+use raftline_client::{Client, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, StartAt};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 
 /// What to read.
 #[derive(Clone, Debug, Args)]
@@ -29,6 +31,52 @@ pub struct ConsumeBenchArgs {
     /// Bytes read ahead.
     #[arg(long, value_name = "BYTES", default_value_t = ConsumerConfig::default().prefetch_bytes)]
     prefetch_bytes: usize,
+    /// So many new consumer groups read the topic side by side, each all of it. Joining is part of the measured time;
+    /// afterwards they are deleted [default: one consumer without a group].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
+    groups: Option<u16>,
+    /// Members of each group.
+    #[arg(long, value_name = "N", default_value_t = 1, requires = "groups", value_parser = clap::value_parser!(u16).range(1..=100))]
+    members: u16,
+}
+
+/// What is to be read, and how much of it has been by all who read.
+struct Reading {
+    /// Of each partition, when it began. What was added since is not counted.
+    ends: Vec<Offset>,
+    /// Records for each group.
+    wanted: u64,
+    records: Arc<AtomicU64>,
+    bytes: AtomicU64,
+}
+
+/// How far one group has come.
+struct GroupProgress {
+    /// Of each partition. A record that comes again after a rebalance counts once.
+    next: Vec<AtomicU64>,
+    records: AtomicU64,
+    is_done: watch::Sender<bool>,
+}
+
+impl Reading {
+    fn progress(&self) -> Arc<GroupProgress> {
+        let next = self.ends.iter().map(|_| AtomicU64::new(0)).collect();
+        Arc::new(GroupProgress { next, records: AtomicU64::new(0), is_done: watch::Sender::new(false) })
+    }
+
+    /// Says whether the group has more to read.
+    fn count(&self, group: &GroupProgress, record: &ConsumedRecord) -> bool {
+        let (partition, offset) = (record.partition.get() as usize, record.offset.get());
+        let is_new = self.ends.get(partition).is_some_and(|end| record.offset < *end)
+            && group.next[partition].fetch_max(offset + 1, Ordering::Relaxed) <= offset;
+        let before = group.records.fetch_add(u64::from(is_new), Ordering::Relaxed);
+        if is_new && before < self.wanted {
+            let bytes: usize = record.key.iter().chain(&record.value).map(|bytes| bytes.len()).sum();
+            self.records.fetch_add(1, Ordering::Relaxed);
+            self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+        }
+        before + u64::from(is_new) < self.wanted
+    }
 }
 
 /// Runs the command.
@@ -55,39 +103,92 @@ pub async fn run(common: &Common, args: &ConsumeBenchArgs) -> anyhow::Result<()>
             args.topic
         );
     }
-    let mut consumer =
-        client.consumer(ConsumerConfig { prefetch_bytes: args.prefetch_bytes, ..ConsumerConfig::default() });
+    let ends = ranges.iter().map(|(.., end)| *end).collect();
+    let reading = Arc::new(Reading { ends, wanted, records: Arc::default(), bytes: AtomicU64::new(0) });
+    let config = ConsumerConfig { prefetch_bytes: args.prefetch_bytes, ..ConsumerConfig::default() };
     let time = Duration::from_secs_f64(args.duration);
-    let counted = Arc::new(AtomicU64::new(0));
-    let bar = tokio::spawn(show(time, counted.clone()));
-    let began = clock::monotonic();
-    for (partition, start, end) in &ranges {
-        if start < end {
+    let bar = tokio::spawn(show(time, Arc::clone(&reading.records)));
+    let time = if let Some(groups) = args.groups {
+        let config = GroupConsumerConfig {
+            consumer: config,
+            start: StartAt::Start,
+            join_timeout: Some(common.timeout()),
+            ..GroupConsumerConfig::default()
+        };
+        read_in_groups(&client, args, groups, &config, &reading).await?
+    } else {
+        let (mut consumer, progress, began) =
+            (client.consumer(config), reading.progress(), clock::monotonic());
+        for (partition, start, _) in ranges.iter().filter(|(_, start, end)| start < end) {
             consumer.assign(args.topic.as_str(), *partition, StartAt::Offset(*start));
         }
-    }
-    let (mut records, mut bytes) = (0, 0);
-    let reading = async {
-        while records < wanted {
-            let record = consumer.next().await?;
-            // What was added since is not counted.
-            let end = ranges.get(record.partition.get() as usize).map_or(Offset::ZERO, |range| range.2);
-            if record.offset < end {
-                records += 1;
-                bytes += (record.value.as_ref().map_or(0, |value| value.len())
-                    + record.key.as_ref().map_or(0, |key| key.len())) as u64;
-                counted.store(records, Ordering::Relaxed);
-            }
+        let read = async {
+            while reading.count(&progress, &consumer.next().await?) {}
+            anyhow::Ok(())
+        };
+        tokio::time::timeout(time, read).await.unwrap_or(Ok(()))?;
+        began.elapsed()
+    };
+    bar.abort();
+    let settings = json!({
+        "topic": args.topic,
+        "partitions": partitions,
+        "prefetch_bytes": args.prefetch_bytes,
+        "groups": args.groups,
+        "members": args.groups.map(|_| args.members),
+    });
+    let (records, bytes) = (reading.records.load(Ordering::Relaxed), reading.bytes.load(Ordering::Relaxed));
+    print_result(common, "consume", settings, &Measured { records, bytes, time, ..Measured::default() })
+}
+
+/// Says how long it took until the last group was done.
+async fn read_in_groups(
+    client: &Client,
+    args: &ConsumeBenchArgs,
+    groups: u16,
+    config: &GroupConsumerConfig,
+    reading: &Arc<Reading>,
+) -> anyhow::Result<Duration> {
+    let run: u32 = rand::random();
+    let names: Vec<_> = (1..=groups).map(|nth| format!("bench-{run:08x}-{nth}")).collect();
+    let (mut members, began, time) =
+        (JoinSet::new(), clock::monotonic(), Duration::from_secs_f64(args.duration));
+    for name in &names {
+        let progress = reading.progress();
+        for _ in 0..args.members {
+            let member = client.group_consumer(name, [args.topic.as_str()], config.clone());
+            members.spawn(read_as_member(member, Arc::clone(reading), Arc::clone(&progress), time));
         }
+    }
+    let mut done = Vec::new();
+    while let Some(member) = members.join_next().await {
+        done.push(member??);
+    }
+    let took = began.elapsed();
+    for member in done {
+        member.close().await?;
+    }
+    for name in &names {
+        client.admin().delete_group(name).await?;
+    }
+    Ok(took)
+}
+
+async fn read_as_member(
+    mut member: GroupConsumer,
+    reading: Arc<Reading>,
+    progress: Arc<GroupProgress>,
+    time: Duration,
+) -> anyhow::Result<GroupConsumer> {
+    let mut is_done = progress.is_done.subscribe();
+    let read = async {
+        while reading.count(&progress, &member.next().await?) {}
+        progress.is_done.send_replace(true);
         anyhow::Ok(())
     };
-    if let Ok(result) = tokio::time::timeout(time, reading).await {
-        result?;
+    tokio::select! {
+        read = tokio::time::timeout(time, read) => read.unwrap_or(Ok(()))?,
+        _ = is_done.wait_for(|is_done| *is_done) => {}
     }
-    let time = began.elapsed();
-    bar.abort();
-    let settings =
-        json!({ "topic": args.topic, "partitions": partitions, "prefetch_bytes": args.prefetch_bytes });
-    let measured = Measured { records, bytes, time, ..Measured::default() };
-    print_result(common, "consume", settings, &measured)
+    Ok(member)
 }
