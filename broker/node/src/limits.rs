@@ -247,6 +247,12 @@ pub const SCRUB_REST_MAX: Duration = Duration::from_secs(600);
 /// KiB of records copied for replies that are not encoded yet, all fetches of the process together.
 pub const FETCH_KIBIBYTES_MAX: usize = 128 << 10;
 
+/// One reply for each subscription of the process holds so much in all. A stream that is not read keeps about three.
+pub const SUBSCRIBED_BYTES: u64 = 32 << 20;
+
+/// However many there are, a subscription's reply may hold so much; and one batch in any case.
+pub const SUBSCRIPTION_BYTES_MIN: u64 = 16 << 10;
+
 /// The longest that a fetch may ask to wait.
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(60);
 

@@ -87,6 +87,36 @@ async fn records_come_back_in_order_and_survive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_more_subscriptions_there_are_the_smaller_are_their_replies() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut broker = lone(directory.path(), &[]).await;
+    create(&mut broker.client, "t", 1, &[]).await;
+    let client = &mut broker.client;
+    let (mut producing, value) = (Producing::open(client).await, "x".repeat(100_000));
+    for _ in 0..8 {
+        producing.produce("t", 0, batch(0, &[&value])).await;
+    }
+    let (mut held, mut batches) = (Vec::new(), Vec::new());
+    for others in [0, 126] {
+        for _ in 0..others {
+            let mut idle = client.subscribe(fetch_from("t", From::End(true))).await.unwrap().into_inner();
+            idle.message().await.unwrap().unwrap();
+            held.push(idle);
+        }
+        let mut reading = client.subscribe(fetch_from("t", From::Start(true))).await.unwrap().into_inner();
+        let mut counts = Vec::new();
+        while counts.iter().sum::<usize>() < 8 {
+            counts.push(values(&reading.message().await.unwrap().unwrap()).len());
+        }
+        batches.push(counts);
+        held.push(reading);
+    }
+    assert_eq!(batches, [vec![8], vec![2; 4]], "128 of them have 256 KiB each");
+    drop((held, producing));
+    broker.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_poll_waits_for_records_and_a_subscription_goes_on() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;

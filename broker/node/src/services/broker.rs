@@ -19,6 +19,7 @@ use crate::limits;
 use crate::peer::Peers;
 use raftline_proto::time::Timestamp;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -80,6 +81,8 @@ pub struct Budgets {
     pub produce: Arc<Semaphore>,
     /// Of records, to consumers.
     pub fetch: Arc<Semaphore>,
+    /// How many subscriptions there are.
+    subscriptions: AtomicU64,
 }
 
 impl Default for Budgets {
@@ -87,6 +90,32 @@ impl Default for Budgets {
         Self {
             produce: Arc::new(Semaphore::new(limits::PRODUCE_KIBIBYTES_MAX)),
             fetch: Arc::new(Semaphore::new(limits::FETCH_KIBIBYTES_MAX)),
+            subscriptions: AtomicU64::new(0),
         }
+    }
+}
+
+impl Budgets {
+    /// Counts a subscription until the result is dropped.
+    pub(crate) fn subscribe(&self) -> SubscriptionShare<'_> {
+        self.subscriptions.fetch_add(1, Ordering::Relaxed);
+        SubscriptionShare(&self.subscriptions)
+    }
+}
+
+/// One subscription's part of [`limits::SUBSCRIBED_BYTES`]. An encoded reply stays with its stream until the client reads it, where no
+/// permit can follow it: so replies are the smaller, the more streams there are.
+pub(crate) struct SubscriptionShare<'a>(&'a AtomicU64);
+
+impl SubscriptionShare<'_> {
+    /// What its next reply may hold.
+    pub(crate) fn bytes(&self) -> u64 {
+        (limits::SUBSCRIBED_BYTES / self.0.load(Ordering::Relaxed)).max(limits::SUBSCRIPTION_BYTES_MIN)
+    }
+}
+
+impl Drop for SubscriptionShare<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

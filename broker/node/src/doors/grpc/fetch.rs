@@ -59,13 +59,16 @@ pub(super) async fn subscribe(
         return drop(replies.send(Ok(failed(errors::denied(&context)))).await);
     };
     let mut first = Some(first);
+    let share = broker.budgets.subscribe();
     let mut resolved = match resolve(&broker, place, &request).await {
         Ok(resolved) => ResolvedFetch { wait: Duration::ZERO, ..resolved },
         Err(error) => return drop(replies.send(Ok(failed(error))).await),
     };
     loop {
+        let bytes_max = resolved.bytes_max.min(share.bytes());
+        let shared = ResolvedFetch { bytes_max, bytes_min: resolved.bytes_min.min(bytes_max), ..resolved };
         let found = tokio::select! {
-            found = read(&broker, place, resolved) => found,
+            found = read(&broker, place, shared) => found,
             () = replies.closed() => return,
         };
         let batches = match found {
