@@ -301,7 +301,7 @@ impl DiskFile for RealFile {
                 Some(libc::ENOSYS | libc::EPERM | libc::EINVAL | libc::EOPNOTSUPP)
             )
         };
-        let _one_at_a_time = self.syncing.lock();
+        let Some(_one_at_a_time) = self.syncing.try_lock() else { return };
         if begin_write_back(&self.file).is_err_and(is_harm) {
             self.sync_failed.store(true, Ordering::Release);
         }

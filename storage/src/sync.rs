@@ -185,12 +185,14 @@ pub(crate) fn sync_files<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[Path
     at_once.flatten().unwrap_or_else(|| sync_each(disk, files, dirs))
 }
 
+/// Many files go to the disk in so many steps, those of one step side by side. One by one they take more than twice as long; all at
+/// once, the rounds that come meanwhile wait behind a whole checkpoint.
+const SYNC_STEPS: usize = 16;
+
 fn sync_each<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
-    if files.len() > 1 {
-        files.iter().for_each(|file| file.expect_sync());
-    }
-    for file in files {
-        file.sync_data()?;
+    for some in files.chunks(files.len().div_ceil(SYNC_STEPS).max(1)) {
+        some.iter().skip(1).for_each(|file| file.expect_sync());
+        some.iter().try_for_each(|file| file.sync_data())?;
     }
     for dir in dirs {
         disk.sync_dir(dir)?;

@@ -54,14 +54,27 @@ impl<D: Disk> JournalWrite<D> {
         let mut bytes = Vec::with_capacity(usize::try_from(self.bytes()).unwrap_or_default());
         self.records.iter().for_each(|redo| redo.encode(self.lap.lap, self.at, &mut bytes));
         match self.file.write_at(&[IoSlice::new(&bytes)], self.lap.records_at() + self.at) {
-            Ok(()) => self.file.sync_data(),
+            Ok(()) => self.file.sync_data().inspect(|()| self.write_behind()),
             Err(_) => {
                 self.is_refused.store(true, Ordering::Relaxed);
                 self.segments.iter().try_for_each(|segment| segment.sync_data())
             }
         }
     }
+
+    /// Has the segments written bit by bit. A checkpoint that found a whole lap to write would hold up the rounds beside it.
+    fn write_behind(&self) {
+        let is_due = |redo: &Redo| redo.at / WRITE_BEHIND_BYTES != redo.end() / WRITE_BEHIND_BYTES;
+        let due = self.records.iter().zip(&self.segments).filter(|(redo, _)| is_due(redo));
+        due.take(WRITE_BEHIND_FILES_MAX).for_each(|(_, segment)| segment.expect_sync());
+    }
 }
+
+/// A segment goes to the disk whenever it has grown by so much,
+const WRITE_BEHIND_BYTES: u64 = 128 << 10;
+
+/// but only so many in one round, whose acknowledgements wait until that is begun.
+const WRITE_BEHIND_FILES_MAX: usize = 4;
 
 /// Work that waits for the disk. Run it on any thread, and give what comes of it to [`super::SharedJournal::done`].
 pub struct JournalJob<D: Disk> {
