@@ -110,7 +110,7 @@ pub enum OutOfRange {
 #[derive(Clone, Debug)]
 pub struct ConsumerConfig {
     /// Bytes received and not yet handed out, over all partitions. One message of each partition may come on top,
-    /// and what the broker has pushed into the connection's window (8 MiB a broker).
+    /// and what the broker has pushed into the connections' windows (8 MiB for each 200 partitions of a broker).
     pub prefetch_bytes: usize,
     /// What to do when the wanted offset is not there.
     pub out_of_range: OutOfRange,

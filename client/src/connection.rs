@@ -1,11 +1,11 @@
-//! Channels to brokers: one multiplexed HTTP/2 connection per broker and use, made when first needed and remade by
+//! Channels to brokers: one multiplexed HTTP/2 connection per broker and use, and more for many subscriptions, made when first needed and remade by
 //! tonic whenever it breaks.
 
 use crate::config::ClientConfig;
 use crate::error::{ConnectError, Refusal};
 use crate::limits::{
     CONNECTION_WINDOW_BYTES, CONSUMER_KEEP_ALIVE, CONSUMER_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
-    KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES, SUBSCRIPTION_WINDOW_BYTES,
+    KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES, SUBSCRIPTION_WINDOW_BYTES, SUBSCRIPTIONS_PER_CONNECTION,
 };
 use parking_lot::Mutex;
 use raftline_proto::WRONG_DOOR;
@@ -13,6 +13,7 @@ use raftline_proto::api::ErrorCode;
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use std::collections::HashMap;
+use std::sync::Arc;
 use tonic::transport::{Channel, Endpoint};
 
 /// A broker's gRPC stub. Cheap to clone.
@@ -23,8 +24,14 @@ pub(crate) type Stub = BrokerClient<Channel>;
 pub(crate) enum Use {
     /// Producing and asking: large windows, as acknowledgements and metadata never pile up.
     Requests,
-    /// Subscriptions: small windows, as brokers push whatever the windows take, read or not.
-    Subscriptions,
+    /// Subscriptions: small windows, as brokers push whatever the windows take, read or not. The nth such connection.
+    Subscriptions(usize),
+}
+
+/// A subscription's place on a connection, until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Seat {
+    _taken: Arc<()>,
 }
 
 /// All connections of a client.
@@ -32,11 +39,13 @@ pub(crate) enum Use {
 pub(crate) struct Connections {
     connect_timeout: std::time::Duration,
     channels: Mutex<HashMap<(Use, String), Channel>>,
+    /// By address, for each connection what its [`Seat`]s share.
+    seats: Mutex<HashMap<String, Vec<Arc<()>>>>,
 }
 
 impl Connections {
     pub(crate) fn new(config: &ClientConfig) -> Self {
-        Self { connect_timeout: config.connect_timeout, channels: Mutex::default() }
+        Self { connect_timeout: config.connect_timeout, channels: Mutex::default(), seats: Mutex::default() }
     }
 
     /// The stub for `address` (`host:port`). Does not dial: the first call does.
@@ -56,6 +65,17 @@ impl Connections {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
+    /// A stub whose connection has room for one more subscription. One that it had no room for would wait for ever, and say nothing.
+    pub(crate) fn seat(&self, address: &str) -> Result<(Stub, Seat), ConnectError> {
+        let mut seats = self.seats.lock();
+        let connections = seats.entry(address.to_owned()).or_default();
+        let with_room =
+            connections.iter().position(|taken| Arc::strong_count(taken) <= SUBSCRIPTIONS_PER_CONNECTION);
+        let nth = with_room.unwrap_or(connections.len());
+        connections.resize_with(connections.len().max(nth + 1), Arc::default);
+        Ok((self.stub(Use::Subscriptions(nth), address)?, Seat { _taken: Arc::clone(&connections[nth]) }))
+    }
+
     fn endpoint(&self, purpose: Use, address: &str) -> Result<Endpoint, ConnectError> {
         let invalid = |reason: String| ConnectError::InvalidAddress { address: address.to_owned(), reason };
         let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("the port is missing".into()))?;
@@ -64,11 +84,11 @@ impl Connections {
         }
         let (stream_window, connection_window) = match purpose {
             Use::Requests => (STREAM_WINDOW_BYTES, CONNECTION_WINDOW_BYTES),
-            Use::Subscriptions => (SUBSCRIPTION_WINDOW_BYTES, CONSUMER_WINDOW_BYTES),
+            Use::Subscriptions(_) => (SUBSCRIPTION_WINDOW_BYTES, CONSUMER_WINDOW_BYTES),
         };
         let (interval, timeout) = match purpose {
             Use::Requests => (KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT),
-            Use::Subscriptions => (CONSUMER_KEEP_ALIVE, CONSUMER_KEEP_ALIVE),
+            Use::Subscriptions(_) => (CONSUMER_KEEP_ALIVE, CONSUMER_KEEP_ALIVE),
         };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| invalid(error.to_string()))?
@@ -114,6 +134,20 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn subscriptions_get_another_connection_only_when_all_are_full() {
+        let connections = Connections::new(&ClientConfig::default());
+        let seat = || connections.seat("127.0.0.1:9192").expect("an address");
+        let count = || connections.channels.lock().len();
+        let mut held: Vec<_> = (0..2 * SUBSCRIPTIONS_PER_CONNECTION).map(|_| seat()).collect();
+        assert_eq!(count(), 2);
+        drop(held.swap_remove(0));
+        held.push(seat());
+        assert_eq!(count(), 2);
+        held.push(seat());
+        assert_eq!(count(), 3);
+    }
 
     #[tokio::test]
     async fn addresses_that_are_none_are_named() {

@@ -14,6 +14,9 @@ pub(crate) const SUBSCRIPTION_WINDOW_BYTES: u32 = 1 << 20;
 /// Window of a consumer's connection.
 pub(crate) const CONSUMER_WINDOW_BYTES: u32 = 8 << 20;
 
+/// A broker serves 256 streams of a connection at once. The rest is for those that are just ending.
+pub(crate) const SUBSCRIPTIONS_PER_CONNECTION: usize = 200;
+
 /// The bytes that one subscription message is asked to hold at most.
 pub(crate) const SUBSCRIPTION_MESSAGE_BYTES: u32 = 1 << 20;
 

@@ -144,6 +144,16 @@ fn the_bench_measures_and_the_files_verify() {
 }
 
 #[test]
+fn more_partitions_of_one_broker_are_read_than_a_connection_has_streams() {
+    let broker = Broker::start();
+    broker.ok(&["topic", "create", "wide", "--partitions", "300", "--timeout", "60"], b"");
+    let lines = (0..3000).map(|key| format!("{key}:v")).collect::<Vec<_>>().join("\n");
+    broker.ok(&["produce", "wide", "--key-separator", ":", "--timeout", "60"], lines.as_bytes());
+    let read = broker.json(&["bench", "consume", "--topic", "wide"], b"");
+    assert_eq!(read["records"], 3000, "{read}");
+}
+
+#[test]
 fn the_bench_makes_the_load_that_is_asked_for_and_says_what_it_cost() {
     let broker = Broker::start();
     let page = broker.data().join("bench.html");

@@ -385,7 +385,7 @@ pub const DISK_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the listener rests when no connection can be accepted (no descriptors).
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// HTTP/2 streams of one connection at once.
+/// HTTP/2 streams of one connection at once. Clients count on no fewer: they keep 200 subscriptions open on one.
 pub const STREAMS_PER_CONNECTION_MAX: u32 = 256;
 
 /// Threads for the few calls from sockets that block on the disk (identities).

@@ -6,7 +6,7 @@ use super::{Chunk, Message, StartAt};
 use crate::clock;
 use crate::cluster::{Backoff, Cluster, NO_LEADER, refusal};
 use crate::config::{ConsumerConfig, MissingTopic, OutOfRange};
-use crate::connection::{Stub, Use, describe_status, final_refusal};
+use crate::connection::{Seat, Stub, describe_status, final_refusal};
 use crate::error::{ConsumeError, ErrorCode};
 use crate::limits::SUBSCRIPTION_MESSAGE_BYTES;
 use raftline_proto::api;
@@ -50,7 +50,7 @@ impl Subscription {
         let mut stale_view = None;
         loop {
             let end = match self.find_leader(stale_view).await {
-                Ok(stub) => self.read(stub, &mut backoff).await,
+                Ok((stub, _seat)) => self.read(stub, &mut backoff).await,
                 Err(end) => end,
             };
             match end {
@@ -77,7 +77,7 @@ impl Subscription {
     }
 
     /// A stub for the leader. Asks brokers unless the view is newer than the `stale` one and names a leader.
-    async fn find_leader(&mut self, stale: Option<u64>) -> Result<Stub, End> {
+    async fn find_leader(&mut self, stale: Option<u64>) -> Result<(Stub, Seat), End> {
         let mut view = self.cluster.view();
         let fresh = stale.is_none_or(|stale| view.version > stale);
         if !fresh || view.leader(&self.topic, self.partition.0).is_none() {
@@ -86,8 +86,7 @@ impl Subscription {
         }
         match view.leader(&self.topic, self.partition.0) {
             Some((_, address)) => {
-                let stub = self.cluster.connections.stub(Use::Subscriptions, address);
-                stub.map_err(|error| End::Refresh(error.to_string()))
+                self.cluster.connections.seat(address).map_err(|error| End::Refresh(error.to_string()))
             }
             None => {
                 let partition = view.topics.get(&*self.topic).map(|topic| topic.partitions.len());
