@@ -48,7 +48,7 @@ async fn brokers_start_on_a_disk_without_a_byte_of_room() {
         skipped("this user may not mount a tmpfs");
         return;
     };
-    start_without_room(&disk, "no-room").await;
+    start_without_room(&disk, "no-room", Starts::Together).await;
 }
 
 /// Who fills such a disk as the superuser finds room after the file system has said that there is none.
@@ -59,10 +59,17 @@ async fn brokers_start_on_a_disk_whose_last_part_is_the_superusers() {
         skipped("this user may not mount a file system");
         return;
     };
-    start_without_room(&disk, "last-part").await;
+    // To learn how much of that part is left, a broker takes all of it for a moment. These three have one disk.
+    start_without_room(&disk, "last-part", Starts::InTurn).await;
 }
 
-async fn start_without_room(disk: &SmallDisk, name: &str) {
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Starts {
+    Together,
+    InTurn,
+}
+
+async fn start_without_room(disk: &SmallDisk, name: &str, starts: Starts) {
     let (mut cluster, client) = on(disk, name, "8MiB").await;
     write(&client, "before", PATIENCE).await.expect("there is room");
 
@@ -75,7 +82,14 @@ async fn start_without_room(disk: &SmallDisk, name: &str) {
             brim(&filler);
         }
         cluster.kill_all();
-        cluster.start_all();
+        for node in cluster.nodes() {
+            let started = |cluster: &Cluster| cluster.log(node).matches("broker started").count();
+            let before = started(&cluster);
+            cluster.start_broker(node);
+            if starts == Starts::InTurn {
+                wait_for("the broker to start", async || (started(&cluster) > before).then_some(())).await;
+            }
+        }
         let client = cluster.client().await;
         cluster.wait_until_ready(&client, &[TOPIC]).await;
         assert_eq!(read(&client).await, ["before"]);
