@@ -53,6 +53,10 @@ impl Raft {
             return Err(ProposeError::NotLeader { leader: self.leader });
         };
         let round = leading.ask_all();
+        if round <= leading.confirmed {
+            // The only voter has been asked since the last flush. That was told before this question came.
+            outputs.push(Output::Confirmed { through: round });
+        }
         // It may be the only voter.
         self.advance_confirmed(outputs);
         Ok(round)

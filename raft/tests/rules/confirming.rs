@@ -104,8 +104,10 @@ fn a_single_voter_confirms_itself() {
     let mut tested = Tested::new(config(1), Recovered::default());
     tested.time_out();
     tested.saved();
-    let (round, outputs) = ask(&mut tested);
-    assert_eq!(confirmed(&outputs), Some(round));
+    for asked_before in 0..3 {
+        let (round, outputs) = ask(&mut tested);
+        assert_eq!(confirmed(&outputs), Some(round), "after {asked_before} others in the same batch");
+    }
 }
 
 #[test]
