@@ -110,7 +110,7 @@ pub(crate) struct EntryCursor<'a, D: Disk> {
 
 /// How far a read goes for its bytes.
 #[derive(Clone, Copy)]
-enum Source {
+pub(crate) enum Source {
     Disk,
     /// What is not there is an error of the kind `WouldBlock`.
     Memory,
@@ -186,8 +186,8 @@ impl<D: Disk> EntryCursor<'_, D> {
     }
 
     /// For who may not wait for the disk.
-    pub(crate) fn in_memory(self) -> Self {
-        Self { source: Source::Memory, ..self }
+    pub(crate) fn within(self, source: Source) -> Self {
+        Self { source, ..self }
     }
 
     /// As [`EntryCursor::frame`], for who compares the checksum anyway. That of a frame which no sync has begun for was computed, or

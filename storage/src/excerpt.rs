@@ -1,5 +1,6 @@
 //! Reads that would hold the log's thread up, since they are large or wait for the disk: another thread does them from an excerpt.
 
+use crate::cursor::Source;
 use crate::disk::Disk;
 use crate::error::ReadError;
 use crate::files::OpenFiles;
@@ -54,28 +55,34 @@ impl<D: Disk> Log<D> {
         let ahead =
             self.segments[last].end_position().since(first.position(point.map_or(0, |point| point.at)));
         if ahead.min(bytes_max) <= AT_ONCE_BYTES_MAX {
-            match self.cursor_from(nth, point).in_memory().read_batches((from, up_to), bytes_max) {
+            match self.cursor_from(nth, point).within(Source::Memory).read_batches((from, up_to), bytes_max) {
                 Err(error) | Ok(BatchesRead { failed: Some(error), .. }) if would_wait(&error) => {}
                 read => return read.map(BegunRead::Done),
             }
         }
+        let log = self.excerpt_from(nth, bytes_max.saturating_add(PASSED_OVER_BYTES_MAX));
+        Ok(BegunRead::Elsewhere(Box::new(Excerpt { log, point, offsets: (from, up_to), bytes_max })))
+    }
+
+    /// A log of segment `nth` and of those that hold the `bytes` after it, without their indexes.
+    pub(crate) fn excerpt_from(&self, nth: usize, bytes: u64) -> Self {
+        let first = &self.segments[nth];
         let files = OpenFiles::new(self.files.disk.clone(), self.files.dir.clone());
         // With its map. If it cannot be opened, the excerpt gives nothing, and the log's own read says why.
         if let Ok(file) = self.files.get(first.header.sequence) {
             files.created(first.header.sequence, &file);
         }
-        let mut lacks = first.end.saturating_add(bytes_max).saturating_add(PASSED_OVER_BYTES_MAX);
+        let mut lacks = first.end.saturating_add(bytes);
         let wanted = self.segments[nth..].iter().take_while(|segment| {
             let is_wanted = lacks > 0;
             lacks = lacks.saturating_sub(segment.end);
             is_wanted
         });
         let unindexed = |segment: &Segment| Segment { index: SparseIndex::default(), ..*segment };
-        let log = self.with_only(files, wanted.map(unindexed).collect());
-        Ok(BegunRead::Elsewhere(Box::new(Excerpt { log, point, offsets: (from, up_to), bytes_max })))
+        self.with_only(files, wanted.map(unindexed).collect())
     }
 }
 
-fn would_wait(error: &ReadError) -> bool {
+pub(crate) fn would_wait(error: &ReadError) -> bool {
     matches!(error, ReadError::Io { source, .. } if source.kind() == io::ErrorKind::WouldBlock)
 }

@@ -81,6 +81,20 @@ impl SparseIndex {
         self.points.get(at).copied()
     }
 
+    /// A copy with the first point and those `kept`. Each search finds the same entry by it, though the walk may be longer.
+    pub(crate) fn thinned(&self, kept: &[Option<Point>]) -> Self {
+        let mut points: Vec<Point> = kept.iter().flatten().chain(self.points.first()).copied().collect();
+        points.sort_unstable_by_key(|point| point.at);
+        points.dedup();
+        // A point's time covers all entries up to the next point that is left.
+        let mut time_max = self.time_max();
+        for point in points.iter_mut().rev() {
+            point.time_max = time_max;
+            time_max = self.last_where(|before| before.at < point.at).and_then(|before| before.time_max);
+        }
+        Self { points, time_first: self.time_first }
+    }
+
     /// Forgets the last point at or before the entry `from` and all after it. The caller walks from the point
     /// returned and notes again the entries that stay.
     pub(crate) fn truncate(&mut self, from: Index) -> Option<Point> {

@@ -11,12 +11,13 @@
 //! [`compact`] makes a log smaller the same way: a job to run, and its result to adopt.
 //!
 //! In reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`, `recover`, [`log`],
-//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], [`scrub`], `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. The
+//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `excerpt`, `deferred`, [`scrub`], `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. The
 //! byte layouts are in `FORMAT.md`.
 mod allocate;
 mod bytes_in_memory;
 pub mod compact;
 mod cursor;
+mod deferred;
 mod demand;
 pub mod disk;
 mod durable;
@@ -50,6 +51,7 @@ mod write_buffer;
 
 pub use allocate::Allocation;
 pub use compact::{Compacted, Compaction, CompactionFacts, CompactionRule, Placement};
+pub use deferred::{DeferredRead, SearchKey};
 pub use demand::{Demand, Room};
 pub use disk::{DirHold, Disk, DiskFile, is_bad_sector, is_shortage};
 pub use error::{AdoptError, AppendError, CompactionError, Damage, OpenError, PUT_IT_BACK, ReadError};
@@ -62,7 +64,7 @@ pub use log::{Log, LogOptions};
 pub use map::pages_lost;
 pub use mend::{Mended, mend};
 pub use outline::Outline;
-pub use read::{BatchesRead, EntriesRead};
+pub use read::{BatchesRead, EntriesRead, Receiver};
 pub use real::RealDisk;
 pub use recover::{Recovery, SegmentFacts};
 pub use scrub::{Scrub, Scrubbed, Suspect};

@@ -7,9 +7,10 @@
 //! Where compaction dropped entries, a reader by index sees one of kind gap for each, and a reader by offset goes on with
 //! the next batch.
 
-use crate::cursor::{EntryCursor, Window};
+use crate::cursor::{EntryCursor, Source, Window};
 use crate::disk::Disk;
 use crate::error::ReadError;
+use crate::excerpt::would_wait;
 use crate::index::{Point, batch_time_max};
 use crate::log::Log;
 use bytes::Bytes;
@@ -48,8 +49,10 @@ pub(crate) const PASSED_OVER_BYTES_MAX: u64 = 1 << 20;
 
 /// Whether who is given entries compares their checksums.
 #[derive(Clone, Copy)]
-enum Receiver {
+pub enum Receiver {
+    /// As for [`Log::read_entries`].
     Trusts,
+    /// As for [`Log::read_for_peer`].
     Checks,
 }
 
@@ -67,7 +70,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// [`ReadError::Trimmed`] if the log starts later; another one if not even the first can be read.
     pub fn read_entries(&self, from: Index, up_to: Index, bytes_max: u64) -> Result<EntriesRead, ReadError> {
-        self.read_entries_for(Receiver::Trusts, from, up_to, bytes_max)
+        self.read_entries_for(Receiver::Trusts, Source::Disk, from, up_to, bytes_max)
     }
 
     /// The same for another replica, which compares all checksums: those of entries that were written since the last sync began are not
@@ -76,12 +79,29 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// As [`Log::read_entries`].
     pub fn read_for_peer(&self, from: Index, up_to: Index, bytes_max: u64) -> Result<EntriesRead, ReadError> {
-        self.read_entries_for(Receiver::Checks, from, up_to, bytes_max)
+        self.read_entries_for(Receiver::Checks, Source::Disk, from, up_to, bytes_max)
+    }
+
+    /// One of these two reads, or `None` if it would wait for the disk. Entries that are not durable yet were written a moment ago:
+    /// they count as in memory, however large they are.
+    pub fn read_entries_in_memory(
+        &self,
+        receiver: Receiver,
+        from: Index,
+        up_to: Index,
+        bytes_max: u64,
+    ) -> Option<Result<EntriesRead, ReadError>> {
+        let source = if from > self.durability.last.index { Source::Disk } else { Source::Memory };
+        match self.read_entries_for(receiver, source, from, up_to, bytes_max) {
+            Err(error) | Ok(EntriesRead { failed: Some(error), .. }) if would_wait(&error) => None,
+            read => Some(read),
+        }
     }
 
     fn read_entries_for(
         &self,
         receiver: Receiver,
+        source: Source,
         from: Index,
         up_to: Index,
         bytes_max: u64,
@@ -90,7 +110,7 @@ impl<D: Disk> Log<D> {
             return Err(self.trimmed());
         }
         let mut read = EntriesRead { up_to: from, ..EntriesRead::default() };
-        match self.read_entries_into(receiver, &mut read, up_to, bytes_max) {
+        match self.read_entries_into(receiver, source, &mut read, up_to, bytes_max) {
             Err(error) if read.bytes == 0 => Err(error),
             done => {
                 read.failed = done.err();
@@ -102,11 +122,12 @@ impl<D: Disk> Log<D> {
     fn read_entries_into(
         &self,
         receiver: Receiver,
+        source: Source,
         read: &mut EntriesRead,
         up_to: Index,
         bytes_max: u64,
     ) -> Result<(), ReadError> {
-        let mut cursor = self.cursor_from_index(read.up_to);
+        let mut cursor = self.cursor_from_index(read.up_to).within(source);
         cursor.ahead(bytes_max);
         let mut part = None;
         let outcome = loop {

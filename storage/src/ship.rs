@@ -4,6 +4,7 @@
 //! then take the log's place in one step: the rename of the first, before which the others follow nothing.
 
 use crate::allocate::whole_pages;
+use crate::deferred::DeferredRead;
 use crate::disk::{Disk, DiskFile};
 use crate::error::AdoptError;
 use crate::footer;
@@ -32,21 +33,23 @@ impl<D: Disk> Log<D> {
     }
 
     /// Up to `bytes_max` of a segment's file from `at` on, for who verifies it.
-    ///
-    /// # Errors
-    /// `NotFound` if the segment has been trimmed or compacted since, or what the disk says.
-    pub fn read_chunk(&self, segment: SealedSegment, at: u64, bytes_max: u64) -> io::Result<Bytes> {
+    /// `None` if the segment has been trimmed or compacted since, or cannot be opened.
+    #[must_use]
+    pub fn defer_chunk(
+        &self,
+        segment: SealedSegment,
+        at: u64,
+        bytes_max: u64,
+    ) -> Option<DeferredRead<Bytes>> {
         let found = self.segment_of(segment.first).map(|nth| &self.segments[nth]);
-        let found =
-            found.filter(|found| name(found.header, found.end) == segment).ok_or(io::ErrorKind::NotFound)?;
-        let mut chunk = vec![
-            0;
-            usize::try_from(segment.bytes.saturating_sub(at).min(bytes_max))
-                .map_err(io::Error::other)?
-        ];
-        // Not by the map, whose bytes must never change: retention writes into headers.
-        self.files.get(found.header.sequence)?.read_at(&mut chunk, at)?;
-        Ok(chunk.into())
+        let found = found.filter(|found| name(found.header, found.end) == segment)?;
+        let file = self.files.get(found.header.sequence).ok()?;
+        Some(DeferredRead(Box::new(move || {
+            let mut chunk = vec![0; usize::try_from(segment.bytes.saturating_sub(at).min(bytes_max)).ok()?];
+            // Not by the map, whose bytes must never change: retention writes into headers.
+            file.read_at(&mut chunk, at).ok()?;
+            Some(chunk.into())
+        })))
     }
 }
 

@@ -10,6 +10,7 @@ use crate::segment::SegmentStart;
 use bytes::Bytes;
 use raftline_proto::batch::{BatchHeader, BatchView};
 use raftline_proto::command::TrimReason;
+use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{EntryId, Index, Offset, Position, Term};
 use raftline_proto::time::Timestamp;
 use std::io::{self, IoSlice};
@@ -234,20 +235,23 @@ impl<D: Disk> Log<D> {
             &dyn Fn() -> vec::IntoIter<OffsetAndTime>,
         ) -> ControlFlow<OffsetAndTime>,
     ) -> Result<Option<OffsetAndTime>, ReadError> {
-        let mut next = from.max(self.start.1);
-        loop {
-            let read = self.read_batches(next, up_to, SEARCH_BYTES)?;
-            if read.batches.is_empty() {
-                return Ok(None);
+        let Some((nth, point)) = self.place_of(from.max(self.start.1))? else { return Ok(None) };
+        // One walk: an excerpt has few points to begin another from.
+        let mut cursor = self.cursor_from(nth, point);
+        cursor.ahead(SEARCH_BYTES);
+        while let Some(step) = cursor.next_below(up_to)? {
+            let batch = cursor.payload(&step)?;
+            if step.header.next_offset() > up_to {
+                break;
             }
-            for batch in &read.batches {
-                let Ok(header) = BatchHeader::decode(batch) else { return Ok(None) };
-                next = header.next_offset();
-                if let ControlFlow::Break(found) = look(&header, &|| records_from(batch, from)) {
+            if step.header.kind == EntryKind::Data && step.header.next_offset() > from {
+                let Ok(header) = BatchHeader::decode(&batch) else { break };
+                if let ControlFlow::Break(found) = look(&header, &|| records_from(&batch, from)) {
                     return Ok(Some(found));
                 }
             }
         }
+        Ok(None)
     }
 }
 

@@ -192,10 +192,10 @@ pub const FETCH_BYTES: u64 = 1 << 20;
 /// The most that a fetch may ask for. A single batch may still be larger.
 pub const FETCH_BYTES_MAX: u64 = 8 << 20;
 
-/// Threads that read for consumers what is large or not in memory.
+/// Threads that read from logs what is large or not in memory.
 pub const READ_LANES: usize = 4;
 
-/// How many such reads a shard has with them at once: each holds a file open, and up to four while it runs.
+/// How many fetches a shard has with them at once, and how many other reads: each holds a file open, and up to four while it runs.
 pub const READS_OUT_MAX: usize = 8;
 
 /// Bytes read for fetches and peers that are in memory until their sockets have taken them. Beyond it a fetch gets one

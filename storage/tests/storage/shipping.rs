@@ -34,7 +34,9 @@ fn staging(disk: &SimDisk) -> Staging<SimDisk> {
 fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
     let (mut at, mut chunks) = (0, 0);
     while at < segment.bytes {
-        at = staging(disk).store(segment, at, &log.read_chunk(segment, at, 1000).unwrap()).unwrap();
+        at = staging(disk)
+            .store(segment, at, &log.defer_chunk(segment, at, 1000).unwrap().run().unwrap())
+            .unwrap();
         chunks += 1;
     }
     chunks
@@ -65,7 +67,9 @@ fn shipped_segments_are_the_log_after_a_power_cut() {
 fn a_shipment_goes_on_where_a_killed_process_left_it() {
     let ((log, _, segments), disk) = (source(), empty());
     assert_eq!(ship(&log, segments[0], &disk), 10);
-    staging(&disk).store(segments[2], 0, &log.read_chunk(segments[2], 0, 8000).unwrap()).unwrap();
+    staging(&disk)
+        .store(segments[2], 0, &log.defer_chunk(segments[2], 0, 8000).unwrap().run().unwrap())
+        .unwrap();
     let disk = disk.kill();
     assert_eq!([segments[0], segments[2]].map(|segment| ship(&log, segment, &disk)), [1, 3]);
     staging(&disk).discard(Index(1));
@@ -79,7 +83,7 @@ fn a_shipment_goes_on_where_a_killed_process_left_it() {
 #[test]
 fn a_segment_with_any_byte_changed_is_not_kept() {
     let ((log, _, segments), disk) = (source(), empty());
-    let sound = log.read_chunk(segments[1], 0, u64::MAX).unwrap();
+    let sound = log.defer_chunk(segments[1], 0, u64::MAX).unwrap().run().unwrap();
     for at in 0..sound.len() {
         let mut bytes = sound.to_vec();
         bytes[at] ^= 4;

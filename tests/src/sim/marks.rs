@@ -153,6 +153,8 @@ pub enum Mark {
     LeaseRead,
     /// A consumer got records from a replica that does not lead.
     FollowerServed,
+    /// Entries for a follower were not in memory, and another thread read them.
+    ReplicatedCold,
     /// One write of the journal made several logs durable.
     Journaled,
     /// A power cut left entries in the journal alone.
@@ -160,7 +162,7 @@ pub enum Mark {
 }
 
 /// All marks: what [`Marks`] counts.
-pub const ALL: [Mark; 76] = [
+pub const ALL: [Mark; 77] = [
     Mark::FollowerTruncates,
     Mark::OldTermPendingAtElection,
     Mark::TornTailCut,
@@ -235,6 +237,7 @@ pub const ALL: [Mark; 76] = [
     Mark::FollowerReadIndex,
     Mark::LeaseRead,
     Mark::FollowerServed,
+    Mark::ReplicatedCold,
     Mark::Journaled,
     Mark::OnlyInJournal,
 ];

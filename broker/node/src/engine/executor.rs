@@ -35,6 +35,7 @@ use crate::log_limit::LogLimit;
 mod admitting;
 mod appending;
 mod compacting;
+mod deferring;
 mod fetching;
 mod filing;
 mod journaling;
@@ -55,6 +56,7 @@ mod voteless;
 use admitting::HeldBack;
 use compacting::Compactions;
 pub use compacting::{CompactionDone, CompactionJob};
+use deferring::{ReadOrder, ReadOrders};
 use fetching::LateReads;
 pub use fetching::{ReadDone, ReadJob};
 use filing::{Departure, FootersDue};
@@ -65,7 +67,7 @@ pub use outside::{Lacks, Outside};
 use repairing::DamagedLog;
 use resting::Resting;
 pub use round::SyncRound;
-use serving::Replicate;
+use serving::{OffsetSearch, Replicate};
 use shipping::Arrivals;
 use spare::Spare;
 use voteless::Voteless;
@@ -109,6 +111,7 @@ pub struct Executor<D: Disk> {
     /// Events whose entries wait for room.
     held_back: HeldBack,
     late_reads: LateReads,
+    read_orders: ReadOrders,
     /// Directories of deleted groups, renamed, to be removed.
     trash: Vec<PathBuf>,
     /// Files of segments that are no part of their logs any more.
@@ -204,6 +207,7 @@ impl<D: Disk> Executor<D> {
             owing: BTreeSet::new(),
             held_back: HeldBack::default(),
             late_reads: LateReads::default(),
+            read_orders: ReadOrders::default(),
             trash: Vec::new(),
             old_files: Vec::new(),
             nameless: Vec::new(),
@@ -355,6 +359,7 @@ impl<D: Disk> Executor<D> {
             + unopened
             + self.held_back.groups()
             + self.late_reads.len()
+            + self.read_orders.len()
             + self.trash.len()
             + self.old_files.len()
             + self.nameless.len()
@@ -454,7 +459,10 @@ impl<D: Disk> Executor<D> {
                 // Before anything of the new replica is durable.
                 self.write_floors();
             }
-            Effect::Delete { group, followed } => self.delete(group, followed),
+            Effect::Delete { group, followed } => {
+                self.read_orders.cancel_replication(group, answers);
+                self.delete(group, followed);
+            }
             Effect::SaveHardState { group, hard_state } => {
                 self.state.set_hard_state(group, hard_state);
             }
@@ -497,10 +505,11 @@ impl<D: Disk> Executor<D> {
             }
             Effect::Read(read) => self.read(&read, outside, answers),
             Effect::ReadSnapshot { request, group, index } => {
-                self.read_snapshot(request, group, index, outside, answers);
+                self.defer(group, ReadOrder::Snapshot { request, index }, outside, answers);
             }
             Effect::FindOffset { request, group, by, from, up_to } => {
-                self.find_offset(request, group, by, (from, up_to), outside, answers);
+                let search = OffsetSearch { request, by, from, up_to };
+                self.defer(group, ReadOrder::Search(search), outside, answers);
             }
             Effect::Survey { group } => self.survey(group, answers),
             Effect::Compact { group, rule } => self.compact(group, rule),
@@ -510,6 +519,7 @@ impl<D: Disk> Executor<D> {
             Effect::Trim { group, trim } => self.trim(group, trim, answers),
             Effect::PublishImage(image) => outside.publish_image(image),
             Effect::LeaderChanged { group, term, leader, role } => {
+                self.read_orders.cancel_replication(group, answers);
                 outside.leader_changed(group, term, leader, role);
             }
             Effect::FirstCommit { group, term } => outside.first_commit(group, term),

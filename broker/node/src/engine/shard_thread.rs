@@ -57,7 +57,7 @@ pub(crate) enum Completion {
     Allocated { group: GroupId, allocation: Allocation<RealDisk>, result: io::Result<()> },
     /// A log was opened, or not.
     Opened(Box<OpenedLog<RealDisk>>),
-    /// Records were read for a consumer.
+    /// Another thread has read from a log.
     Read(Box<ReadDone>),
     /// A compaction came to its end.
     Compacted(Box<CompactionDone<RealDisk>>),

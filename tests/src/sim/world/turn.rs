@@ -373,7 +373,15 @@ impl World {
             self.heap.push(node.paused_until, Step::Read { life, shard, job });
             return;
         }
-        self.with_port(life, shard, |unit, port, answers| unit.executor.read_done(job.run(), port, answers));
+        let mut has_replicated = false;
+        self.with_port(life, shard, |unit, port, answers| {
+            let before = answers.len();
+            unit.executor.read_done(job.run(), port, answers);
+            has_replicated = matches!(answers.get(before), Some(Event::Replicated { .. }));
+        });
+        if has_replicated {
+            self.mark(Mark::ReplicatedCold);
+        }
         self.plan_turn(life, shard);
     }
 

@@ -5,29 +5,37 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::Offset;
 use raftline_shard::types::{Event, FetchError, FetchRequest, LogRead, Reply, RequestId};
-use raftline_storage::{BatchesRead, BegunRead, Disk, Excerpt, ReadError};
+use raftline_storage::{BatchesRead, BegunRead, DeferredRead, Disk, Excerpt, ReadError};
 
+use super::deferring::{ReadKey, ReadResult};
 use super::{Executor, Outside};
 use crate::engine::payload::{FetchedBatches, OutReply, Payload};
 use crate::limits;
 
 /// A read that may wait for the disk. Comes back through [`Executor::read_done`].
-pub struct ReadJob<D: Disk> {
-    request: RequestId,
-    excerpt: Box<Excerpt<D>>,
+pub struct ReadJob<D: Disk>(pub(super) JobKind<D>);
+
+pub(super) enum JobKind<D: Disk> {
+    Fetch(RequestId, Box<Excerpt<D>>),
+    Deferred(ReadKey, DeferredRead<ReadResult>),
 }
 
 /// What became of a [`ReadJob`].
-pub struct ReadDone {
-    request: RequestId,
-    found: Option<BatchesRead>,
+pub struct ReadDone(DoneKind);
+
+enum DoneKind {
+    Fetch(RequestId, Option<BatchesRead>),
+    Deferred(ReadKey, Option<ReadResult>),
 }
 
 impl<D: Disk> ReadJob<D> {
     /// Does it.
     #[must_use]
     pub fn run(self) -> ReadDone {
-        ReadDone { request: self.request, found: self.excerpt.read() }
+        ReadDone(match self.0 {
+            JobKind::Fetch(request, excerpt) => DoneKind::Fetch(request, excerpt.read()),
+            JobKind::Deferred(key, read) => DoneKind::Deferred(key, read.run()),
+        })
     }
 }
 
@@ -81,7 +89,7 @@ impl<D: Disk> Executor<D> {
                 self.late_reads.reads.insert(request, read);
                 if !has_room {
                     self.late_reads.queued.push_back(request);
-                } else if let Some(job) = outside.read(ReadJob { request, excerpt }) {
+                } else if let Some(job) = outside.read(ReadJob(JobKind::Fetch(request, excerpt))) {
                     self.read_done(job.run(), outside, answers);
                 }
             }
@@ -97,7 +105,10 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let ReadDone { request, found } = done;
+        let (request, found) = match done.0 {
+            DoneKind::Fetch(request, found) => (request, found),
+            DoneKind::Deferred(key, result) => return self.deferred_done(key, result, outside, answers),
+        };
         let Some(read) = self.late_reads.reads.remove(&request) else { return };
         let bytes_max = self.bytes_max(&read);
         // The excerpt has brought into memory what can be.

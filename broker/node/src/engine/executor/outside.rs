@@ -44,7 +44,7 @@ pub trait Outside<D: Disk> {
         Some(job)
     }
 
-    /// Reads for a consumer on another thread ([`ReadJob::run`]); it comes back through [`super::Executor::read_done`]. Giving the
+    /// Reads from a log on another thread ([`ReadJob::run`]); it comes back through [`super::Executor::read_done`]. Giving the
     /// job back has it run at once.
     fn read(&mut self, job: ReadJob<D>) -> Option<ReadJob<D>> {
         Some(job)

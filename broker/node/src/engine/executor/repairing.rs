@@ -8,8 +8,9 @@ use raftline_proto::ids::{EntryRange, GroupId, HardState, Index, NodeId, Positio
 use raftline_shard::types::{Event, RepairOrder, RepairOutcome, SideMessage};
 use raftline_storage::repair::{Patched, Repair, discard, salvage};
 use raftline_storage::ship::Staging;
-use raftline_storage::{AdoptError, Disk};
+use raftline_storage::{AdoptError, Disk, EntriesRead};
 
+use super::deferring::ReadOrder;
 use super::serving::send_side;
 use super::{Executor, Outside, SyncState};
 use crate::engine::payload::Payload;
@@ -134,17 +135,20 @@ impl<D: Disk> Executor<D> {
                 drop(damaged.orders.insert(Some(to), order))
             }
             (Some(damaged), order) => drop(damaged.orders.insert(None, order)),
-            (None, RepairOrder::Serve { to, range }) => self.serve_range(group, to, range, outside, answers),
+            (None, RepairOrder::Serve { to, range }) => {
+                self.defer(group, ReadOrder::Range { to, range }, outside, answers)
+            }
             // The shard has closed it: the files are sound, and lack their end.
             (None, _) => answers.push(Event::Repaired { group, outcome: RepairOutcome::Failed }),
         }
     }
 
-    fn serve_range(
+    pub(super) fn serve_range(
         &mut self,
         group: GroupId,
         to: NodeId,
         range: EntryRange,
+        found: Option<EntriesRead>,
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
@@ -153,7 +157,8 @@ impl<D: Disk> Executor<D> {
         let EntryRange { previous, last } = range;
         let is_held = open.log.holds(previous) && open.log.holds(last);
         let read = is_held.then(|| {
-            open.log.read_entries(previous.index.next(), last.index.next(), limits::REPAIR_BYTES_MAX)
+            let (from, up_to) = (previous.index.next(), last.index.next());
+            found.map_or_else(|| open.log.read_entries(from, up_to, limits::REPAIR_BYTES_MAX), Ok)
         });
         match read.transpose() {
             Ok(read) => {

@@ -7,12 +7,16 @@ use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind, decode
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_raft::types::{AppendResult, Message, ReplicateOutcome, Replicated, Urgency};
 use raftline_shard::types::{Event, FailureCause, FetchError, FindBy, Reply, RequestId, SideMessage};
-use raftline_storage::{Disk, EntriesRead, Listing, Log, PUT_IT_BACK, ReadError, Suspect};
+use raftline_storage::{
+    DeferredRead, Disk, EntriesRead, Listing, Log, PUT_IT_BACK, ReadError, Receiver, SearchKey, Suspect,
+};
 
+use super::deferring::ReadOrder;
 use super::{Executor, Group, Outside};
 use crate::engine::payload::{OutReply, Payload, PeerBody, PeerMessage, SendOutcome};
 
 /// The fields of an [`raftline_shard::types::Effect::Replicate`].
+#[derive(PartialEq)]
 pub(super) struct Replicate {
     pub(super) group: GroupId,
     pub(super) to: NodeId,
@@ -24,53 +28,124 @@ pub(super) struct Replicate {
     pub(super) urgency: Urgency,
 }
 
+impl Replicate {
+    pub(super) fn unsent(&self, outcome: ReplicateOutcome) -> Event<Payload> {
+        self.answer(self.from, 0, outcome)
+    }
+
+    fn answer(&self, up_to: Index, bytes: u64, outcome: ReplicateOutcome) -> Event<Payload> {
+        let Self { group, to, from, message: Message::Append { term, .. }, .. } = *self else {
+            panic!("entries go out with an append: {:?}", self.message)
+        };
+        Event::Replicated { group, replicated: Replicated { to, term, from, up_to, bytes, outcome } }
+    }
+}
+
+/// The fields of an [`raftline_shard::types::Effect::FindOffset`].
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct OffsetSearch {
+    pub(super) request: RequestId,
+    pub(super) by: FindBy,
+    pub(super) from: Offset,
+    pub(super) up_to: Offset,
+}
+
+impl OffsetSearch {
+    pub(super) fn defer<D: Disk>(self, log: &Log<D>) -> DeferredRead<OutReply> {
+        let key = match self.by {
+            FindBy::AtOrAfter(timestamp) => SearchKey::Time(timestamp),
+            FindBy::MaxTimestamp => SearchKey::Newest,
+            FindBy::EndOfTerm(term) => SearchKey::EndOfTerm(term),
+        };
+        log.defer_search(key, self.from, move |excerpt| self.run(excerpt))
+    }
+
+    /// Looks from wherever the log starts now: retention cannot take away what it asks for.
+    fn run<D: Disk>(self, log: &Log<D>) -> Result<OutReply, ReadError> {
+        let Self { by, from, up_to, .. } = self;
+        if log.next_offset() < up_to {
+            let why = FetchError::Storage("the replica has begun anew while it was asked".to_owned());
+            return Ok(OutReply::Shard(Reply::Offset(Err(why))));
+        }
+        let at_time = |found| OutReply::FoundOffset { found, high_watermark: up_to };
+        match by {
+            FindBy::AtOrAfter(timestamp) => log.offset_at_from(timestamp, from, up_to).map(at_time),
+            FindBy::MaxTimestamp => log.newest_from(from, up_to).map(at_time),
+            FindBy::EndOfTerm(term) => {
+                let start = log.start().1.max(from);
+                log.end_of_term_from(term, start, up_to).map(|found| OutReply::EndOfTerm { found, start })
+            }
+        }
+    }
+}
+
 impl<D: Disk> Executor<D> {
-    /// Sends entries to a follower, as they stand in the log.
+    /// Sends entries to a follower, as they stand in the log: at once if they are in memory.
     pub(super) fn replicate(
         &mut self,
         replicate: Replicate,
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let Replicate { group, to, from, up_to, bytes_max, message, headers_only, urgency } = replicate;
-        let Message::Append { term, .. } = message else {
-            panic!("entries go out with an append: {message:?}")
-        };
+        let Replicate { group, from, up_to, bytes_max, headers_only, .. } = replicate;
         self.write(group);
-        let answer = |up_to, bytes, outcome| {
-            let replicated = Replicated { to, term, from, up_to, bytes, outcome };
-            Event::Replicated { group, replicated }
-        };
         let Some(open) = self.touch(group).filter(|open| !open.refused) else {
             // What should be sent may not be in the log. The answer to the refused append comes before any retry.
-            answers.push(answer(from, 0, ReplicateOutcome::Busy));
-            return;
+            return answers.push(replicate.unsent(ReplicateOutcome::Busy));
         };
         let read = if from == up_to {
-            EntriesRead { up_to, ..EntriesRead::default() }
+            Some(Ok(EntriesRead { up_to, ..EntriesRead::default() }))
         } else {
             // A witness gets headers with checksums of their own.
-            let read = if headers_only { Log::read_entries } else { Log::read_for_peer };
-            match read(&open.log, from, up_to, bytes_max) {
-                Ok(read) => read,
-                Err(ReadError::Trimmed { .. }) => {
-                    answers.push(answer(from, 0, ReplicateOutcome::Trimmed));
-                    return;
-                }
-                Err(error) => {
-                    answers.push(answer(from, 0, ReplicateOutcome::Busy));
-                    self.read_failed(group, &error, outside, answers);
-                    return;
-                }
+            let receiver = if headers_only { Receiver::Trusts } else { Receiver::Checks };
+            open.log.read_entries_in_memory(receiver, from, up_to, bytes_max)
+        };
+        match read {
+            Some(read) => self.send_entries(replicate, read, outside, answers),
+            None => self.defer(group, ReadOrder::Replicate(replicate), outside, answers),
+        }
+    }
+
+    /// Sends the entries that another thread has `found`, or else those that the log finds.
+    pub(super) fn replicate_late(
+        &mut self,
+        replicate: Replicate,
+        found: Option<EntriesRead>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let Replicate { group, from, up_to, bytes_max, .. } = replicate;
+        let Some(open) = self.touch(group) else {
+            return answers.push(replicate.unsent(ReplicateOutcome::Busy));
+        };
+        let read = found.map_or_else(|| open.log.read_entries(from, up_to, bytes_max), Ok);
+        self.send_entries(replicate, read, outside, answers);
+    }
+
+    fn send_entries(
+        &mut self,
+        replicate: Replicate,
+        read: Result<EntriesRead, ReadError>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let Replicate { group, to, headers_only, urgency, .. } = replicate;
+        let EntriesRead { parts, up_to, bytes, failed } = match read {
+            Ok(read) => read,
+            Err(ReadError::Trimmed { .. }) => {
+                return answers.push(replicate.unsent(ReplicateOutcome::Trimmed));
+            }
+            Err(error) => {
+                answers.push(replicate.unsent(ReplicateOutcome::Busy));
+                return self.read_failed(group, &error, outside, answers);
             }
         };
-        let EntriesRead { parts, up_to, bytes, failed } = read;
         let parts =
             if headers_only { parts.iter().map(|part| without_records(part)).collect() } else { parts };
-        let body = PeerBody::Raft { message, entries: parts };
+        let body = PeerBody::Raft { message: replicate.message.clone(), entries: parts };
         answers.push(match send(outside, urgency, to, PeerMessage { group, body }) {
-            SendOutcome::Sent => answer(up_to, bytes, ReplicateOutcome::Sent),
-            SendOutcome::Busy => answer(from, 0, ReplicateOutcome::Busy),
+            SendOutcome::Sent => replicate.answer(up_to, bytes, ReplicateOutcome::Sent),
+            SendOutcome::Busy => replicate.unsent(ReplicateOutcome::Busy),
         });
         if let Some(error) = failed {
             self.read_failed(group, &error, outside, answers);
@@ -148,30 +223,17 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Answers a query for an offset that only the log knows.
+    /// Answers a query for an offset with what another thread has `found`, or else with what the log finds.
     pub(super) fn find_offset(
         &mut self,
-        request: RequestId,
         group: GroupId,
-        by: FindBy,
-        (from, up_to): (Offset, Offset),
+        search: OffsetSearch,
+        found: Option<OutReply>,
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        self.write(group);
-        let found = self.touched(group).map(|open| {
-            // Looks from wherever the log starts now: retention cannot take away what it asks for.
-            let at_time = |found| OutReply::FoundOffset { found, high_watermark: up_to };
-            match by {
-                FindBy::AtOrAfter(timestamp) => open.log.offset_at_from(timestamp, from, up_to).map(at_time),
-                FindBy::MaxTimestamp => open.log.newest_from(from, up_to).map(at_time),
-                FindBy::EndOfTerm(term) => {
-                    let start = open.log.start().1.max(from);
-                    let found = open.log.end_of_term_from(term, start, up_to);
-                    found.map(|found| OutReply::EndOfTerm { found, start })
-                }
-            }
-        });
+        let request = search.request;
+        let found = self.touched(group).map(|open| found.map_or_else(|| search.run(&open.log), Ok));
         let refuse = |why| OutReply::Shard(Reply::Offset(Err(why)));
         match found {
             Ok(Ok(reply)) => outside.reply(request, reply),
@@ -189,11 +251,14 @@ impl<D: Disk> Executor<D> {
         request: RequestId,
         group: GroupId,
         index: Index,
+        found: Option<EntriesRead>,
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        self.write(group);
-        let read = self.touched(group).map(|open| open.log.read_entries(index, index.next(), u64::MAX));
+        let read = match found {
+            Some(found) => Ok(Ok(found)),
+            None => self.touched(group).map(|open| open.log.read_entries(index, index.next(), u64::MAX)),
+        };
         let mut reply = OutReply::Shard(Reply::NoSnapshot);
         match read {
             Ok(Ok(found)) => {

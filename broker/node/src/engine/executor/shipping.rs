@@ -1,4 +1,4 @@
-//! Segments that are shipped: read on the shard's thread like entries, and stored with the other work on files.
+//! Segments that are shipped: read on another thread, and stored with the other work on files.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,7 @@ use raftline_shard::types::{Event, SegmentChunk, ShipOrder, SideMessage};
 use raftline_storage::ship::{Staging, manifest};
 use raftline_storage::{AdoptError, Disk};
 
+use super::deferring::ReadOrder;
 use super::serving::send_side;
 use super::{Executor, Outside, SyncState};
 use crate::engine::payload::Payload;
@@ -95,11 +96,7 @@ impl<D: Disk> Executor<D> {
                 answers.push(Event::Sealed { group, peer, found });
             }
             ShipOrder::Send { chunk, bytes_max } => {
-                match open.log.read_chunk(chunk.segment, chunk.at, bytes_max) {
-                    Ok(bytes) => send_side(group, peer, SideMessage::Chunk(chunk), vec![bytes], outside),
-                    // If it is damage, the read of the same entries finds it.
-                    Err(_) => answers.push(Event::Sealed { group, peer, found: None }),
-                }
+                self.defer(group, ReadOrder::Chunk { peer, chunk, bytes_max }, outside, answers);
             }
             ShipOrder::Conclude { term, range, segments } => send_side(
                 group,

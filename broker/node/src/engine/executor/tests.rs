@@ -12,6 +12,7 @@ use raftline_storage::SimDisk;
 use std::time::Duration;
 
 mod admitting;
+mod deferring;
 mod deleting;
 mod descriptors;
 mod fetching;

@@ -1,0 +1,188 @@
+//! Reads that may wait for the disk and are no fetches: entries for a follower that is behind or damaged, chunks of shipped segments,
+//! snapshots and searches. They go to the threads that read for consumers, by a queue of their own.
+//!
+//! Each goes there once and comes back with its result, so it ends however quickly the page cache forgets. If it comes back
+//! with nothing, the log reads by itself, and only that may close the replica.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId};
+use raftline_raft::types::ReplicateOutcome;
+use raftline_shard::types::{Event, RequestId, SegmentChunk, SideMessage};
+use raftline_storage::{DeferredRead, Disk, EntriesRead, Log};
+
+use super::fetching::{JobKind, ReadJob};
+use super::serving::{OffsetSearch, Replicate, send_side};
+use super::{Executor, Outside, SyncState};
+use crate::engine::payload::{OutReply, Payload};
+use crate::limits;
+
+/// What is to be read of a group's log, and for whom.
+#[derive(PartialEq)]
+pub(super) enum ReadOrder {
+    /// The engine orders nothing else for this follower until it is answered.
+    Replicate(Replicate),
+    Range {
+        to: NodeId,
+        range: EntryRange,
+    },
+    Chunk {
+        peer: NodeId,
+        chunk: SegmentChunk,
+        bytes_max: u64,
+    },
+    Snapshot {
+        request: RequestId,
+        index: Index,
+    },
+    Search(OffsetSearch),
+}
+
+/// What the other thread has found.
+pub(super) enum ReadResult {
+    Entries(EntriesRead),
+    Chunk(Bytes),
+    Reply(OutReply),
+}
+
+/// A group, and a number that is never used again.
+pub(super) type ReadKey = (GroupId, u64);
+
+/// Orders that are not answered yet. Doors bound those of clients; a peer has a few for each group.
+#[derive(Default)]
+pub(super) struct ReadOrders {
+    orders: BTreeMap<ReadKey, ReadOrder>,
+    /// Those that have not begun, oldest first. They hold no file.
+    queued: VecDeque<ReadKey>,
+    /// Invariant: at most [`limits::READS_OUT_MAX`].
+    out: usize,
+    next_number: u64,
+}
+
+impl ReadOrders {
+    pub(super) fn len(&self) -> usize {
+        self.orders.len()
+    }
+
+    /// The group's leadership has ended here, so entries that it has ordered stay here. Else:
+    /// 1. the leader of term 2 orders entry 7, and the order waits; 2. the leader of term 3 replaces entries 6 and 7;
+    /// 3. the new entry 7 is read, and leaves in a message that puts it behind the old entry 6.
+    pub(super) fn cancel_replication(&mut self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
+        let replicates = |_: &ReadKey, order: &mut ReadOrder| matches!(order, ReadOrder::Replicate(_));
+        for (_, order) in self.orders.extract_if(keys_of(group), replicates) {
+            if let ReadOrder::Replicate(replicate) = order {
+                answers.push(replicate.unsent(ReplicateOutcome::Busy));
+            }
+        }
+    }
+}
+
+impl ReadOrder {
+    /// `None` if the log has nothing of it.
+    fn begin<D: Disk>(&self, log: &Log<D>) -> Option<DeferredRead<ReadResult>> {
+        let entries = |from, up_to, bytes_max| {
+            Some(log.defer_entries(from, up_to, bytes_max)?.map(ReadResult::Entries))
+        };
+        match *self {
+            Self::Replicate(Replicate { from, up_to, bytes_max, .. }) => entries(from, up_to, bytes_max),
+            Self::Range { range, .. } if !(log.holds(range.previous) && log.holds(range.last)) => None,
+            Self::Range { range, .. } => {
+                entries(range.previous.index.next(), range.last.index.next(), limits::REPAIR_BYTES_MAX)
+            }
+            Self::Chunk { chunk, bytes_max, .. } => {
+                Some(log.defer_chunk(chunk.segment, chunk.at, bytes_max)?.map(ReadResult::Chunk))
+            }
+            Self::Snapshot { index, .. } => entries(index, index.next(), 1),
+            Self::Search(search) => Some(search.defer(log).map(ReadResult::Reply)),
+        }
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Has another thread read, and answers when that is done.
+    pub(super) fn defer(
+        &mut self,
+        group: GroupId,
+        order: ReadOrder,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let ReadOrders { orders, queued, next_number, .. } = &mut self.read_orders;
+        // These are asked for again and again while a disk hangs.
+        let may_repeat = matches!(order, ReadOrder::Range { .. } | ReadOrder::Chunk { .. });
+        if may_repeat && orders.range(keys_of(group)).any(|(_, waiting)| *waiting == order) {
+            return;
+        }
+        orders.insert((group, *next_number), order);
+        queued.push_back((group, *next_number));
+        *next_number += 1;
+        self.write(group);
+        self.begin_deferred(outside, answers);
+    }
+
+    pub(super) fn deferred_done(
+        &mut self,
+        key: ReadKey,
+        result: Option<ReadResult>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        self.read_orders.out -= 1;
+        if self.sync != SyncState::Failed {
+            self.answer_order(key, result, outside, answers);
+            self.begin_deferred(outside, answers);
+        }
+    }
+
+    fn begin_deferred(&mut self, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
+        while self.read_orders.out < limits::READS_OUT_MAX
+            && let Some(key @ (group, _)) = self.read_orders.queued.pop_front()
+        {
+            self.touch(group);
+            let Some(order) = self.read_orders.orders.get(&key) else { continue };
+            let Some(read) = self.log(group).and_then(|log| order.begin(log)) else {
+                self.answer_order(key, None, outside, answers);
+                continue;
+            };
+            self.read_orders.out += 1;
+            if let Some(job) = outside.read(ReadJob(JobKind::Deferred(key, read))) {
+                self.read_done(job.run(), outside, answers);
+            }
+        }
+    }
+
+    fn answer_order(
+        &mut self,
+        key @ (group, _): ReadKey,
+        result: Option<ReadResult>,
+        outside: &mut impl Outside<D>,
+        answers: &mut Vec<Event<Payload>>,
+    ) {
+        let Some(order) = self.read_orders.orders.remove(&key) else { return };
+        let (entries, bytes, reply) = match result {
+            Some(ReadResult::Entries(entries)) => (Some(entries), None, None),
+            Some(ReadResult::Chunk(bytes)) => (None, Some(bytes), None),
+            Some(ReadResult::Reply(reply)) => (None, None, Some(reply)),
+            None => (None, None, None),
+        };
+        match order {
+            ReadOrder::Replicate(replicate) => self.replicate_late(replicate, entries, outside, answers),
+            ReadOrder::Range { to, range } => self.serve_range(group, to, range, entries, outside, answers),
+            ReadOrder::Chunk { peer, chunk, .. } => match bytes {
+                Some(bytes) => send_side(group, peer, SideMessage::Chunk(chunk), vec![bytes], outside),
+                // If it is damage, the read of the same entries finds it.
+                None => answers.push(Event::Sealed { group, peer, found: None }),
+            },
+            ReadOrder::Snapshot { request, index } => {
+                self.read_snapshot(request, group, index, entries, outside, answers);
+            }
+            ReadOrder::Search(search) => self.find_offset(group, search, reply, outside, answers),
+        }
+    }
+}
+
+fn keys_of(group: GroupId) -> RangeInclusive<ReadKey> {
+    (group, 0)..=(group, u64::MAX)
+}

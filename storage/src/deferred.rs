@@ -1,0 +1,85 @@
+//! Reads by index, searches and chunks that another thread does for a log, from an excerpt.
+//!
+//! As with [`crate::Excerpt`], files may be removed or replaced meanwhile. So such a read never reports damage: it gives nothing.
+
+use crate::disk::Disk;
+use crate::error::ReadError;
+use crate::files::OpenFiles;
+use crate::log::Log;
+use crate::read::EntriesRead;
+use crate::segment::Segment;
+use raftline_proto::ids::{Index, Offset, Term};
+use raftline_proto::time::Timestamp;
+
+/// A read of a log as it was when this was made. Holds at most one file open until it runs.
+pub struct DeferredRead<T>(pub(crate) Box<dyn FnOnce() -> Option<T> + Send>);
+
+/// What a search looks for: its excerpt keeps the points of the index that lead there.
+#[derive(Clone, Copy, Debug)]
+pub enum SearchKey {
+    /// For [`Log::offset_at_from`].
+    Time(Timestamp),
+    /// For [`Log::newest_from`].
+    Newest,
+    /// For [`Log::end_of_term_from`].
+    EndOfTerm(Term),
+}
+
+impl<T: 'static> DeferredRead<T> {
+    /// Waits for the disk. `None` if anything was amiss: the log's own read tells what.
+    #[must_use]
+    pub fn run(self) -> Option<T> {
+        self.0()
+    }
+
+    /// The same read with its result wrapped.
+    #[must_use]
+    pub fn map<U: 'static>(self, wrap: fn(T) -> U) -> DeferredRead<U> {
+        DeferredRead(Box::new(move || self.run().map(wrap)))
+    }
+}
+
+impl<D: Disk> Log<D> {
+    /// [`Log::read_entries`] for another thread; `None` if the log does not hold `from`.
+    #[must_use]
+    pub fn defer_entries(
+        &self,
+        from: Index,
+        up_to: Index,
+        bytes_max: u64,
+    ) -> Option<DeferredRead<EntriesRead>> {
+        let nth = self.segment_of(from)?;
+        let mut excerpt = self.excerpt_from(nth, bytes_max);
+        let index = &self.segments[nth].index;
+        excerpt.segments[0].index = index.thinned(&[index.by_index(from)]);
+        Some(DeferredRead(Box::new(move || {
+            let read = excerpt.read_entries(from, up_to, bytes_max).ok()?;
+            (read.failed.is_none() && read.bytes > 0).then_some(read)
+        })))
+    }
+
+    /// A search among the records from `from` on, for another thread. It sees all segments. With a wrong `key` it is only slower.
+    #[must_use]
+    pub fn defer_search<T>(
+        &self,
+        key: SearchKey,
+        from: Offset,
+        search: impl FnOnce(&Self) -> Result<T, ReadError> + Send + 'static,
+    ) -> DeferredRead<T> {
+        let thinned = |segment: &Segment| {
+            let index = &segment.index;
+            let point = match key {
+                SearchKey::Time(time) => index.by_time(time),
+                SearchKey::Newest => index.time_max().and_then(|time| index.by_time(time)),
+                SearchKey::EndOfTerm(term) => {
+                    let next = self.terms.get(self.terms.partition_point(|start| start.term <= term));
+                    next.and_then(|next| index.by_index(next.index))
+                }
+            };
+            Segment { index: index.thinned(&[point, index.by_offset(from)]), ..*segment }
+        };
+        let files = OpenFiles::new(self.files.disk.clone(), self.files.dir.clone());
+        let excerpt = self.with_only(files, self.segments.iter().map(thinned).collect());
+        DeferredRead(Box::new(move || search(&excerpt).ok()))
+    }
+}
