@@ -61,7 +61,7 @@ pub use footer::FooterJob;
 pub use journal::{JournalJob, JournalJobDone, JournalWrite, LapLimits, Overlay, SharedJournal};
 pub use listing::Listing;
 pub use log::{Log, LogOptions};
-pub use map::pages_lost;
+pub use map::{lease_file, pages_lost};
 pub use mend::{Mended, mend};
 pub use outline::Outline;
 pub use read::{BatchesRead, EntriesRead, Receiver};

@@ -1,5 +1,5 @@
 //! The read-only map of a segment file, and what becomes of its pages that get lost: the one place with `unsafe` code in
-//! Raftline's storage. So one more call to the page cache stands here, which has no safe wrapper: [`begin_write_back`].
+//! Raftline's storage. So two more calls stand here, which have no safe wrapper: [`begin_write_back`] and [`lease_file`].
 //!
 //! A read of a mapped page that is not in memory makes the kernel read it from the disk: the thread waits, and if that fails
 //! there is no error to return. So bytes are given out of the map only if the kernel says that all their pages are in memory;
@@ -28,6 +28,23 @@ pub(crate) fn begin_write_back(file: &File) -> io::Result<()> {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
+}
+
+/// Proves that nobody else has the file open or mapped, in any process. Whoever opens it waits until `file` is closed.
+///
+/// # Errors
+/// `WouldBlock` if somebody has; another kind if the file system cannot tell.
+pub fn lease_file(file: &File) -> io::Result<()> {
+    /// Linux's number, which `libc` lacks.
+    const F_SETSIG: c_int = 10;
+    // The kernel announces an opener by a signal. SIGIO, its default, would end the process; SIGURG is ignored.
+    for (command, argument) in [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK)] {
+        // SAFETY: the descriptor is open while `file` is borrowed, and both commands take a number.
+        if unsafe { libc::fcntl(file.as_raw_fd(), command, argument) } != 0 {
+            return Err(io::Error::last_os_error());
+        }
+    }
+    Ok(())
 }
 
 /// A file's first `len` bytes, as they were when the map was made and as they grow beneath it.

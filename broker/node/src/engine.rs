@@ -1,7 +1,7 @@
 //! The engine: shard threads, the pulse, the sync pool and the preallocator of one broker, started and stopped together.
 //!
 //! In reading order: this file, `shard_thread` (the turn), `relay` (who takes it), [`inbox`], [`seat`], [`handle`], [`payload`] and `sinks` (the way in and out),
-//! [`executor`] (effects on disk), [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `disk_probe`, [`shard_dirs`], [`readmission`]; [`coordinator`] (the cluster's decisions); [`machine_log`] (what state machines ask their logs); [`view`] (what is
+//! [`executor`] (effects on disk), [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `freer`, `disk_probe`, [`shard_dirs`], [`readmission`]; [`coordinator`] (the cluster's decisions); [`machine_log`] (what state machines ask their logs); [`view`] (what is
 //! published) with `leaderships`, `leader_news` and `leader_lines` (who leads what); [`pulse`] (signs of life);
 //! `counts` and `refusals` (what is told as metrics); `clock_note` (how the wall clock stood when a process ran here last).
 
@@ -11,6 +11,7 @@ pub(crate) mod counts;
 mod disk_probe;
 mod drops;
 pub mod executor;
+mod freer;
 pub mod handle;
 pub mod inbox;
 mod leader_lines;
@@ -53,6 +54,7 @@ use crate::capacity;
 use crate::clock::Clock;
 use crate::engine::disk_probe::DiskProbe;
 use crate::engine::executor::{CompactionJob, Executor, FileWork, OpenJob, ReadJob};
+use crate::engine::freer::Freer;
 use crate::engine::handle::Shards;
 use crate::engine::inbox::InboxBounds;
 use crate::engine::payload::PeerSender;
@@ -118,6 +120,7 @@ pub struct Engine {
     filer: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
     compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
     preallocator: Preallocator<RealDisk>,
+    freer: JoinHandle<()>,
     scrubber: Scrubber,
     _disk_probe: DiskProbe,
     drained: mpsc::UnboundedReceiver<usize>,
@@ -178,6 +181,14 @@ impl Engine {
             };
             Arc::new(ThreadPool::start("files", limits::FILE_LANES, work_on)?)
         };
+        let freer = Freer {
+            disk: disk.clone(),
+            data_dir: data_dir.clone(),
+            reserve_bytes,
+            clock,
+            view: Arc::clone(&view),
+        };
+        let (trash, freer) = freer.spawn()?;
         let compactor = {
             let shards = shards.clone();
             let compact = move |(shard, job): (usize, CompactionJob<RealDisk>)| {
@@ -269,6 +280,7 @@ impl Engine {
                 openers: Arc::clone(&openers),
                 readers: Arc::clone(&readers),
                 filer: Arc::clone(&filer),
+                trash: trash.clone(),
                 compactor: Arc::clone(&compactor),
                 allocations: preallocator.allocations(),
                 drained: drained_sender.clone(),
@@ -289,6 +301,7 @@ impl Engine {
             filer,
             compactor,
             preallocator,
+            freer,
             scrubber,
             _disk_probe: disk_probe,
             drained,
@@ -368,6 +381,7 @@ impl Engine {
         self.pulse.tell(PulseEvent::Stop);
         // A thread that panics aborts the process.
         let _ = self.pulse_thread.join();
+        let _ = self.freer.join();
         self.preallocator.stop();
         if let Some(openers) = Arc::into_inner(self.openers) {
             openers.stop(Queued::Drop);

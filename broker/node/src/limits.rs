@@ -79,7 +79,25 @@ pub const SHORTAGE_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two lines that say that this process lacks descriptors, or room for its votes.
 pub const SHORTAGE_LINE_EVERY: Duration = Duration::from_secs(60);
 
-/// Threads that rename and remove files.
+/// So much of a file is freed at once (docs/decisions/0032).
+pub const FREE_STEP_BYTES: u64 = 4 << 20;
+
+/// A rest after freeing lasts so many times as long as the step before it.
+pub const FREE_REST_FACTOR: u32 = 9;
+
+/// The longest such rest: how late a lack of room is noticed there.
+pub const FREE_REST_MAX: Duration = Duration::from_millis(200);
+
+/// With less room than this above the reserve, freeing takes no rests.
+pub const FREE_ROOM_BYTES_MIN: u64 = 1 << 30;
+
+/// Trash that has waited so long is freed without rests. This bounds its queue.
+pub const FREE_WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// How long trash waits for those who have it open. A lap of the journal may hold a segment.
+pub const FREE_IN_USE_WAIT_MAX: Duration = LAP_AGE.saturating_mul(2);
+
+/// Threads that write and rename files.
 pub const FILE_LANES: usize = 1;
 
 /// Threads that sync files, unless configured.

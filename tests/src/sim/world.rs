@@ -34,6 +34,7 @@ pub mod watch;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use raftline_broker::engine::executor::trash::Trash;
 use raftline_broker::engine::executor::{CompactionDone, CompactionJob, FileWork, ReadJob};
 use raftline_broker::engine::payload::PeerMessage;
 use raftline_proto::ids::{BootId, EntryId, GroupId, NodeId};
@@ -146,6 +147,8 @@ pub(super) enum Step {
     Allocate { life: Life, shard: usize, group: GroupId, allocation: Box<Allocation<SimDisk>> },
     /// Files get other names, or are removed.
     Files { life: Life, shard: usize, work: Box<FileWork<SimDisk>> },
+    /// Trash goes, unless its process has ended.
+    Free(Life, Trash<SimDisk>),
     /// Another thread has come round to a read.
     Read { life: Life, shard: usize, job: ReadJob<SimDisk> },
     /// A log's compaction is run, or what was done is taken over.
@@ -287,6 +290,7 @@ impl World {
             Step::Allocate { life, shard, group, allocation } => {
                 self.bounded(life.node, |world| world.allocate(life, shard, group, *allocation));
             }
+            Step::Free(life, trash) => self.free(life, trash),
             Step::Read { life, shard, job } => self.read_elsewhere(life, shard, job),
             Step::Files { life, shard, work } => {
                 self.bounded(life.node, |world| world.work_on_files(life, shard, *work));

@@ -51,6 +51,7 @@ mod spare;
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+pub mod trash;
 mod voteless;
 
 use admitting::HeldBack;
@@ -70,6 +71,7 @@ pub use round::SyncRound;
 use serving::{OffsetSearch, Replicate};
 use shipping::Arrivals;
 use spare::Spare;
+use trash::TrashNames;
 use voteless::Voteless;
 
 /// Performs one shard's effects. See the module's description.
@@ -112,8 +114,9 @@ pub struct Executor<D: Disk> {
     held_back: HeldBack,
     late_reads: LateReads,
     read_orders: ReadOrders,
-    /// Directories of deleted groups, renamed, to be removed.
+    /// Renamed, and to be freed.
     trash: Vec<PathBuf>,
+    trash_names: TrashNames,
     /// Files of segments that are no part of their logs any more.
     old_files: Vec<PathBuf>,
     /// Segments whose names others have, to be closed elsewhere.
@@ -209,6 +212,7 @@ impl<D: Disk> Executor<D> {
             late_reads: LateReads::default(),
             read_orders: ReadOrders::default(),
             trash: Vec::new(),
+            trash_names: TrashNames::default(),
             old_files: Vec::new(),
             nameless: Vec::new(),
             filing: false,
@@ -224,10 +228,8 @@ impl<D: Disk> Executor<D> {
             names: Arc::new(|group| format!("group {group}")),
             arrivals: Arrivals::new(),
         };
-        if shard == 0 {
-            let file = executor.groups_dir.clone();
-            executor.find_trash().map_err(|source| StateError::Io { file, source })?;
-        }
+        let file = executor.groups_dir.clone();
+        executor.find_trash(shard).map_err(|source| StateError::Io { file, source })?;
         Ok(executor)
     }
 

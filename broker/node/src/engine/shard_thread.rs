@@ -27,6 +27,7 @@ use tokio::sync::mpsc;
 
 use crate::clock::Clock;
 use crate::engine::AbortOnPanic;
+use crate::engine::executor::trash::Trash;
 use crate::engine::executor::{
     CompactionDone, CompactionJob, Executor, FileWork, FileWorkDone, OpenJob, OpenedLog, Outside, ReadDone,
     ReadJob, SyncRound,
@@ -82,6 +83,7 @@ pub(crate) struct ShardLinks {
     pub(crate) openers: Arc<ThreadPool<(usize, OpenJob<RealDisk>)>>,
     pub(crate) readers: Arc<ThreadPool<(usize, ReadJob<RealDisk>)>>,
     pub(crate) filer: Arc<ThreadPool<(usize, FileWork<RealDisk>)>>,
+    pub(crate) trash: std::sync::mpsc::Sender<Trash<RealDisk>>,
     pub(crate) compactor: Arc<ThreadPool<(usize, CompactionJob<RealDisk>)>>,
     pub(crate) allocations: Allocations<RealDisk>,
     pub(crate) drained: mpsc::UnboundedSender<usize>,
@@ -395,6 +397,10 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     fn work_on_files(&mut self, work: FileWork<RealDisk>) -> Option<FileWork<RealDisk>> {
         self.links.filer.submit([(self.links.shard, work)]);
         None
+    }
+
+    fn free(&mut self, trash: Trash<RealDisk>) -> Option<Trash<RealDisk>> {
+        self.links.trash.send(trash).err().map(|unsent| unsent.0)
     }
 
     fn compact(&mut self, job: CompactionJob<RealDisk>) {

@@ -3,6 +3,7 @@
 use std::io;
 use std::sync::Arc;
 
+use raftline_broker::engine::executor::trash::Trash;
 use raftline_broker::engine::executor::{CompactionJob, FileWork, Outside, ReadJob, SyncRound};
 use raftline_broker::engine::payload::{OutReply, PeerBody, PeerMessage, SendOutcome};
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
@@ -39,6 +40,7 @@ pub enum Out {
     Compact(CompactionJob<SimDisk>),
     /// Files to rename and to remove.
     Files(Box<FileWork<SimDisk>>),
+    Free(Trash<SimDisk>),
     Read(ReadJob<SimDisk>),
     /// A new image.
     Image(Arc<MetadataImage>),
@@ -104,6 +106,11 @@ impl Outside<SimDisk> for Port<'_> {
 
     fn work_on_files(&mut self, work: FileWork<SimDisk>) -> Option<FileWork<SimDisk>> {
         self.out.push(Out::Files(Box::new(work)));
+        None
+    }
+
+    fn free(&mut self, trash: Trash<SimDisk>) -> Option<Trash<SimDisk>> {
+        self.out.push(Out::Free(trash));
         None
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raftline_broker::engine::executor::trash::Trash;
 use raftline_broker::engine::executor::{FileWork, ReadJob};
 use raftline_broker::engine::payload::Payload;
 use raftline_proto::ids::{GroupId, NodeId};
@@ -156,6 +157,11 @@ impl World {
                 // Unlinking takes a while, and the process may die before it is done.
                 let at = self.heap.now() + self.rng.span(Duration::from_millis(1), Duration::from_millis(20));
                 self.heap.push(at, Step::Files { life, shard, work });
+            }
+            Out::Free(trash) => {
+                let at =
+                    self.heap.now() + self.rng.span(Duration::from_millis(1), Duration::from_millis(500));
+                self.heap.push(at, Step::Free(life, trash));
             }
             Out::Read(job) => {
                 let at =
@@ -364,6 +370,12 @@ impl World {
         }
         self.with_port(life, shard, |unit, port, answers| unit.executor.files_done(done, port, answers));
         self.plan_turn(life, shard);
+    }
+
+    pub(super) fn free(&self, life: Life, trash: Trash<SimDisk>) {
+        if let Some(node) = self.nodes.get(&life.node).filter(|node| node.life() == Some(life)) {
+            trash.free(&node.disk);
+        }
     }
 
     /// Records are read from what the files hold by now, and the shard hears of it.

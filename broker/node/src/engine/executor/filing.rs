@@ -1,11 +1,10 @@
 //! What changes names on the disk beside the appends: directories of deleted groups and files of old segments go, compacted
-//! segments take the places of others. That waits for the file system's journal, and unlinking frees extents, so it is done
-//! on another thread, one job at a time.
+//! segments take the places of others. That waits for the file system's journal, so it is done on another thread, one job
+//! at a time. Freeing extents takes far longer: what goes is only renamed here, and becomes [`Trash`].
 
 use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use raftline_proto::ids::{GroupId, Index};
 use raftline_shard::types::{Event, FailureCause, LogConfig};
@@ -13,11 +12,12 @@ use raftline_storage::{AdoptError, Disk, FooterJob, JournalJob, JournalJobDone, 
 
 use super::repairing::{RepairJob, RepairJobDone};
 use super::shipping::{StagingJob, StagingJobDone};
+use super::trash::Trash;
 use super::{Executor, Outside, SyncState};
 use crate::engine::payload::Payload;
 use crate::limits;
 
-/// Files and directories to be renamed and removed.
+/// Files and directories to be written, synced and renamed.
 pub struct FileWork<D: Disk> {
     disk: D,
     footer: Option<FooterJob<D>>,
@@ -29,11 +29,8 @@ pub struct FileWork<D: Disk> {
     groups_dir: PathBuf,
     /// Deleted groups: their directories, and the names that these get until they are gone.
     groups: Vec<(GroupId, PathBuf, PathBuf)>,
-    /// Directories that were renamed before.
-    trash: Vec<PathBuf>,
-    files: Vec<PathBuf>,
-    /// Segments whose names others have, to be closed: that frees their room.
-    nameless: Vec<Arc<D::File>>,
+    /// Old segments, and the names that these get.
+    files: Vec<(PathBuf, PathBuf)>,
 }
 
 /// What became of a [`FileWork`]; for [`Executor::files_done`].
@@ -43,7 +40,8 @@ pub struct FileWorkDone<D: Disk> {
     stored: Vec<StagingJobDone>,
     journal: Option<JournalJobDone<D>>,
     groups: Vec<(GroupId, io::Result<()>)>,
-    synced: io::Result<()>,
+    trash: Vec<PathBuf>,
+    pub(super) synced: io::Result<()>,
 }
 
 /// What became of a compacted segment.
@@ -53,33 +51,11 @@ pub(super) struct Placed<D: Disk> {
     pub(super) result: Result<(), AdoptError>,
 }
 
-impl<D: Disk> FileWorkDone<D> {
-    /// How the sync of the groups' new names went.
-    ///
-    /// # Errors
-    /// Whatever the disk said.
-    pub(super) fn into_synced(self) -> io::Result<()> {
-        self.synced
-    }
-}
-
 impl<D: Disk> FileWork<D> {
     /// Does it. The groups' new names are durable before anything of them goes: no crash brings them back half empty.
     #[must_use]
     pub fn run(self) -> FileWorkDone<D> {
-        let Self {
-            disk,
-            footer,
-            journal,
-            repair,
-            staging,
-            placement,
-            groups_dir,
-            mut groups,
-            mut trash,
-            files,
-            nameless,
-        } = self;
+        let Self { disk, footer, journal, repair, staging, placement, groups_dir, mut groups, files } = self;
         let journal = journal.map(JournalJob::run);
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
             tracing::debug!(%error, "a segment got no footer: the next start reads it");
@@ -89,7 +65,7 @@ impl<D: Disk> FileWork<D> {
             let result = placement.run();
             Placed { group, placement, result }
         });
-        drop(nameless);
+        let mut trash = Vec::new();
         let mut outcomes = Vec::new();
         let held = if groups.is_empty() { Ok(None) } else { disk.hold_dir(&groups_dir).map(Some) };
         let held = match held {
@@ -115,21 +91,11 @@ impl<D: Disk> FileWork<D> {
         }
         let synced = if trash.is_empty() { Ok(()) } else { disk.sync_dir(&groups_dir) };
         drop(held);
-        if synced.is_ok() {
-            for dir in trash {
-                if let Err(error) = disk.remove_dir_all(&dir) {
-                    // They stay where they are: the next start removes them.
-                    tracing::warn!(dir = %dir.display(), %error, "deleted group's files could not be removed");
-                }
-            }
-            for file in files {
-                match disk.remove(&file) {
-                    Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                        // The next start removes it: it is no part of its log.
-                        tracing::warn!(file = %file.display(), %error, "an old segment could not be removed");
-                    }
-                    Ok(()) | Err(_) => {}
-                }
+        for (from, to) in files {
+            match disk.rename(&from, &to) {
+                Ok(()) => trash.push(to),
+                // A full disk may have no room for a name.
+                Err(_) => Trash::Named(from).free(&disk),
             }
         }
         FileWorkDone {
@@ -138,6 +104,7 @@ impl<D: Disk> FileWork<D> {
             placed,
             repaired: repair.map(RepairJob::run),
             groups: outcomes,
+            trash,
             synced,
         }
     }
@@ -267,6 +234,12 @@ impl<D: Disk> Executor<D> {
                 None => self.filing = true,
             }
         }
+        let named = std::mem::take(&mut self.trash).into_iter().map(Trash::Named);
+        for trash in named.chain(self.nameless.drain(..).map(Trash::Nameless)) {
+            if let Some(trash) = outside.free(trash) {
+                trash.free(&self.disk);
+            }
+        }
     }
 
     /// The next job, if there is any and none is under way.
@@ -283,13 +256,22 @@ impl<D: Disk> Executor<D> {
         let has_files = footer.is_some()
             || journal.is_some()
             || repair.is_some()
-            || !(self.old_files.is_empty() && self.nameless.is_empty() && self.arrivals.jobs.is_empty());
-        let is_idle = now.is_empty() && self.trash.is_empty() && !has_files;
+            || !(self.old_files.is_empty() && self.arrivals.jobs.is_empty());
+        let is_idle = now.is_empty() && !has_files;
         if is_idle && !self.compactions.places() {
             return None;
         }
         let placement = self.compactions.take_placement();
-        let groups = now.into_iter().map(|group| (group, self.group_dir(group), self.trash_dir(group)));
+        let groups = now.into_iter().map(|group| {
+            let dir = self.group_dir(group);
+            let trash = self.trash_names.next(&dir);
+            (group, dir, trash)
+        });
+        let groups = groups.collect();
+        let files = std::mem::take(&mut self.old_files).into_iter().map(|file| {
+            let trash = self.trash_names.next(file.parent().expect("it lies in a log's directory"));
+            (file, trash)
+        });
         let work = FileWork {
             disk: self.disk.clone(),
             repair,
@@ -297,13 +279,11 @@ impl<D: Disk> Executor<D> {
             journal,
             placement,
             groups_dir: self.groups_dir.clone(),
-            groups: groups.collect(),
-            trash: std::mem::take(&mut self.trash),
-            files: std::mem::take(&mut self.old_files),
-            nameless: std::mem::take(&mut self.nameless),
+            groups,
+            files: files.collect(),
             staging: std::mem::take(&mut self.arrivals.jobs),
         };
-        let has_dirs = !(work.groups.is_empty() && work.trash.is_empty());
+        let has_dirs = !work.groups.is_empty();
         (has_dirs || has_files || work.placement.is_some()).then_some(work)
     }
 
@@ -351,7 +331,8 @@ impl<D: Disk> Executor<D> {
         // makes a new group's name durable, would succeed without having done so.
         if let Err(error) = done.synced {
             self.sync = SyncState::Failed;
-            outside.sync_failed(&error);
+            return outside.sync_failed(&error);
         }
+        self.trash.extend(done.trash);
     }
 }

@@ -16,9 +16,6 @@ use super::{Executor, Group, Outside, log_options};
 use crate::engine::payload::Payload;
 use crate::limits;
 
-/// What a deleted group's directory is called until it is gone. Not a number, so no group's name.
-const TRASH_SUFFIX: &str = ".deleted";
-
 impl<D: Disk> Executor<D> {
     /// Has the log opened, elsewhere if the world can do that.
     pub(super) fn open(
@@ -238,18 +235,18 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Removes what a crash left of earlier deletions.
+    /// Notes what earlier processes have not freed. The first shard has it freed, from its first turn on.
     ///
     /// # Errors
     /// A failed sync: nothing may be opened on this disk.
-    pub(super) fn find_trash(&mut self) -> io::Result<()> {
-        let names = self.disk.list(&self.groups_dir).unwrap_or_default();
-        let trash = names.iter().filter(|name| name.ends_with(TRASH_SUFFIX));
-        self.trash.extend(trash.map(|name| self.groups_dir.join(name)));
-        match self.next_file_work() {
-            Some(work) => work.run().into_synced(),
-            None => Ok(()),
+    pub(super) fn find_trash(&mut self, shard: u32) -> io::Result<()> {
+        let mut names = self.disk.list(&self.groups_dir).unwrap_or_default();
+        names.retain(|name| self.trash_names.note(name));
+        if shard != 0 || names.is_empty() {
+            return Ok(());
         }
+        self.trash.extend(names.iter().map(|name| self.groups_dir.join(name)));
+        self.disk.sync_dir(&self.groups_dir)
     }
 
     /// The groups that have a directory, of all shards: what the shards are to be told before their start.
@@ -266,10 +263,6 @@ impl<D: Disk> Executor<D> {
 
     pub(super) fn group_dir(&self, group: GroupId) -> PathBuf {
         self.groups_dir.join(group.to_string())
-    }
-
-    pub(super) fn trash_dir(&self, group: GroupId) -> PathBuf {
-        self.groups_dir.join(format!("{group}{TRASH_SUFFIX}"))
     }
 }
 

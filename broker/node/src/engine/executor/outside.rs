@@ -15,6 +15,7 @@ use super::fetching::ReadJob;
 use super::filing::FileWork;
 use super::opening::OpenJob;
 use super::round::SyncRound;
+use super::trash::Trash;
 use crate::engine::payload::{OutReply, PeerMessage, SendOutcome};
 
 /// The world around an executor: threads and sockets in production, one event heap in the simulator. Nothing here
@@ -55,10 +56,15 @@ pub trait Outside<D: Disk> {
     /// at a time all the same, for the sake of disk and memory.
     fn compact(&mut self, job: CompactionJob<D>);
 
-    /// Renames and removes files on another thread ([`FileWork::run`]); it comes back through
+    /// Writes and renames files on another thread ([`FileWork::run`]); it comes back through
     /// [`super::Executor::files_done`]. Giving the job back, as a world without threads does, has it run at once.
     fn work_on_files(&mut self, work: FileWork<D>) -> Option<FileWork<D>> {
         Some(work)
+    }
+
+    /// Frees on another thread, at any time or never: a start finds what is left. Giving it back has it freed at once.
+    fn free(&mut self, trash: Trash<D>) -> Option<Trash<D>> {
+        Some(trash)
     }
 
     /// A sync failed: what it covered may be gone from the page cache without ever having reached the disk, so

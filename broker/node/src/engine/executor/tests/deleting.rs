@@ -21,7 +21,8 @@ fn a_deleted_group_is_gone_even_after_a_power_cut() {
     assert_eq!(machine.world.deleted, [GROUP]);
     assert_eq!(machine.disk.list(Path::new("/data/groups")).unwrap(), Vec::<String>::new());
     for seed in 0..10 {
-        let after = machine.after_power_cut(seed);
+        let mut after = machine.after_power_cut(seed);
+        after.turn();
         let left = after.disk.list(Path::new("/data/groups")).unwrap_or_default();
         assert_eq!(left, Vec::<String>::new(), "seed {seed}");
     }
@@ -29,6 +30,25 @@ fn a_deleted_group_is_gone_even_after_a_power_cut() {
     // Deleting what is not there is no failure: a crash may come between the removal and the commit's replay.
     machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
     assert!(machine.turn().is_empty());
+}
+
+#[test]
+fn nothing_waits_for_trash_to_be_freed_and_a_start_finds_it() {
+    let mut machine = Machine::new();
+    for nth in 1..=4 {
+        machine.world.never_frees = true;
+        assert_eq!(machine.open(GROUP).1, OpenedGroup::default());
+        machine.effects.push(Effect::Delete { group: GROUP, followed: Index(nth) });
+        machine.turn();
+        machine.finish_sync();
+        machine.turn();
+        assert_eq!(machine.disk.list(Path::new("/data/groups")).unwrap().len() as u64, nth);
+        if nth % 2 == 0 {
+            machine = machine.after_kill();
+        }
+    }
+    machine.turn();
+    assert_eq!(machine.disk.list(Path::new("/data/groups")).unwrap(), Vec::<String>::new());
 }
 
 /// Moved away and back, perhaps while something is still done elsewhere for the log that was there before.
@@ -154,9 +174,10 @@ fn a_failed_sync_of_the_groups_directory_ends_everything() {
     machine.append(1, &[1]);
     machine.turn();
     machine.finish_sync();
-    // As it fails where the directory itself is gone.
-    machine.disk.remove_dir_all(Path::new("/data/groups")).unwrap();
-    machine.executor.trash.push("/data/groups/9.deleted".into());
+    machine.executor.forgotten.push(GroupId(9));
+    let mut done = machine.executor.next_file_work().unwrap().run();
+    done.synced = Err(io::Error::other("the sync failed"));
+    machine.executor.files_done(done, &mut machine.world, &mut Vec::new());
     machine.append(1, &[1]);
     machine.turn();
     assert_eq!(machine.world.syncs_failed, 1);

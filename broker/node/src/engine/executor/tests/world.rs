@@ -33,6 +33,7 @@ pub struct World {
     pub reads: Vec<ReadJob<SimDisk>>,
     pub compactions: Vec<CompactionJob<SimDisk>>,
     pub removes_elsewhere: bool,
+    pub never_frees: bool,
     pub may_journal: bool,
     pub removals: Vec<FileWork<SimDisk>>,
 }
@@ -89,6 +90,10 @@ impl Outside<SimDisk> for World {
         }
         self.removals.push(work);
         None
+    }
+
+    fn free(&mut self, trash: trash::Trash<SimDisk>) -> Option<trash::Trash<SimDisk>> {
+        (!self.never_frees).then_some(trash)
     }
 
     fn sync_failed(&mut self, _: &io::Error) {
