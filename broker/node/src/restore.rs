@@ -3,6 +3,7 @@
 //! The copies may be of different moments, and some may be missing, so their votes mean nothing. Of each group the most complete log is taken, and
 //! every replica gets that. The copies are only read.
 
+use crate::engine::shard_dirs::current_dir;
 use crate::identity::{Identity, IdentityError};
 use bytes::Bytes;
 use raftline_proto::entry::{EntryBody, EntryInfo};
@@ -112,8 +113,9 @@ impl<'p, D: Disk> Backup<'p, D> {
     ) -> Result<Self, RestoreError> {
         let disk = Overlay::of(disk, directory, owner)
             .map_err(|error| RestoreError::Journal { directory: directory.to_owned(), error })?;
-        let states = (0..shards)
-            .flat_map(|shard| StateFile::inspect(&disk, &directory.join(format!("shard-{shard}")), shard));
+        let states = (0..shards).flat_map(|shard| {
+            StateFile::inspect(&disk, &current_dir(&disk, directory, shard, shards), shard)
+        });
         Ok(Self { states: states.flatten().collect(), disk, directory, shards })
     }
 }
@@ -203,6 +205,8 @@ impl Restore {
             identity.configure_members(self.nodes.keys().copied().collect())?;
             self.image.cluster.iter().try_for_each(|(id, _)| identity.learn_cluster(*id))?;
             identity.learn_feature_level(self.image.feature_level)?;
+            // So the first start may have another number of shards, too.
+            identity.note_shards(vec![1; self.nodes[node] as usize], 0)?;
             // Not with its permissions: a backup may be read-only.
             let copy = |_, from: &Path, to: &Path| {
                 io::copy(&mut File::open(from)?, &mut File::create(to)?).map(drop)

@@ -4,6 +4,8 @@ use crate::capacity::Connections;
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::engine::clock_note::ClockNote;
+use crate::engine::resharding::{self, Resharding};
+use crate::engine::shard_dirs::ShardDirsError;
 use crate::engine::view::NodeView;
 use crate::engine::{Engine, EngineError, EngineOptions};
 use crate::identity::{Identity, IdentityError, witness};
@@ -45,6 +47,9 @@ pub enum ServeError {
     /// The data directory is not usable by this broker.
     #[error(transparent)]
     Identity(#[from] IdentityError),
+    /// The number of shards could not be changed.
+    #[error(transparent)]
+    Resharding(#[from] ShardDirsError),
     /// The threads did not start.
     #[error(transparent)]
     Engine(#[from] EngineError),
@@ -125,13 +130,17 @@ pub async fn serve_behind(
     };
     let disk =
         RealDisk::new(&config.data_dir).map_err(|error| io("look at the data directory's disk", error))?;
-    let pending = tokio::select! {
-        pending = readmitting::replace_states(&config, &identity, &peers, &disk) => pending?,
+    // First: a folder that is only staged would be taken for lost.
+    resharding::settle(&disk, &config.data_dir, &identity.shards())?;
+    tokio::select! {
+        replaced = readmitting::replace_states(&config, &identity, &peers, &disk) => replaced?,
         () = asked.in_order.cancelled() => return Ok(()),
-    };
+    }
     // Whoever reads it finds this process's address or none.
     drop(std::fs::remove_file(config.data_dir.join(ADDRESS_FILE)));
     remove_addresses(&config);
+    config.shards = reshard(&config, &identity, &disk)?;
+    let pending = readmitting::pending(&config, &disk);
 
     let own = Own { identity: &identity, disk: &disk, boot, clock, joins, pending: &pending };
     let clock_note = ClockNote::read(&config.data_dir);
@@ -161,6 +170,13 @@ pub async fn serve_behind(
 fn claim(config: &Config) -> Result<Identity, IdentityError> {
     let drawn = Incarnation(rand::random());
     Identity::claim_even(&config.data_dir, config.node, &config.cluster_name, drawn, config.copies)
+}
+
+/// Gives the directory the configured number of shards, if that can be done now. Returns the number that it has.
+fn reshard(config: &Config, identity: &Identity, disk: &RealDisk) -> Result<u32, ServeError> {
+    let (owner, promised) = (identity.incarnation(), &identity.shards());
+    Resharding { disk, data_dir: &config.data_dir, owner, promised, copies: config.copies }
+        .run(config.shards, |generations, recorded| Ok(identity.note_shards(generations, recorded)?))
 }
 
 fn start_engine(

@@ -16,7 +16,7 @@ mod replay;
 pub use jobs::{JournalJob, JournalJobDone, JournalWrite};
 pub use layout::Redo;
 pub use overlay::{Overlay, OverlayFile};
-pub use replay::{Replayed, replay, sync_logs, write_back};
+pub use replay::{Replayed, mark_torn, replay, replay_and_keep, sync_logs, write_back};
 
 use crate::disk::Disk;
 use crate::sync::SyncTicket;

@@ -20,6 +20,9 @@ const THREADS_MAX: usize = 16;
 /// Fewer files are not worth another thread.
 const FILES_A_THREAD_MIN: usize = 128;
 
+/// See [`mark_torn`].
+const TORN: &str = "torn";
+
 /// What a replay found, for logging.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
@@ -41,18 +44,46 @@ pub fn replay<D: Disk>(disk: &D, data_dir: &Path, dir: &Path, owner: Incarnation
     replay_and_renew(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
 }
 
-/// An empty journal.
-type Renewed<D> = (Arc<<D as Disk>::File>, [LapHeader; 2]);
-
-pub(super) fn replay_and_renew<D: Disk>(
+/// As [`replay`], but the journal stays as it is: it may be removed, or else tells the next replay the same.
+///
+/// # Errors
+/// As [`replay`].
+pub fn replay_and_keep<D: Disk>(
     disk: &D,
     data_dir: &Path,
     dir: &Path,
     owner: Incarnation,
-) -> io::Result<(Replayed, Option<Renewed<D>>)> {
+) -> io::Result<Replayed> {
+    write_journal_back(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
+}
+
+/// Has the next replay in `dir` say [`Replayed::is_torn`], durably: the shard takes over logs whose journal was.
+///
+/// # Errors
+/// As the disk says.
+pub fn mark_torn(disk: &impl Disk, dir: &Path) -> io::Result<()> {
+    disk.create(&dir.join(TORN))?.sync_data()?;
+    disk.sync_dir(dir)
+}
+
+/// A journal's file, with its headers unless it is damaged.
+type FoundJournal<D> = (Arc<<D as Disk>::File>, Option<[LapHeader; 2]>);
+
+/// An empty journal.
+type Renewed<D> = (Arc<<D as Disk>::File>, [LapHeader; 2]);
+
+fn write_journal_back<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    dir: &Path,
+    owner: Incarnation,
+) -> io::Result<(Replayed, Option<FoundJournal<D>>)> {
     drop(disk.remove(&aside(dir)));
+    let is_marked = unless_lost(disk.open(&dir.join(TORN)))?.is_some();
     let file = match disk.open(&path(dir)) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Replayed::default(), None)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok((Replayed { is_torn: is_marked, ..Replayed::default() }, None));
+        }
         file => file?,
     };
     let JournalContent { headers, records, is_torn } = JournalContent::read(&*file, &path(dir), Some(owner))?;
@@ -60,15 +91,32 @@ pub(super) fn replay_and_renew<D: Disk>(
     let groups: BTreeSet<GroupId> = records.iter().map(|redo| redo.group).collect();
     let homeless =
         groups.into_iter().filter(|group| disk.list(&log_dir(data_dir, *group)).is_err()).collect();
-    let replayed = Replayed { records: records.len(), was_damaged: headers.is_none(), is_torn, homeless };
+    let (was_damaged, is_torn) = (headers.is_none(), is_torn || is_marked);
+    if was_damaged {
+        // If only the process has died, the page cache still has what the lost records had.
+        sync_logs(disk, data_dir)?;
+    }
+    Ok((Replayed { records: records.len(), was_damaged, is_torn, homeless }, Some((file, headers))))
+}
+
+pub(super) fn replay_and_renew<D: Disk>(
+    disk: &D,
+    data_dir: &Path,
+    dir: &Path,
+    owner: Incarnation,
+) -> io::Result<(Replayed, Option<Renewed<D>>)> {
+    let (replayed, found) = write_journal_back(disk, data_dir, dir, owner)?;
+    if replayed.is_torn {
+        // A mark that stays, or comes back, only makes one more start careful.
+        drop(disk.remove(&dir.join(TORN)));
+    }
+    let Some((file, headers)) = found else { return Ok((replayed, None)) };
     let renewed = if let Some(headers) = headers {
         let headers = headers.map(LapHeader::renewed);
         headers.iter().try_for_each(|header| header.write(&*file))?;
         file.sync_data()?;
         Some((file, headers))
     } else {
-        // If only the process has died, the page cache still has what the lost records had.
-        sync_logs(disk, data_dir)?;
         disk.remove(&path(dir))?;
         None
     };

@@ -2,7 +2,7 @@
 
 use super::disk::ReadOnlyDisk;
 use anyhow::{Context as _, bail};
-use raftline_broker::engine::shard_dirs::check_promised;
+use raftline_broker::engine::shard_dirs::{self, check_promised, current_dir, is_staged};
 use raftline_broker::identity::{Copies, Identity};
 use raftline_client::proto::ids::{GroupId, Position};
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
@@ -92,10 +92,13 @@ impl Vouched {
         let names = ReadOnlyDisk.list(path).with_context(|| format!("cannot list {}", path.display()))?;
         let number = |name: &String| name.strip_prefix("shard-").and_then(|number| number.parse().ok());
         let shards: Vec<u32> = names.iter().filter_map(number).collect();
-        let count = shards.iter().max().map_or(0, |last| last + 1);
+        let promised = shard_dirs::count(&Identity::promised(path).unwrap_or_default());
+        let is_changing =
+            (0..promised).any(|shard| is_staged(&ReadOnlyDisk, path, shard, promised).unwrap_or(false));
+        let count = if is_changing { promised } else { shards.iter().max().map_or(0, |last| last + 1) };
         let mut vouched = Self { floors: BTreeMap::new(), complete: count > 0 };
         for shard in 0..count {
-            let dir = path.join(format!("shard-{shard}"));
+            let dir = current_dir(&ReadOnlyDisk, path, shard, promised);
             let unreadable = || format!("the state file in {} cannot be read", dir.display());
             let there = StateFile::generation_of(&ReadOnlyDisk, &dir, shard).with_context(unreadable)?;
             vouched.complete &= there.is_some();

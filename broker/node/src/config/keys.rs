@@ -179,7 +179,11 @@ pub const KEYS: &[Key] = &[
         arity: Arity::Many,
         help: "Join the cluster that this broker is of, instead of beginning one with --peer; several for when one is down",
     },
-    unset("shards", "N", "Threads that own partitions [default: one a core, but 1 on two cores]"),
+    unset(
+        "shards",
+        "N",
+        "Threads that own partitions; may change at a start [default: one a core, but 1 on two cores]",
+    ),
     one("workers", "N", "2", "Threads that serve sockets"),
     Key {
         dev_default: Some("true"),

@@ -63,6 +63,7 @@ pub use fetching::{ReadDone, ReadJob};
 use filing::{Departure, FootersDue};
 pub use filing::{FileWork, FileWorkDone};
 pub use journaling::open_journal;
+pub(super) use journaling::torn_by;
 pub use opening::{OpenJob, OpenedLog};
 pub use outside::{Lacks, Outside};
 use repairing::DamagedLog;

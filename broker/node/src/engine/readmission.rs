@@ -18,6 +18,9 @@ use std::path::Path;
 pub const VOTES_LOST: &str = "its votes were lost with a state file. It opens by itself once the brokers with the other replicas have \
                               told their terms: start those, or see `raftline partition recover`";
 
+/// A state file has less on record than this many times its generation or its directory's next start, whichever is higher.
+pub(super) const RECORDED_STEP: u64 = 1 << 40;
+
 /// What the other brokers have told of their open replicas, since the node stopped.
 #[derive(Debug, Default)]
 pub struct Survey {
@@ -196,7 +199,7 @@ impl Readmitted {
             groups.entry(group).and_modify(|state| state.floor = state.floor.max(floor));
         }
         // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
-        let recorded = starts.saturating_mul(1 << 40).min(u64::MAX >> 8);
+        let recorded = starts.max(generation).saturating_mul(RECORDED_STEP).min(u64::MAX >> 8);
         let replacement = Replacement { groups, followed, generation, recorded };
         StateFile::replace(disk.clone(), &data_dir.join(format!("shard-{shard}")), shard, replacement)
     }

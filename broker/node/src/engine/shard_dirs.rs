@@ -1,12 +1,13 @@
 //! Whether the directory's state files are those of the shards that are about to start.
 //!
-//! A group's vote and durable floor stand in its shard's state file. Started with another number of shards, a group
-//! would find an empty file:
+//! A group's vote and durable floor stand in its shard's state file. With another number of shards, and without
+//! `resharding`, a group would find an empty file:
 //! 1. group 1 votes in term 5; the vote is in `shard-0/state`;
 //! 2. the broker restarts with two shards, and group 1 now looks into `shard-1/state`;
 //! 3. it votes in term 5 again, for somebody else: two leaders.
 
 use crate::identity::Copies;
+use raftline_proto::ids::{GroupId, Term};
 use raftline_storage::{Disk, FloorsFile, StateError, StateFile, logs_dir};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,9 +15,10 @@ use std::path::{Path, PathBuf};
 /// Why the shards must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ShardDirsError {
-    /// The groups were kept by another number of shards.
+    /// The groups were kept by another number of shards, of which the identity does not know.
     #[error(
-        "{data_dir} was written by {found} shard(s), and {configured} are configured: start it with --shards {found}"
+        "{data_dir} was written by {found} shard(s), not {configured}, and its identity does not say so. If a part of it was \
+         put back or added, undo that. Otherwise start it once with --shards {found}"
     )]
     Count {
         data_dir: PathBuf,
@@ -25,6 +27,12 @@ pub enum ShardDirsError {
         /// How many are to start.
         configured: usize,
     },
+    /// A vote stands where its group would not look for it.
+    #[error(
+        "{file} has the vote of group {group}, which is another shard's: this file and the directory's identity are of \
+         times with different numbers of shards. Put back the newer of both"
+    )]
+    Misplaced { file: PathBuf, group: GroupId },
     /// The votes of one shard's groups are gone.
     #[error(
         "{file} is missing, and with it the votes of this directory's groups: put it back as it was. The \
@@ -69,8 +77,8 @@ pub enum ShardDirsError {
     /// A state file cannot be read.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The directory cannot be listed.
-    #[error("the data directory cannot be listed: {0}")]
+    /// The directory cannot be listed, or a folder in it not be removed or renamed.
+    #[error("the data directory cannot be listed or changed: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -87,14 +95,20 @@ pub fn check_promised<D: Disk>(
     promised: &[u64],
     copies: Copies,
 ) -> Result<(), ShardDirsError> {
+    let shards = count(promised);
     for (shard, promised) in (0..).zip(promised.iter().copied()) {
-        let folder = data_dir.join(format!("shard-{shard}"));
+        let folder = current_dir(disk, data_dir, shard, shards);
         let file = folder.join("state");
         match StateFile::generation_of(disk, &folder, shard)? {
             None if !has_logs(disk, data_dir)? => return Err(ShardDirsError::Emptied { file }),
             None => return Err(ShardDirsError::Missing { file }),
             Some(found) if found < promised => return Err(ShardDirsError::Older { file, found, promised }),
             Some(_) => {}
+        }
+        for (group, state) in StateFile::inspect(disk, &folder, shard)? {
+            if state.hard_state.term > Term::ZERO && !is_on(group, shard, shards) {
+                return Err(ShardDirsError::Misplaced { file, group });
+            }
         }
         let file = folder.join("floors");
         match StateFile::floors_file(disk, &folder)? {
@@ -133,6 +147,45 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
         return Err(ShardDirsError::Count { data_dir: data_dir.to_owned(), found, configured });
     }
     Ok(())
+}
+
+/// Where a shard's state is, if the identity promises so many `shards`. A process may have died before it gave a staged folder its name.
+pub fn current_dir(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> PathBuf {
+    match is_staged(disk, data_dir, shard, shards) {
+        Ok(true) => staged_dir(data_dir, shard, shards),
+        Ok(false) | Err(_) => shard_dir(data_dir, shard),
+    }
+}
+
+/// Whether a change to so many `shards` has left a folder for this one.
+///
+/// # Errors
+/// As the disk says.
+pub fn is_staged(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> io::Result<bool> {
+    list(disk, &staged_dir(data_dir, shard, shards)).map(|names| !names.is_empty())
+}
+
+/// How many shards an identity promises state files of.
+#[must_use]
+pub fn count(promised: &[u64]) -> u32 {
+    u32::try_from(promised.len()).unwrap_or(u32::MAX)
+}
+
+pub(super) fn is_on(group: GroupId, shard: u32, shards: u32) -> bool {
+    group.0 % u64::from(shards) == u64::from(shard)
+}
+
+pub(super) fn shard_dir(data_dir: &Path, shard: u32) -> PathBuf {
+    data_dir.join(format!("shard-{shard}"))
+}
+
+pub(super) fn staged_dir(data_dir: &Path, shard: u32, shards: u32) -> PathBuf {
+    data_dir.join(format!("shard-{shard}.of-{shards}"))
+}
+
+pub(super) fn is_staged_name(name: &str) -> bool {
+    let numbers = name.strip_prefix("shard-").and_then(|rest| rest.split_once(".of-"));
+    numbers.is_some_and(|(shard, shards)| shard.parse::<u32>().is_ok() && shards.parse::<u32>().is_ok())
 }
 
 fn has_logs<D: Disk>(disk: &D, data_dir: &Path) -> io::Result<bool> {

@@ -40,11 +40,10 @@ pub(super) async fn replace_states(
     identity: &Identity,
     peers: &Peers,
     disk: &RealDisk,
-) -> Result<Pending, ServeError> {
+) -> Result<(), ServeError> {
     let (generations, data_dir) = (identity.shards(), &config.data_dir);
     let shards = u32::try_from(generations.len()).unwrap_or(u32::MAX);
     let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
-    let mut pending = Pending::new();
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
             tracing::warn!(file = %file.display(), "votes are damaged: look at the disk. The other brokers are asked for their terms");
@@ -67,11 +66,14 @@ pub(super) async fn replace_states(
                 .replace_state(disk, data_dir, shard, (generation, identity.starts()))
                 .map_err(EngineError::from)?;
         }
-        // What is wrong with the file, the engine says.
-        pending
-            .extend(Unknown::on_disk(disk, data_dir, shard).ok().flatten().map(|unknown| (shard, unknown)));
     }
-    Ok(pending)
+    Ok(())
+}
+
+/// Reads the state files of the shards that are about to start. What is wrong with one, the engine says.
+pub(super) fn pending(config: &Config, disk: &RealDisk) -> Pending {
+    let unknown = |shard| Some((shard, Unknown::on_disk(disk, &config.data_dir, shard).ok()??));
+    (0..config.shards).filter_map(unknown).collect()
 }
 
 /// Has each replica opened that waits for terms, as soon as enough are told, while the broker serves the others. Returns when none waits.

@@ -37,7 +37,7 @@ pub fn open_journal<D: Disk>(
 }
 
 /// The logs that may have lost their ends with records of the journal.
-pub(super) fn torn_by<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
+pub(crate) fn torn_by<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
     let Replayed { is_torn, mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {

@@ -18,6 +18,7 @@ mod descriptors;
 mod fetching;
 mod journaling;
 mod reading;
+mod resharding;
 mod rotting;
 mod states;
 pub(super) mod world;
