@@ -139,7 +139,10 @@ impl Disk for RealDisk {
         if *failed {
             return Some(Err(io::Error::other("an earlier sync of the file system failed")));
         }
-        Some(rustix::fs::syncfs(directory).inspect_err(|_| *failed = true).map_err(io::Error::from))
+        // Without a journal ext4 writes inodes and extents after the flush of `syncfs`: the directory's sync flushes again.
+        let synced =
+            rustix::fs::syncfs(directory).map_err(io::Error::from).and_then(|()| directory.sync_all());
+        Some(synced.inspect_err(|_| *failed = true))
     }
 
     fn can_sync_filesystem(&self) -> bool {
