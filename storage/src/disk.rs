@@ -167,6 +167,9 @@ pub trait DiskFile: Send + Sync + 'static {
     /// the disk fails in it, that sync does.
     fn expect_sync(&self) {}
 
+    /// A hint that the bytes below `up_to` will not be read soon: the memory of those that are on the disk may go to others.
+    fn expect_no_read(&self, _up_to: u64) {}
+
     /// Makes durable what was written so far, and the size with it. After one failure every later call fails too: the
     /// kernel drops pages that it could not write, so that a second "success" would mean nothing.
     ///

@@ -12,17 +12,20 @@ use crate::disk::{DirHold, Disk};
 use crate::journal::{REDO_BYTES_MAX, Redo};
 use crate::log::{Durability, Log};
 use crate::segment::SegmentHeader;
-use crate::sync::{SyncPoint, SyncTicket};
+use crate::sync::{SyncPoint, SyncTicket, Unread};
 use crate::trim::Beginning;
 use raftline_proto::ids::{EntryId, Position};
 use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+/// A follower keeps at least so much of its log's end in the page cache, for consumers in its rack and for when it takes over.
+const CACHED_BYTES: u64 = 1 << 20;
+
 impl<D: Disk> Log<D> {
     /// What has to be synced for all that is written to be durable; `None` if it is. Several may be under way.
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
-        let through = self.end_position();
+        let (through, unread) = (self.end_position(), self.unread());
         let durability = &mut self.durability;
         if durability.files.is_empty() && durability.dirs.is_empty() && self.beginning.is_none() {
             return None;
@@ -44,10 +47,19 @@ impl<D: Disk> Log<D> {
             redo: durability.redo.take().filter(|redo| is_one_append && is_all(redo)),
             disk: self.files.disk.clone(),
             files,
+            unread,
             _holds: durability.dirs.iter().map(|(_, _, hold)| Arc::clone(hold)).collect(),
             dirs: durability.dirs.iter().map(|(dir, ..)| dir.clone()).collect(),
             through: SyncPoint { position: through, ticket: durability.tickets, is_for_journal: false },
         })
+    }
+
+    /// What a follower has no more use for in memory, each time that its last segment has grown by [`CACHED_BYTES`]. Consumers read at the leader.
+    fn unread(&self) -> Option<Unread<D>> {
+        let (active, (file, _)) = (self.segments.last()?, self.durability.files.last()?);
+        let steps_before = self.durability.ticketed.since(active.header.base_position) / CACHED_BYTES;
+        let is_due = self.is_following && steps_before > 1 && active.end / CACHED_BYTES > steps_before;
+        is_due.then(|| Unread { file: Arc::clone(file), up_to: (steps_before - 1) * CACHED_BYTES })
     }
 
     /// A ticket was run with success: says through which entry the log, as it is now, is durable. Removes segments that

@@ -69,6 +69,8 @@ pub struct Log<D: Disk> {
     pub(crate) making_blank: bool,
     recovery: Recovery,
     pub(crate) read_only: bool,
+    /// Whether the last entry came from another replica.
+    pub(crate) is_following: bool,
     /// The files of the compaction under way.
     pub(crate) compacting: Weak<TempFiles<D>>,
 }
@@ -240,6 +242,7 @@ impl<D: Disk> Log<D> {
             making_blank: false,
             recovery: Recovery::default(),
             read_only: false,
+            is_following: false,
             compacting: Weak::new(),
         }
     }
@@ -441,6 +444,7 @@ impl<D: Disk> Log<D> {
     /// caller.
     pub fn append(&mut self, header: EntryHeader, payload: [Bytes; 2]) {
         self.assert_follows(&header);
+        self.is_following = false;
         self.write_buffer.push(header, payload);
     }
 
@@ -449,6 +453,7 @@ impl<D: Disk> Log<D> {
     /// # Panics
     /// As [`Log::append`].
     pub fn append_encoded(&mut self, headers: &[EntryHeader], frames: Bytes) {
+        self.is_following = true;
         let mut rest = frames;
         for header in headers {
             self.assert_follows(header);

@@ -6,10 +6,11 @@ use crate::map::{Map, begin_write_back};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
-use rustix::fs::FallocateFlags;
+use rustix::fs::{Advice, FallocateFlags};
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
 use std::io::{self, IoSlice};
+use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -307,6 +308,13 @@ impl DiskFile for RealFile {
         let Some(_one_at_a_time) = self.syncing.try_lock() else { return };
         if begin_write_back(&self.file).is_err_and(is_harm) {
             self.sync_failed.store(true, Ordering::Release);
+        }
+    }
+
+    fn expect_no_read(&self, up_to: u64) {
+        // Without a length the advice would be for the whole file.
+        if let Some(bytes) = NonZeroU64::new(up_to) {
+            let _ = rustix::fs::fadvise(&self.file, 0, Some(bytes), Advice::DontNeed);
         }
     }
 

@@ -19,6 +19,13 @@ pub struct SyncTicket<D: Disk> {
     pub(crate) through: SyncPoint,
     /// All that it is for, if that is one small append to its only file: the journal may carry it.
     pub(crate) redo: Option<Box<Redo>>,
+    pub(crate) unread: Option<Unread<D>>,
+}
+
+/// The first bytes of a segment, which may leave the page cache.
+pub(crate) struct Unread<D: Disk> {
+    pub(crate) file: Arc<D::File>,
+    pub(crate) up_to: u64,
 }
 
 /// What a ticket makes durable. Later tickets of a log have greater ones.
@@ -47,6 +54,12 @@ impl<D: Disk> SyncTicket<D> {
         &self.files
     }
 
+    /// How many bytes at the beginning of the last segment may leave the page cache with this round.
+    #[must_use]
+    pub fn unread_bytes(&self) -> Option<u64> {
+        self.unread.as_ref().map(|unread| unread.up_to)
+    }
+
     /// The directories to sync.
     #[must_use]
     pub fn dirs(&self) -> &[PathBuf] {
@@ -69,6 +82,7 @@ pub struct SyncSet<D: Disk> {
     dirs: BTreeSet<PathBuf>,
     rewrites: Vec<Arc<Rewrite<D>>>,
     journal: Option<Arc<JournalWrite<D>>>,
+    unread: Vec<Unread<D>>,
 }
 
 /// With more files and directories than this, one `syncfs` is cheaper than one sync each (docs/benchmarks.md).
@@ -78,13 +92,21 @@ impl<D: Disk> SyncSet<D> {
     /// An empty round.
     #[must_use]
     pub fn new(disk: D) -> Self {
-        Self { disk, files: Vec::new(), dirs: BTreeSet::new(), rewrites: Vec::new(), journal: None }
+        Self {
+            disk,
+            files: Vec::new(),
+            dirs: BTreeSet::new(),
+            rewrites: Vec::new(),
+            journal: None,
+            unread: Vec::new(),
+        }
     }
 
     /// Adds a log's ticket.
     pub fn add(&mut self, ticket: &SyncTicket<D>) {
         // Logs share no files, but groups made in one turn share their parent directory.
         self.files.extend(ticket.files.iter().map(Arc::clone));
+        self.unread.extend(ticket.unread.iter().map(|it| Unread { file: Arc::clone(&it.file), ..*it }));
         for dir in &ticket.dirs {
             if !self.dirs.contains(dir) {
                 self.dirs.insert(dir.clone());
@@ -133,9 +155,11 @@ impl<D: Disk> SyncSet<D> {
                 dirs: Vec::new(),
                 rewrites: Vec::new(),
                 journal: None,
+                unread: Vec::new(),
             })
             .collect();
         let width = split.len();
+        split[width - 1].unread = self.unread;
         split[self.files.len() % width].journal = self.journal;
         for (nth, file) in self.files.into_iter().enumerate() {
             split[nth % width].files.push(file);
@@ -165,6 +189,7 @@ pub struct SyncPart<D: Disk> {
     dirs: Vec<PathBuf>,
     rewrites: Vec<Arc<Rewrite<D>>>,
     journal: Option<Arc<JournalWrite<D>>>,
+    unread: Vec<Unread<D>>,
 }
 
 impl<D: Disk> SyncPart<D> {
@@ -175,6 +200,7 @@ impl<D: Disk> SyncPart<D> {
     pub fn run(&self) -> io::Result<()> {
         self.journal.iter().try_for_each(|write| write.run())?;
         sync_files(&self.disk, &self.files, &self.dirs)?;
+        self.unread.iter().for_each(|unread| unread.file.expect_no_read(unread.up_to));
         self.rewrites.iter().try_for_each(|rewrite| rewrite.run())
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::common::{Entry, GROUP, Writer, contents, fill, options, sync};
 use raftline_proto::ids::{Index, Position};
-use raftline_storage::{Disk, DiskFile, Log, ReadError, RealDisk};
+use raftline_storage::{Disk, DiskFile, Log, ReadError, RealDisk, SyncSet};
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
@@ -43,6 +43,30 @@ fn an_idle_partition_is_small_and_holds_nothing_open() {
     let log = open(root.path(), 64 << 20);
     assert_eq!(held(root.path()), 0, "nothing stays open after a start");
     assert_eq!(contents(&log), entries);
+}
+
+#[test]
+fn only_a_follower_gives_up_its_page_cache_and_never_the_last_of_it() {
+    let roots = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let [mut leader, mut follower] = roots.each_ref().map(|root| open(root.path(), 64 << 20));
+    let unread_mib = |log: &mut Log<RealDisk>| {
+        let (ticket, mut round) =
+            (log.begin_sync().unwrap(), SyncSet::new(RealDisk::new(roots[0].path()).unwrap()));
+        round.add(&ticket);
+        round.run().unwrap();
+        log.durable_through(ticket.through());
+        ticket.unread_bytes().map(|bytes| bytes >> 20)
+    };
+    for expected in [None, None, None, None, None, Some(1), None, Some(2), None] {
+        let (header, _) = fill(&mut leader, 1, 1, 512 << 10).remove(0);
+        let read = leader.read_for_peer(header.id.index, header.id.index.next(), u64::MAX).unwrap();
+        follower.append_encoded(&[header], read.parts.concat().into());
+        follower.write().unwrap();
+        assert_eq!((unread_mib(&mut leader), unread_mib(&mut follower)), (None, expected));
+    }
+    assert_eq!(contents(&follower), contents(&leader));
+    fill(&mut follower, 2, 4, 512 << 10);
+    assert_eq!(unread_mib(&mut follower), None, "it leads now");
 }
 
 #[test]
