@@ -370,7 +370,8 @@ enum Reservation {
 /// Linux takes at most this many parts in one `pwritev`.
 const PARTS_MAX: usize = 1024;
 
-static ZEROS: [u8; 256 << 10] = [0; 256 << 10];
+/// A larger write gets a larger piece of page cache, and each small write and sync there walks through all its blocks.
+static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
 /// Whether `dir` or its parent is a mount point other than the root: then the file system is taken to be Raftline's
 /// own, and `syncfs` pays for nobody else's writes.

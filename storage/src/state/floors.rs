@@ -64,8 +64,8 @@ pub(super) struct Floors<D: Disk> {
     /// FloorSlot 0, and one for each group; `None` for those that are gone.
     slots: Vec<Option<FloorSlot>>,
     places: BTreeMap<GroupId, usize>,
-    /// The first and the last slot that changed since they were written.
-    changed: Option<(usize, usize)>,
+    /// The slots that changed since they were written.
+    changed: BTreeSet<usize>,
     /// A group begins anew here. What was written of its floor before is to be gone, though the machine dies: the next file is another one.
     is_outdated: bool,
     /// Groups that are gone, and whose floors a power cut may bring back. The journal goes on saying that they are gone.
@@ -80,6 +80,8 @@ enum FloorSlot {
 
 /// With more stale groups than this the file is made anew.
 const STALE_MAX: usize = 4096;
+/// To encode more slots than these, which have not changed, takes longer than another call.
+const SLOTS_WORTH_A_WRITE: usize = 64;
 const SLOT_BYTES: usize = 32;
 const MAGIC: u16 = 0x4c46;
 const KIND_JOURNAL: u8 = 1;
@@ -126,7 +128,7 @@ impl<D: Disk> Floors<D> {
             birth: 0,
             slots: vec![Some(FloorSlot::Journal(journal, 0))],
             places: BTreeMap::new(),
-            changed: None,
+            changed: BTreeSet::new(),
             is_outdated: false,
             stale,
         };
@@ -139,7 +141,7 @@ impl<D: Disk> Floors<D> {
             Err(error) if error.kind() == io::ErrorKind::StorageFull && begun.has_file()? => None,
             Err(error) => return Err(error),
         };
-        begun.changed = None;
+        begun.changed.clear();
         Ok(begun)
     }
 
@@ -205,16 +207,15 @@ impl<D: Disk> Floors<D> {
     fn put(&mut self, place: usize, slot: Option<FloorSlot>) {
         if self.slots[place] != slot {
             self.slots[place] = slot;
-            let (first, last) = self.changed.unwrap_or((place, place));
-            self.changed = Some((first.min(place), last.max(place)));
+            self.changed.insert(place);
         }
     }
 
-    /// Writes what has changed, in one call. If a group begins anew, its old floor is durably gone.
+    /// Writes what has changed, in one call for slots that are near each other. If a group begins anew, its old floor is durably gone.
     pub(super) fn write(&mut self, journal: Synced) -> io::Result<()> {
         if self.is_outdated {
             match (self.rewrite(journal), &self.file) {
-                (Ok(file), _) => (self.file, self.changed) = (Some(file), None),
+                (Ok(file), _) => (self.file, self.changed) = (Some(file), BTreeSet::new()),
                 // The new replica's vote is written all the same, and ends the journal's word that the group is gone.
                 (Err(_), Some(file)) => self.erase(file)?,
                 (Err(error), None) => return Err(error),
@@ -222,12 +223,16 @@ impl<D: Disk> Floors<D> {
             self.is_outdated = false;
         }
         self.note_journal(journal);
-        if let Some((first, last)) = self.changed
-            && let Some(file) = &self.file
-        {
+        let Some(file) = &self.file else { return Ok(()) };
+        let mut changed = self.changed.iter().copied().peekable();
+        while let Some(first) = changed.next() {
+            let mut last = first;
+            while let Some(next) = changed.next_if(|next| next - last <= SLOTS_WORTH_A_WRITE) {
+                last = next;
+            }
             file.write_at(&[IoSlice::new(&self.encode(first, last + 1))], (first * SLOT_BYTES) as u64)?;
-            self.changed = None;
         }
+        self.changed.clear();
         Ok(())
     }
 

@@ -82,6 +82,19 @@ fn hints_and_floors_wait_for_company_or_a_flush() {
 }
 
 #[test]
+fn floors_are_written_whether_near_each_other_or_far() {
+    let (disk, raised) = (disk(), [1, 2, 66, 131, 400]);
+    let mut state = open(&disk);
+    (1..=400).for_each(|group| state.note_floor(GroupId(group), Position(1)));
+    flush(&mut state, Lazy::Flush);
+    state.write_floors().unwrap();
+    raised.iter().for_each(|group| state.note_floor(GroupId(*group), Position(2)));
+    state.write_floors().unwrap();
+    let next = open(&disk);
+    assert!((1..=400).filter(|group| next.get(GroupId(*group)).floor == Position(2)).eq(raised));
+}
+
+#[test]
 fn an_idle_shard_comes_to_rest() {
     let disk = disk();
     let mut state = open(&disk);
