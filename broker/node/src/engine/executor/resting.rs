@@ -79,7 +79,9 @@ impl<D: Disk> Executor<D> {
             executor.resting.awake.iter().map(open).sum::<usize>()
         };
         let mut left = self.resting.files_max.saturating_sub(files(self)) / OPEN_FILES_MAX;
-        if left == 0 {
+        // Nearly full counts as full: the last few places would each cost another count of thousands.
+        let few = self.resting.files_max / 32;
+        if left <= few {
             for group in &self.resting.awake {
                 if let Some(open) = self.groups.get_mut(group) {
                     open.log.keep_one_file();
@@ -87,7 +89,7 @@ impl<D: Disk> Executor<D> {
             }
             left = self.resting.files_max.saturating_sub(files(self)) / OPEN_FILES_MAX;
         }
-        if left == 0 {
+        if left <= few {
             self.rest_cooling();
             self.resting.awake_max = (self.resting.files_max / OPEN_FILES_MAX).max(1);
         } else {
