@@ -1,6 +1,6 @@
 //! The engine: shard threads, the pulse, the sync pool and the preallocator of one broker, started and stopped together.
 //!
-//! In reading order: this file, `shard_thread` (the turn), `relay` (who takes it), [`inbox`], [`seat`], [`handle`], [`payload`] and `sinks` (the way in and out),
+//! In reading order: this file, `shard_thread` (the turn), `relay` (who takes it), [`inbox`], [`seat`], [`handle`], [`payload`] and `sinks` (the way in and out), `window` (how much of producers is let in),
 //! [`executor`] (effects on disk), [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `freer`, `disk_probe`, [`shard_dirs`], `resharding`, [`readmission`]; [`coordinator`] (the cluster's decisions); [`machine_log`] (what state machines ask their logs); [`view`] (what is
 //! published) with `leaderships`, `leader_news` and `leader_lines` (who leads what); [`pulse`] (signs of life);
 //! `counts` and `refusals` (what is told as metrics); `clock_note` (how the wall clock stood when a process ran here last).
@@ -34,6 +34,7 @@ mod sinks;
 pub mod sync_pool;
 pub mod thread_pool;
 pub mod view;
+pub(crate) mod window;
 
 use std::io;
 use std::path::PathBuf;

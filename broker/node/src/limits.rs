@@ -14,6 +14,9 @@ pub const INBOX_QUEUED_BY_CLIENTS_MAX: usize = INBOX_QUEUED_MAX * 3 / 4;
 /// Payload bytes waiting in a shard's inbox. One larger payload is let in alone.
 pub const INBOX_BYTES_MAX: usize = 64 << 20;
 
+/// With more payload in its inbox a shard is woken at once, though the socket has more for it.
+pub const UNCALLED_BYTES_MAX: usize = 64 << 10;
+
 /// Events handled in one turn of a shard: bounds how long effects wait for company, and how long peers wait for their share of a burst.
 pub const TURN_EVENTS_MAX: usize = 128;
 
@@ -197,6 +200,33 @@ pub const PRODUCE_IN_FLIGHT_MAX: usize = 4096;
 
 /// KiB of batches that may wait for their quorum, all produce streams of the process together.
 pub const PRODUCE_KIBIBYTES_MAX: usize = 128 << 10;
+
+/// The produce window is at least one batch of the usual largest size,
+pub const WINDOW_BYTES_MIN: u64 = 1 << 20;
+
+/// so large at a start,
+pub const WINDOW_BYTES_FIRST: u64 = 8 << 20;
+
+/// and at most what fits into memory.
+pub const WINDOW_BYTES_MAX: u64 = (PRODUCE_KIBIBYTES_MAX as u64) << 10;
+
+/// It shrinks after a sync round that took so much longer than two of the quickest. Far below the 2 s of a disk that hangs.
+pub const ROUND_TARGET: Duration = Duration::from_millis(100);
+
+/// The same while a light connection produces.
+pub const ROUND_TARGET_LIGHT: Duration = Duration::from_millis(4);
+
+/// A round of fewer bytes would be no quicker with a smaller window.
+pub const LARGE_ROUND_BYTES: u64 = 256 << 10;
+
+/// A full window of which nothing comes back for so long grows, unless such a round is in flight.
+pub const WINDOW_STALL: Duration = Duration::from_millis(20);
+
+/// A connection is light if it has had no more bytes of produces in flight
+pub const LIGHT_BYTES_MAX: u64 = 64 << 10;
+
+/// within this time. So long after its last request it counts as producing.
+pub const FLOW_MEMORY: Duration = Duration::from_secs(1);
 
 /// How long a produce waits for its quorum, unless it says.
 pub const PRODUCE_TIMEOUT: Duration = Duration::from_secs(30);

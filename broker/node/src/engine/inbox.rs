@@ -116,6 +116,10 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         }
         match value {
             Some((value, _)) => Err(value),
+            None if self.shared.bytes.load(Ordering::Relaxed) <= limits::UNCALLED_BYTES_MAX => {
+                self.shared.seat.call_soon();
+                Ok(())
+            }
             None => {
                 self.shared.seat.call();
                 Ok(())

@@ -137,6 +137,8 @@ impl<S: PeerSender> ShardThread<S> {
                     clock,
                     replies: TurnReplies::default(),
                     sync_began: Monotonic::ZERO,
+                    bytes_in_sync: 0,
+                    bytes_gathered: 0,
                     has_news: false,
                 },
                 submissions: Vec::new(),
@@ -222,8 +224,9 @@ impl<S: PeerSender> ShardThread<S> {
         let events = self.executor.admit(now.monotonic, events, appends, &mut self.world);
         self.shard.turn(now, self.answers.drain(..), events, &mut self.effects);
         self.executor.perform(&mut self.effects, &mut self.world, &mut self.answers);
-        self.executor.end_turn(now, &mut self.world, &mut self.answers);
         let appended = self.executor.take_bytes_appended();
+        self.world.bytes_gathered += appended;
+        self.executor.end_turn(now, &mut self.world, &mut self.answers);
         if appended > 0 {
             self.world.links.view.counts.appended_bytes.add(appended);
         }
@@ -325,6 +328,9 @@ struct World<S: PeerSender> {
     own_inbox: Arc<Shards>,
     /// When the last sync began.
     sync_began: Monotonic,
+    /// Of the entries that it covers, and of those that were appended since.
+    bytes_in_sync: u64,
+    bytes_gathered: u64,
     /// Whether leaderships have changed in this turn.
     has_news: bool,
 }
@@ -336,6 +342,7 @@ impl<S: PeerSender> World<S> {
         self.links.busy.end_sync(self.links.shard, now);
         let took = now.since(self.sync_began);
         self.links.view.counts.syncs.add(took);
+        self.links.view.window.round_done(now, self.bytes_in_sync, took);
         if took >= limits::SLOW_SYNC {
             tracing::warn!(shard = self.links.shard, ?took, "a sync took long: look at the disk");
             self.links.view.note_slow_sync(took, now);
@@ -370,6 +377,8 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     fn start_sync(&mut self, round: SyncRound<RealDisk>) {
         let now = self.clock.monotonic();
         self.sync_began = now;
+        self.bytes_in_sync = std::mem::take(&mut self.bytes_gathered);
+        self.links.view.window.round_begun(self.bytes_in_sync);
         self.links.view.counts.synced_files.add(round.files());
         self.links.view.counts.journaled_appends.add(round.journaled());
         self.links.busy.begin_sync(self.links.shard, now);

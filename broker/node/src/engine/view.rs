@@ -14,6 +14,7 @@ use crate::engine::leader_lines::{self, LeaderLines};
 use crate::engine::leaderships::Leaderships;
 use crate::engine::payload::LeaderNews;
 use crate::engine::reports::Reports;
+use crate::engine::window::ProduceWindow;
 use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
@@ -55,6 +56,8 @@ pub struct NodeView {
     alarms: RwLock<Alarms>,
     /// What the shards count.
     pub(crate) counts: EngineCounts,
+    /// How much the doors let in, by how long the shards' syncs take.
+    pub(crate) window: Arc<ProduceWindow>,
     /// What was dropped without an answer.
     pub(crate) drops: Drops,
     /// What the coordinator is to decide for partitions here.
@@ -119,6 +122,7 @@ impl Default for NodeView {
             conditions: RwLock::default(),
             alarms: RwLock::default(),
             counts: EngineCounts::default(),
+            window: Arc::default(),
             drops: Drops::default(),
             reports: Reports::default(),
             clock_doubt: Mutex::default(),

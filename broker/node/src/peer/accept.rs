@@ -11,6 +11,7 @@ use crate::engine::coordinator::{Coordinator, Reason, Refused};
 use crate::engine::handle::Shards;
 use crate::engine::payload::Payload;
 use crate::engine::pulse::{PulseEvent, PulseLine};
+use crate::engine::seat::calling_once;
 use crate::engine::view::NodeView;
 use crate::limits;
 use crate::log_limit::OnceEach;
@@ -134,7 +135,7 @@ impl PeerService {
                 let ends = self.replace(remote.node, class);
                 self.shared.known.lend(remote.node, |peer| peer.bell.notify_one());
                 let stream = Inflow { service: self.clone(), remote, class, frames, verdicts: sender };
-                tokio::spawn(stream.run(ends));
+                tokio::spawn(calling_once(stream.run(ends)));
             }
             Err(refusal) => {
                 if refusal.reason() == RefusalReason::UnknownNode {

@@ -5,6 +5,8 @@ use super::Broker;
 use super::errors::{self, PartitionName};
 use crate::engine::handle::ReplySink;
 use crate::engine::payload::OutReply;
+use crate::engine::seat::calling_once;
+use crate::engine::window::{ProduceFlow, WindowShare};
 use crate::limits;
 use crate::services::gate::{Admitted, Denied, RequestContext};
 use crate::services::partitions::{Append, Writable, produced};
@@ -33,9 +35,17 @@ pub(super) fn serve(
     let (refused, refused_here) = mpsc::unbounded_channel();
     let flight = Arc::new(Mutex::new(HashMap::new()));
     let places = Arc::new(Semaphore::new(limits::PRODUCE_IN_FLIGHT_MAX));
-    let reader =
-        ProduceReader { broker, context, decided, refused, flight: Arc::clone(&flight), places, next_tag: 0 };
-    tokio::spawn(reader.run(requests));
+    let reader = ProduceReader {
+        flow: broker.view.window.flow(),
+        broker,
+        context,
+        decided,
+        refused,
+        flight: Arc::clone(&flight),
+        places,
+        next_tag: 0,
+    };
+    tokio::spawn(calling_once(reader.run(requests)));
     Replies { decided: decided_here, refused: refused_here, flight }
 }
 
@@ -47,6 +57,7 @@ struct InFlight {
     /// Given back with the answer: the stream's own place, and the broker's bytes.
     _held: Held,
     _bytes: OwnedSemaphorePermit,
+    _share: WindowShare,
 }
 
 /// What a request has from its beginning to its answer: a place in the stream, and its way through the gate.
@@ -63,6 +74,7 @@ struct ProduceReader {
     refused: mpsc::UnboundedSender<Result<ProduceReply, Status>>,
     flight: InFlightRequests,
     places: Arc<Semaphore>,
+    flow: ProduceFlow,
     next_tag: u64,
 }
 
@@ -128,6 +140,7 @@ impl ProduceReader {
             BatchRefusal::Invalid(found) => errors::batch(named, &found),
             BatchRefusal::Undecided => errors::error(ErrorCode::Busy, SCHEMAS_UNDECIDED),
         })?;
+        let share = self.flow.take(self.broker.clock.monotonic(), bytes.len() as u64).await;
         let kilobytes = u32::try_from(bytes.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
         let permit = Arc::clone(&self.broker.budgets.produce).acquire_many_owned(kilobytes).await;
         let permit = permit.map_err(|_| errors::stopping())?;
@@ -137,7 +150,8 @@ impl ProduceReader {
         });
         let tag = self.next_tag;
         self.next_tag += 1;
-        let in_flight = InFlight { correlation_id, topic, partition, _held: held, _bytes: permit };
+        let in_flight =
+            InFlight { correlation_id, topic, partition, _held: held, _bytes: permit, _share: share };
         self.flight.lock().insert(tag, in_flight);
         let sink = ReplySink::Stream { replies: self.decided.clone(), tag };
         let append = Append { group, bytes, info, durability, deadline };
@@ -317,9 +331,11 @@ mod tests {
             partition: 0,
             _held: (Arc::clone(&places).try_acquire_owned().unwrap(), admitted),
             _bytes: Arc::clone(&budget).try_acquire_many_owned(all).unwrap(),
+            _share: broker.view.window.flow().take(broker.clock.monotonic(), 1).await,
         };
         let flight: InFlightRequests = Arc::new(Mutex::new(HashMap::from([(0, in_flight)])));
         let reader = ProduceReader {
+            flow: broker.view.window.flow(),
             broker,
             context,
             decided,

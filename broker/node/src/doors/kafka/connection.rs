@@ -13,6 +13,8 @@ use super::sessions::ConnectionId;
 use super::{dispatch, metadata};
 use crate::doors::wrong_door::{Caller, go_away};
 use crate::eager::eagerly;
+use crate::engine::seat::calling_once;
+use crate::engine::window::ProduceFlow;
 use crate::limits;
 use crate::services::gate::{ANONYMOUS, Denied, RequestContext};
 use bytes::{Bytes, BytesMut};
@@ -54,12 +56,13 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         received: BytesMut::new(),
         answers,
         undecided: Arc::new(Semaphore::new(limits::KAFKA_PIPELINE_MAX)),
+        flow: listener.broker.view.window.flow(),
         muted: Duration::ZERO,
         gaps: Arc::default(),
     };
     let written = tokio::spawn(eagerly(write_answers(writer, queue)));
     let ended = tokio::select! {
-        ended = inbound.run() => ended,
+        ended = calling_once(inbound.run()) => ended,
         () = listener.stop.cancelled() => Err(Close::Stopping),
     };
     let ended = match written.await {
@@ -100,6 +103,7 @@ struct ConnectionReader {
     answers: mpsc::Sender<QueuedAnswer>,
     /// A permit for each answer that is not decided yet.
     undecided: Arc<Semaphore>,
+    flow: ProduceFlow,
     /// For so long nothing is taken: the client is over a quota, and was told.
     muted: Duration,
     gaps: Arc<Mutex<OwnGaps>>,
@@ -229,6 +233,7 @@ impl ConnectionReader {
         self.muted = call.context.throttled;
         if needs.overlap == Overlap::Overlaps {
             let place = Arc::clone(&self.undecided).acquire_owned().await.map_err(|_| Close::Stopping)?;
+            let share = self.flow.take(call.arrived, frame.len() as u64).await;
             // All clients' batches on their way to a quorum share one budget, the native API's among them.
             let kibibytes = u32::try_from(frame.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
             let bytes = Arc::clone(&self.listener.broker.budgets.produce).acquire_many_owned(kibibytes).await;
@@ -236,7 +241,7 @@ impl ConnectionReader {
             let decided = dispatch::handle(&self.listener, &call, body).await?;
             let later = async move {
                 let answer = decided.await;
-                drop((place, bytes, memory, admitted));
+                drop((place, share, bytes, memory, admitted));
                 answer
             };
             return self.queue(QueuedAnswer { later: Box::pin(later), lost_before }).await;

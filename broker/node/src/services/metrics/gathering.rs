@@ -180,6 +180,7 @@ impl Broker {
         }
         found.set("raftline_synced_files", counts.synced_files.get());
         found.set("raftline_journaled_appends", counts.journaled_appends.get());
+        found.set("raftline_produce_window_bytes", self.view.window.size());
         found.set("raftline_log_appended_bytes", counts.appended_bytes.get());
         found.set("raftline_elections", counts.elections.get());
         found.set("raftline_leaderships_won", counts.leaderships_won.get());

@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// In the order in which they are told.
-pub(crate) const METRICS: [MetricKey; 61] = [
+pub(crate) const METRICS: [MetricKey; 62] = [
     key("raftline_build_info", Gauge, &["version"], "1, with the version of the broker."),
     key(
         "raftline_brokers",
@@ -117,6 +117,12 @@ pub(crate) const METRICS: [MetricKey; 61] = [
         Counter,
         &[],
         "Files that were synced while entries or votes waited. The journal is one.",
+    ),
+    key(
+        "raftline_produce_window_bytes",
+        Gauge,
+        &[],
+        "How much of producers may be on its way to a quorum. It shrinks while syncs are long.",
     ),
     key(
         "raftline_journaled_appends",
