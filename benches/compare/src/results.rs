@@ -69,6 +69,8 @@ pub struct Cores {
     pub idle_systems: f64,
     /// Kernel threads, other programs, and what the hypervisor took.
     pub rest: f64,
+    /// What the hypervisor took. Latencies rise with it.
+    pub stolen: f64,
 }
 
 /// In milliseconds.

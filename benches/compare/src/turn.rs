@@ -146,7 +146,16 @@ impl Testbed<'_> {
                 idle_systems += cluster.cpu_seconds().unwrap_or_default();
             }
         }
-        Ok(Sample { moment, records, processors, brokers, load, idle_systems, machine_idle })
+        Ok(Sample {
+            moment,
+            records,
+            processors,
+            brokers,
+            load,
+            idle_systems,
+            machine_idle,
+            stolen: usage::stolen()?,
+        })
     }
 
     /// What a turn leaves behind, dirty pages and files to be freed, must not fall into the next one.
@@ -182,6 +191,7 @@ struct Sample {
     load: f64,
     idle_systems: f64,
     machine_idle: f64,
+    stolen: f64,
 }
 
 fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
@@ -200,7 +210,7 @@ fn turn_of(samples: &[Sample], compiling: f64) -> anyhow::Result<Turn> {
     Ok(Turn {
         seconds,
         records,
-        cores: Cores { brokers, compiling, load, idle_systems, rest },
+        cores: Cores { brokers, compiling, load, idle_systems, rest, stolen: cores(|sample| sample.stolen) },
         rates: samples.array_windows().map(rate).collect(),
         latency: None,
         unsent: 0,

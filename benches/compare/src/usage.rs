@@ -40,6 +40,13 @@ pub fn processors_and_idle() -> anyhow::Result<(usize, f64)> {
     Ok((processors, idle))
 }
 
+/// How long the processors of a virtual machine had work, and the hypervisor ran others.
+pub fn stolen() -> anyhow::Result<f64> {
+    let stat = fs::read_to_string("/proc/stat")?;
+    let ticks: f64 = stat.split_whitespace().nth(8).context("/proc/stat cannot be understood")?.parse()?;
+    Ok(ticks / rustix::param::clock_ticks_per_second() as f64)
+}
+
 fn name_and_seconds(stat: &str) -> Option<(&str, f64)> {
     // The name stands in brackets, and may have spaces and brackets in it.
     let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;

@@ -77,13 +77,14 @@ fn figures<'a>(case: Case) -> Vec<Column<'a>> {
             ("p99.99 ms", |turn| Some(turn.latency.as_ref()?.p9999)),
         ],
     };
-    let common: [Figure; 6] = [
+    let common: [Figure; 7] = [
         ("records a batch", |turn| turn.records_a_batch),
         BROKER_CORES,
         ("of it JIT", |turn| Some(turn.cores.compiling)),
         ("load", |turn| Some(turn.cores.load)),
         ("idle", |turn| Some(turn.cores.idle_systems)),
         ("rest", |turn| Some(turn.cores.rest)),
+        ("stolen", |turn| Some(turn.cores.stolen)),
     ];
     [&[RATE], own, &common].concat().into_iter().map(|(name, of)| column(name, of)).collect()
 }
