@@ -17,13 +17,15 @@ use raftline_proto::ids::{EntryId, Index, Offset, Term};
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 
-/// A footer to be written. That reads the segment, so it belongs on another thread than the log's.
+/// A footer to be written. That reads some or all of the segment, so it belongs on another thread than the log's.
 pub struct FooterJob<D: Disk> {
     disk: D,
     path: PathBuf,
     header: SegmentHeader,
     /// Where the log's entries end in the file. Truncated ones may follow.
     end: u64,
+    /// From where on nothing has to be read, and the segment as the log knows it, with the outline of that part.
+    drafted: Option<(u64, Box<Scanned>)>,
 }
 
 impl<D: Disk> Log<D> {
@@ -39,7 +41,25 @@ impl<D: Disk> Log<D> {
         let nth = self.segments.windows(2).position(wants)?;
         self.segments[nth].has_footer = true;
         let Segment { header, end, .. } = self.segments[nth];
-        Some(FooterJob { disk: self.files.disk.clone(), path: self.files.path(header.sequence), header, end })
+        let drafted = self.drafts.take(&self.segments[nth]).map(|(from, outline)| {
+            (from, Box::new(Scanned { outline, ..self.as_scanned(&self.segments[nth]) }))
+        });
+        Some(FooterJob {
+            disk: self.files.disk.clone(),
+            path: self.files.path(header.sequence),
+            header,
+            end,
+            drafted,
+        })
+    }
+
+    /// What a footer holds beside the outline, of a segment that is not compacted.
+    fn as_scanned(&self, segment: &Segment) -> Scanned {
+        let (&Segment { header, up_to, end, next_offset, .. }, base) = (segment, segment.base_index());
+        let first = self.term_at(base).map(|term| EntryId::new(term, base));
+        let later = self.terms.iter().copied().filter(|start| base < start.index && start.index < up_to);
+        let (terms, index) = (first.into_iter().chain(later).collect(), segment.index.clone());
+        Scanned { up_to, end, next_offset, terms, index, ..Scanned::empty(header, None) }
     }
 
     /// In place of [`Log::replay`] for the segment that begins with `from`, if opening has found its footer. Given once, in log order.
@@ -56,22 +76,25 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> FooterJob<D> {
-    /// Reads and checks the segment, and appends the footer. A segment that is damaged, or another one by now, gets none.
+    /// Reads and checks what no draft covers, and appends the footer. A segment that is damaged there, or another one by now, gets none.
     ///
     /// # Errors
     /// As the disk says. No harm is done: the next start reads the segment.
-    pub fn run(&self) -> io::Result<()> {
+    pub fn run(self) -> io::Result<()> {
         let file = self.disk.open(&self.path)?;
-        let mut reader = Reader::new(&*file, self.end);
+        let undrafted = self.drafted.as_ref().map_or(self.end, |(from, _)| *from);
+        let mut reader = Reader::new(&*file, undrafted);
         let found = SegmentHeader::decode(reader.bytes(0, self.header.entries_at())?.unwrap_or(&[]));
         if found.map(identity) != Ok(identity(self.header)) {
             return Ok(());
         }
         let mut outliner = Outliner::default();
         let scanned = scan_entries(&mut reader, self.header, None, |frame| outliner.note(frame))?;
-        if scanned.end != self.end {
+        if scanned.end != undrafted || file.len()? < self.end {
             return Ok(());
         }
+        let scanned = self.drafted.map_or(scanned, |(_, known)| *known);
+        scanned.outline.iter().for_each(|(header, payload)| outliner.note_entry(*header, [payload, &[]]));
         append(&*file, &Scanned { outline: outliner.finish(), ..scanned })
     }
 }

@@ -11,7 +11,7 @@
 //! [`compact`] makes a log smaller the same way: a job to run, and its result to adopt.
 //!
 //! In reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`, `recover`, [`log`],
-//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `excerpt`, `deferred`, [`scrub`], `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. The
+//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `drafts`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `excerpt`, `deferred`, [`scrub`], `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. The
 //! byte layouts are in `FORMAT.md`.
 mod allocate;
 mod bytes_in_memory;
@@ -20,6 +20,7 @@ mod cursor;
 mod deferred;
 mod demand;
 pub mod disk;
+mod drafts;
 mod durable;
 pub mod error;
 mod excerpt;

@@ -6,6 +6,7 @@
 use crate::allocate::{BlankFile, Progress};
 use crate::compact::{self, TempFiles};
 use crate::disk::{DirHold, Disk, DiskFile};
+use crate::drafts::Drafts;
 use crate::error::{AppendError, OpenError};
 use crate::files::OpenFiles;
 use crate::journal::Redo;
@@ -53,6 +54,7 @@ pub struct Log<D: Disk> {
     pub(crate) memberships: Memberships,
     /// Of the segments that opening did not read, until they are taken.
     pub(crate) outlines: VecDeque<Outline>,
+    pub(crate) drafts: Drafts,
     pub(crate) write_buffer: WriteBuffer,
     pub(crate) durability: Durability<D>,
     /// It was cut, or thrown away, and there was no room for the segment that goes on from there.
@@ -220,6 +222,7 @@ impl<D: Disk> Log<D> {
             terms: Vec::new(),
             memberships: Memberships::default(),
             outlines: VecDeque::new(),
+            drafts: Drafts::default(),
             write_buffer: WriteBuffer::default(),
             durability: Durability {
                 last: EntryId::ZERO,
@@ -434,6 +437,7 @@ impl<D: Disk> Log<D> {
     /// Closes files and maps until they are needed again. For a group that has gone idle.
     pub fn rest(&mut self) {
         self.stop_filling();
+        self.drafts = Drafts::default();
         self.files.close();
     }
 
@@ -508,8 +512,10 @@ impl<D: Disk> Log<D> {
         }
         self.durability.note_appended(&active.header, active.end, &slices);
         active.is_snapshot = self.write_buffer.begins_in_snapshot();
-        for (header, time_max, membership) in self.write_buffer.take(&run) {
-            if let Some(payload) = membership {
+        for entry in self.write_buffer.take(&run) {
+            let (header, time_max) = (entry.header, entry.time_max);
+            self.drafts.note(active, segment_bytes, header, entry.payload());
+            if let Some(payload) = entry.membership() {
                 self.memberships.push(header.id.index, payload);
             }
             active.index.note(&header, active.end, time_max);

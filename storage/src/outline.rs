@@ -22,22 +22,25 @@ pub(crate) struct Outliner {
 
 impl Outliner {
     pub(crate) fn note(&mut self, frame: &Frame<'_>) {
-        let Some(gap) = &frame.gap else { return self.note_entry(frame.header, frame.payload()) };
+        let Some(gap) = &frame.gap else { return self.note_entry(frame.header, [frame.payload(), &[]]) };
         for end in [gap.first().index, Index(gap.up_to().0 - 1)] {
             if let Some(header) = gap.entries(end).next() {
-                self.note_entry(header, &[]);
+                self.note_entry(header, [&[], &[]]);
             }
         }
     }
 
-    fn note_entry(&mut self, header: EntryHeader, payload: &[u8]) {
+    /// The payload comes in two parts that stand back to back.
+    pub(crate) fn note_entry(&mut self, header: EntryHeader, [first, second]: [&[u8]; 2]) {
         let is_batch = header.kind == EntryKind::Data;
-        let needed = if is_batch { payload.len().min(batch::HEADER_BYTES) } else { payload.len() };
-        let entry = (header, Bytes::copy_from_slice(&payload[..needed]));
+        let needed = if is_batch { batch::HEADER_BYTES } else { usize::MAX };
+        let first = &first[..first.len().min(needed)];
+        let second = &second[..second.len().min(needed - first.len())];
+        let entry = (header, Bytes::from([first, second].concat()));
         if self.last.is_none() || !matches!(header.kind, EntryKind::Data | EntryKind::NoOp | EntryKind::Gap) {
             self.kept.push(entry.clone());
         }
-        if is_batch && let Ok(BatchHeader { producer: Some(stamp), .. }) = BatchHeader::decode(payload) {
+        if is_batch && let Ok(BatchHeader { producer: Some(stamp), .. }) = BatchHeader::decode(&entry.1) {
             let batches = self.producers.entry(stamp.id).or_default();
             if batches.len() == BATCHES_REMEMBERED {
                 batches.pop_front();
@@ -45,6 +48,11 @@ impl Outliner {
             batches.push_back(entry.clone());
         }
         self.last = Some(entry);
+    }
+
+    /// How many producers, and entries that are kept for good.
+    pub(crate) fn count(&self) -> usize {
+        self.producers.len() + self.kept.len()
     }
 
     pub(crate) fn finish(self) -> Outline {

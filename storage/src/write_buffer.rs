@@ -17,9 +17,9 @@ pub(crate) struct WriteBuffer {
     entries: VecDeque<BufferedEntry>,
 }
 
-struct BufferedEntry {
-    header: EntryHeader,
-    time_max: Option<Timestamp>,
+pub(crate) struct BufferedEntry {
+    pub(crate) header: EntryHeader,
+    pub(crate) time_max: Option<Timestamp>,
     place: EntryPlace,
     /// The header's encoding, where it does not stand in front of the payload already.
     encoded_header: Option<[u8; HEADER_BYTES]>,
@@ -47,11 +47,16 @@ pub(crate) struct Run {
 }
 
 impl BufferedEntry {
-    /// A copy of the payload of a membership: the bytes may belong to a larger buffer.
-    fn membership(&self) -> Option<Bytes> {
+    /// In two parts that stand back to back.
+    pub(crate) fn payload(&self) -> [&[u8]; 2] {
         let [first, second] = &self.parts;
         let first = if self.encoded_header.is_some() { &first[..] } else { &first[HEADER_BYTES..] };
-        (self.header.kind == EntryKind::Membership).then(|| [first, second].concat().into())
+        [first, second]
+    }
+
+    /// A copy of the payload of a membership: the bytes may belong to a larger buffer.
+    pub(crate) fn membership(&self) -> Option<Bytes> {
+        (self.header.kind == EntryKind::Membership).then(|| self.payload().concat().into())
     }
 }
 
@@ -151,12 +156,8 @@ impl WriteBuffer {
         slices
     }
 
-    /// Takes a run out: with each entry its greatest timestamp, and its payload if that is a membership.
-    pub(crate) fn take(
-        &mut self,
-        run: &Run,
-    ) -> impl Iterator<Item = (EntryHeader, Option<Timestamp>, Option<Bytes>)> + '_ {
-        self.entries.drain(..run.count).map(|entry| (entry.header, entry.time_max, entry.membership()))
+    pub(crate) fn take(&mut self, run: &Run) -> impl Iterator<Item = BufferedEntry> + '_ {
+        self.entries.drain(..run.count)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

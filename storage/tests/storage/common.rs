@@ -114,6 +114,16 @@ impl Writer {
         self.push(log, term, EntryKind::Data, u32::try_from(times.len()).unwrap(), payload)
     }
 
+    /// The same with one record, of an idempotent producer.
+    pub fn batch_of<D: Disk>(&mut self, log: &mut Log<D>, term: u64, producer: u64) -> Entry {
+        let mut builder = Builder::new(Codec::None);
+        builder.push(Timestamp(time_of(self.next.0)), None, None, &[]).unwrap();
+        let mut batch = builder.build().to_vec();
+        // Its id, epoch and sequence. Storage does not look at the batch's own checksum.
+        batch[43..57].copy_from_slice(&[&producer.to_be_bytes()[..], &[0; 6]].concat());
+        self.push(log, term, EntryKind::Data, 1, batch.into())
+    }
+
     fn push<D: Disk>(
         &mut self,
         log: &mut Log<D>,

@@ -72,3 +72,50 @@ fn a_footer_that_is_torn_or_damaged_is_done_without() {
         assert!(answers(&open(&disk, 40_000, floor).unwrap()) == before, "seed {seed}");
     }
 }
+
+/// All files of a random log. Unless it keeps its drafts, it rests before its footers are written, so that they are made by reading.
+fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
+    let ((disk, mut log), mut random, mut term) = (fresh(60_000), random(seed), 1);
+    let producers = if seed.is_multiple_of(3) { 5000 } else { 40 };
+    for _ in 0..2500 {
+        let mut writer = Writer::of(&log);
+        match random.random_range(0..1000) {
+            0 => log.rest(),
+            1 if log.last().index > Index(9) => log.truncate(Index(log.last().index.0 - 5)).unwrap(),
+            2..6 => term += 1,
+            6..10 => drop(writer.membership(&mut log, term)),
+            10..14 => drop(writer.no_op(&mut log, term)),
+            14..100 => drop(writer.data(&mut log, term, 200)),
+            _ => drop(writer.batch_of(&mut log, term, random.random_range(0..producers))),
+        }
+        log.write().unwrap();
+    }
+    sync(&mut log);
+    if !keeps_drafts {
+        log.rest();
+    }
+    while let Some(job) = log.footer_wanted(log.last().index, 0) {
+        job.run().unwrap();
+    }
+    segment_files(&disk).iter().map(|file| disk.read(file).unwrap()).collect()
+}
+
+#[test]
+fn a_drafted_footer_is_the_one_that_reading_gives() {
+    for seed in 0..30 {
+        assert!(files_with_footers(seed, true) == files_with_footers(seed, false), "seed {seed}");
+    }
+}
+
+#[test]
+fn only_the_beginning_of_a_segment_is_read_for_its_footer() {
+    for (damaged_at, gets_one) in [(500, false), (5000, true)] {
+        let (disk, mut log) = fresh(40_000);
+        fill(&mut log, 1, 50, 900);
+        sync(&mut log);
+        let file = &segment_files(&disk)[0];
+        disk.damage(file, damaged_at, b"rot").unwrap();
+        log.footer_wanted(log.last().index, 0).unwrap().run().unwrap();
+        assert_eq!(disk.read(file).unwrap().ends_with(b"RFT1"), gets_one);
+    }
+}
