@@ -4,6 +4,7 @@
 //! A full inbox answers [`Busy`] at the door: nothing queues without bound behind it.
 
 use crate::engine::readmission::Readmitted;
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -36,7 +37,12 @@ pub enum ReplySink {
         /// What the connection knows the request by.
         tag: u64,
     },
+    /// Into another sink. What the request has taken is given back at that moment, whether or not its client reads the answer.
+    Holding(Box<ReplySink>, Permits),
 }
+
+/// Shares of the broker's budgets. The batches of one request hold them together.
+pub type Permits = Arc<dyn Any + Send + Sync>;
 
 impl ReplySink {
     /// Hands the answer over. That nobody waits for it any more is no error.
@@ -44,6 +50,10 @@ impl ReplySink {
         match self {
             Self::One(sender) => drop(sender.send(reply)),
             Self::Stream { replies, tag } => drop(replies.send((tag, reply))),
+            Self::Holding(sink, permits) => {
+                drop(permits);
+                sink.send(reply);
+            }
         }
     }
 }
@@ -165,14 +175,14 @@ impl Shards {
             return Ok(());
         }
         let (class, bytes) = weigh(&event);
+        let mut unsent = UnsentRequest { sinks: &self.sinks, shard, request: Some(request) };
         tokio::select! {
-            pushed = self.senders[shard].push_when_room(Submission { event }, bytes, class) => pushed.map_err(|_| {
-                drop(self.sinks.take(shard, request));
-                Busy
-            }),
-            // The sink was answered.
-            () = self.sinks.until_stuck(shard) => Ok(()),
+            pushed = self.senders[shard].push_when_room(Submission { event }, bytes, class) => pushed.map_err(|_| Busy)?,
+            // The sink is answered.
+            () = self.sinks.until_stuck(shard) => {}
         }
+        unsent.request.take();
+        Ok(())
     }
 
     /// Submits a request and waits for its answer.
@@ -286,6 +296,19 @@ impl Shards {
     }
 }
 
+/// Drops the sink of a request that no shard will see: its client went while it waited for room, or the process stops.
+struct UnsentRequest<'a> {
+    sinks: &'a Sinks,
+    shard: usize,
+    request: Option<RequestId>,
+}
+
+impl Drop for UnsentRequest<'_> {
+    fn drop(&mut self) {
+        drop(self.request.and_then(|request| self.sinks.take(self.shard, request)));
+    }
+}
+
 /// Where an event goes.
 enum Route {
     Group(GroupId),
@@ -353,5 +376,34 @@ fn weigh(event: &Event<Payload>) -> (Class, usize) {
             (Class::Peer, payload.as_ref().map_or(0, |payload| payload.bytes().len()))
         }
         _ => (Class::Peer, 0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::inbox::{InboxBounds, inbox};
+    use std::task::{Context, Waker};
+
+    #[tokio::test]
+    async fn permits_come_back_with_an_unread_answer_or_when_the_request_is_given_up() {
+        let (sender, _inbox) = inbox(InboxBounds { queued_by_clients_max: 1, ..InboxBounds::default() });
+        let (shards, permits) = (Shards::new(vec![sender]), Arc::new(()));
+        let (replies, _unread) = mpsc::unbounded_channel();
+        let ask = || {
+            let sink = ReplySink::Holding(
+                Box::new(ReplySink::Stream { replies: replies.clone(), tag: 0 }),
+                permits.clone(),
+            );
+            Box::pin(shards.request_when_room(sink, |request| Event::Describe { request, group: GroupId(1) }))
+        };
+        ask().await.unwrap();
+        let mut waiting = ask();
+        assert!(waiting.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        assert_eq!(Arc::strong_count(&permits), 3);
+        drop(waiting);
+        assert_eq!(Arc::strong_count(&permits), 2);
+        shards.sinks().set_stuck(&[0]);
+        assert_eq!(Arc::strong_count(&permits), 1);
     }
 }

@@ -1,11 +1,12 @@
 //! The produce window: how many bytes of producers a broker has on their way to a quorum (docs/decisions/0034).
 //!
 //! All that is let in reaches the disks, and whoever comes next waits behind it. So the window follows the time that sync rounds take, and what
-//! does not fit waits in its socket. A connection with little in flight is *light* and never waits here; while there is one, rounds are kept short.
+//! does not fit waits at the door. A connection with little in flight is *light* and never waits here; while there is one, rounds are kept short.
 
 use crate::limits;
 use parking_lot::Mutex;
 use raftline_proto::time::Monotonic;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,10 +16,6 @@ use tokio::sync::Notify;
 #[derive(Debug, Default)]
 pub(crate) struct ProduceWindow {
     control: Mutex<WindowControl>,
-    /// Held by the first of those that wait. The others get it in the order in which they came.
-    first: tokio::sync::Mutex<()>,
-    /// Tells the first that bytes have come back.
-    returned: Notify,
 }
 
 impl ProduceWindow {
@@ -34,23 +31,54 @@ impl ProduceWindow {
         }
     }
 
-    /// That round is done.
+    /// Follows each [`ProduceWindow::round_begun`], with the same `bytes`.
     pub(crate) fn round_done(&self, now: Monotonic, bytes: u64, took: Duration) {
         self.control.lock().round_done(now, bytes, took);
     }
 
-    /// Its size in bytes.
+    /// In bytes, at least [`limits::WINDOW_BYTES_MIN`].
     pub(crate) fn size(&self) -> u64 {
         self.control.lock().size
     }
 
-    async fn take_in_order(&self, bytes: u64) {
-        let _first = self.first.lock().await;
-        while !self.control.lock().try_take(bytes) {
-            if tokio::time::timeout(limits::WINDOW_STALL, self.returned.notified()).await.is_err() {
+    async fn take_in_turn(&self, bytes: u64) {
+        let bell = Arc::new(Notify::new());
+        let waiter =
+            WindowWaiter { window: self, rank: self.control.lock().enqueue(bytes, Arc::clone(&bell)) };
+        loop {
+            let is_first = {
+                let mut control = self.control.lock();
+                let is_first = control.waiting.keys().next() == Some(&waiter.rank);
+                if is_first && control.try_take(bytes) {
+                    control.served = waiter.rank.0;
+                    return;
+                }
+                is_first
+            };
+            if !is_first {
+                bell.notified().await;
+            } else if tokio::time::timeout(limits::WINDOW_STALL, bell.notified()).await.is_err() {
                 self.control.lock().stalled();
             }
         }
+    }
+}
+
+/// A request's finish tag in self-clocked fair queueing, and its number among the arrivals. Connections get equal bytes, so a small request
+/// passes large ones, but not for ever.
+type Rank = (u64, u64);
+
+/// Leaves the queue when its request goes on, or is given up.
+struct WindowWaiter<'a> {
+    window: &'a ProduceWindow,
+    rank: Rank,
+}
+
+impl Drop for WindowWaiter<'_> {
+    fn drop(&mut self) {
+        let mut control = self.window.control.lock();
+        control.waiting.remove(&self.rank);
+        control.wake_first();
     }
 }
 
@@ -69,7 +97,7 @@ impl ProduceFlow {
         }
         let is_heavy = now < self.heavy_until;
         if is_heavy {
-            self.window.take_in_order(bytes).await;
+            self.window.take_in_turn(bytes).await;
         } else {
             self.window.control.lock().light_until = now + limits::FLOW_MEMORY;
         }
@@ -91,8 +119,9 @@ impl Drop for WindowShare {
     fn drop(&mut self) {
         self.of_flow.fetch_sub(self.bytes, Ordering::Relaxed);
         if let Some(window) = &self.window {
-            window.control.lock().taken -= self.bytes;
-            window.returned.notify_one();
+            let mut control = window.control.lock();
+            control.taken -= self.bytes;
+            control.wake_first();
         }
     }
 }
@@ -102,6 +131,11 @@ impl Drop for WindowShare {
 struct WindowControl {
     size: u64,
     taken: u64,
+    /// At most one request of each connection.
+    waiting: BTreeMap<Rank, Arc<Notify>>,
+    /// The finish tag of the last one that went on.
+    served: u64,
+    arrivals: u64,
     /// Whether a request has found no room since the last round. A window that nobody fills does not grow.
     was_full: bool,
     /// Those in flight, of all shards.
@@ -116,6 +150,9 @@ impl Default for WindowControl {
         Self {
             size: limits::WINDOW_BYTES_FIRST,
             taken: 0,
+            waiting: BTreeMap::new(),
+            served: 0,
+            arrivals: 0,
             was_full: false,
             large_rounds: 0,
             light_until: Monotonic::ZERO,
@@ -125,6 +162,17 @@ impl Default for WindowControl {
 }
 
 impl WindowControl {
+    fn enqueue(&mut self, bytes: u64, bell: Arc<Notify>) -> Rank {
+        self.arrivals += 1;
+        let rank = (self.served + bytes, self.arrivals);
+        self.waiting.insert(rank, bell);
+        rank
+    }
+
+    fn wake_first(&self) {
+        self.waiting.values().take(1).for_each(|bell| bell.notify_one());
+    }
+
     fn try_take(&mut self, bytes: u64) -> bool {
         let fits = self.taken == 0 || self.taken + bytes <= self.size;
         self.taken += if fits { bytes } else { 0 };
@@ -146,8 +194,8 @@ impl WindowControl {
         }
     }
 
-    /// Nothing has come back for a while. Unless the disk is the reason, it is distant followers, a partition without a majority or a client
-    /// that reads no answers: none of them may hold up the others.
+    /// Nothing has come back for a while. Unless the disk is the reason, it is distant followers or a partition without a majority: neither
+    /// may stop the others.
     fn stalled(&mut self) {
         if self.large_rounds == 0 {
             self.resize(self.size.max(self.taken) + limits::WINDOW_BYTES_MIN);
@@ -223,20 +271,23 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn heavy_connections_wait_in_order_and_light_ones_pass() {
+    async fn heavy_connections_get_equal_bytes_and_light_ones_pass() {
         let window = Arc::new(ProduceWindow::default());
         window.round_begun(MIB);
         let [mut one, mut other, mut light] = [(); 3].map(|()| window.flow());
         let most = one.take(NOW, limits::WINDOW_BYTES_FIRST - MIB).await;
-        let mut huge = pin!(other.take(NOW, 100 * MIB));
-        assert!(poll(huge.as_mut()).is_pending());
-        let mut small = pin!(one.take(NOW, 1));
-        assert!(poll(small.as_mut()).is_pending(), "it fits, but came later");
+        let mut large = pin!(other.take(NOW, 2 * MIB));
+        assert!(poll(large.as_mut()).is_pending());
+        for _ in 0..3 {
+            assert!(poll(pin!(one.take(NOW, MIB / 2))).is_ready());
+        }
+        let mut small = pin!(one.take(NOW, MIB / 2));
+        assert!(poll(small.as_mut()).is_pending(), "it fits, but its connection has had its share");
         let passed = poll(pin!(light.take(NOW, limits::LIGHT_BYTES_MAX)));
         assert!(passed.is_ready());
-        assert!(poll(pin!(light.take(NOW, 1))).is_pending(), "it is light no more");
+        assert!(poll(pin!(light.take(NOW, MIB))).is_pending(), "it is light no more");
         drop(most);
-        assert!(poll(huge).is_ready() && poll(small).is_ready());
+        assert!(poll(large).is_ready() && poll(small).is_ready());
         assert_eq!(window.control.lock().taken, 0);
     }
 

@@ -284,3 +284,32 @@ async fn a_change_of_several_things_is_made_though_its_client_leaves() {
     tokio::time::timeout(PATIENCE, all_there).await.expect("every topic of the request is made");
     lone.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_that_read_no_answers_keep_nothing_from_other_producers() {
+    let lone = Lone::with_topic("t", 1).await;
+    let (mut other, large) = (lone.connect().await, batch(0, &[&"x".repeat(1_000_000)]));
+    for _ in 0..16 {
+        other.produce(9, "t", 0, large.clone()).await;
+    }
+    let mut deaf = Vec::new();
+    let all_is_taken = async {
+        // Together more than the broker's budget, behind answers that fill their sockets. They are refused, to spare the disk.
+        let too_large = produce(-1, "t", 0, batch(0, &[&"x".repeat(3_000_000)]));
+        for _ in 0..2 {
+            let mut connection = lone.connect().await;
+            for _ in 0..4 {
+                connection.send(11, &fetch("t", &[(0, 0, i32::MAX)])).await;
+            }
+            for _ in 0..40 {
+                connection.send(9, &too_large).await;
+            }
+            deaf.push(connection);
+        }
+        other.produce(9, "t", 0, large).await.error_code
+    };
+    // Less than the minute after which such clients are given up.
+    assert_eq!(tokio::time::timeout(Duration::from_secs(45), all_is_taken).await, Ok(0));
+    drop(deaf);
+    lone.stop().await;
+}

@@ -6,7 +6,7 @@ use super::errors::{self, PartitionName};
 use crate::engine::handle::ReplySink;
 use crate::engine::payload::OutReply;
 use crate::engine::seat::calling_once;
-use crate::engine::window::{ProduceFlow, WindowShare};
+use crate::engine::window::ProduceFlow;
 use crate::limits;
 use crate::services::gate::{Admitted, Denied, RequestContext};
 use crate::services::partitions::{Append, Writable, produced};
@@ -54,10 +54,8 @@ struct InFlight {
     correlation_id: u64,
     topic: String,
     partition: u32,
-    /// Given back with the answer: the stream's own place, and the broker's bytes.
+    /// Given back with the answer: the stream's own place.
     _held: Held,
-    _bytes: OwnedSemaphorePermit,
-    _share: WindowShare,
 }
 
 /// What a request has from its beginning to its answer: a place in the stream, and its way through the gate.
@@ -80,7 +78,7 @@ struct ProduceReader {
 
 impl ProduceReader {
     /// Reads until the client has no more to say, or is gone. Gone must end it wherever it waits: what is in flight
-    /// gives its places and bytes back only with the last hand on `flight`, and it may be these that it waits for.
+    /// gives its places back only with the last hand on `flight`, and it may be these that it waits for.
     async fn run(mut self, requests: impl Stream<Item = Result<ProduceRequest, Status>> + Unpin) {
         let replies = self.refused.clone();
         tokio::select! {
@@ -150,10 +148,10 @@ impl ProduceReader {
         });
         let tag = self.next_tag;
         self.next_tag += 1;
-        let in_flight =
-            InFlight { correlation_id, topic, partition, _held: held, _bytes: permit, _share: share };
+        let in_flight = InFlight { correlation_id, topic, partition, _held: held };
         self.flight.lock().insert(tag, in_flight);
         let sink = ReplySink::Stream { replies: self.decided.clone(), tag };
+        let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
         let append = Append { group, bytes, info, durability, deadline };
         partitions.append(writable, append, sink).await.map_err(|_| {
             self.flight.lock().remove(&tag);
@@ -319,19 +317,15 @@ mod tests {
         let broker = broker(directory.path());
         let mut context = Arc::new(context());
         let admitted = broker.admit(&mut context, broker.clock.monotonic()).unwrap();
-        let budget = Arc::clone(&broker.budgets.produce);
         let (decided, decided_here) = mpsc::unbounded_channel();
         let (refused, refused_here) = mpsc::unbounded_channel();
-        // One request has the stream's only place and all the bytes of the broker, and is never answered.
+        // One request has the stream's only place, and is never answered.
         let places = Arc::new(Semaphore::new(1));
-        let all = u32::try_from(limits::PRODUCE_KIBIBYTES_MAX).unwrap();
         let in_flight = InFlight {
             correlation_id: 1,
             topic: "t".to_owned(),
             partition: 0,
             _held: (Arc::clone(&places).try_acquire_owned().unwrap(), admitted),
-            _bytes: Arc::clone(&budget).try_acquire_many_owned(all).unwrap(),
-            _share: broker.view.window.flow().take(broker.clock.monotonic(), 1).await,
         };
         let flight: InFlightRequests = Arc::new(Mutex::new(HashMap::from([(0, in_flight)])));
         let reader = ProduceReader {
@@ -341,17 +335,17 @@ mod tests {
             decided,
             refused,
             flight: Arc::clone(&flight),
-            places,
+            places: Arc::clone(&places),
             next_tag: 1,
         };
         let replies = Replies { decided: decided_here, refused: refused_here, flight };
         let mut reading = stepped(reader.run(tokio_stream::pending()));
         assert!(reading.poll().is_pending(), "it waits for a place");
-        assert_eq!(budget.available_permits(), 0);
+        assert_eq!(places.available_permits(), 0);
         drop(replies);
         assert!(reading.poll().is_ready(), "it waits for what only its own end gives back");
         drop(reading);
-        assert_eq!(budget.available_permits(), limits::PRODUCE_KIBIBYTES_MAX);
+        assert_eq!(places.available_permits(), 1);
     }
 
     /// A future that is looked at step by step.

@@ -2,6 +2,7 @@
 
 use super::gaps::OwnGaps;
 use super::sessions::ConnectionId;
+use crate::engine::handle::Permits;
 use crate::services::gate::RequestContext;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -25,6 +26,8 @@ pub(super) struct Call {
     pub(super) connection: ConnectionId,
     /// Of that connection.
     pub(super) gaps: Arc<Mutex<OwnGaps>>,
+    /// What a produce has taken until its last batch is decided.
+    pub(super) permits: Option<Permits>,
 }
 
 impl Call {

@@ -238,10 +238,12 @@ impl ConnectionReader {
             let kibibytes = u32::try_from(frame.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
             let bytes = Arc::clone(&self.listener.broker.budgets.produce).acquire_many_owned(kibibytes).await;
             let bytes = bytes.map_err(|_| Close::Stopping)?;
+            call.permits = Some(Arc::new((share, bytes, memory)));
             let decided = dispatch::handle(&self.listener, &call, body).await?;
+            drop(call);
             let later = async move {
                 let answer = decided.await;
-                drop((place, share, bytes, memory, admitted));
+                drop((place, admitted));
                 answer
             };
             return self.queue(QueuedAnswer { later: Box::pin(later), lost_before }).await;
@@ -281,6 +283,7 @@ impl ConnectionReader {
             arrived,
             connection: self.number,
             gaps: Arc::clone(&self.gaps),
+            permits: None,
         }
     }
 

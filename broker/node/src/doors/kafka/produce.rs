@@ -5,7 +5,7 @@ use super::errors::{self, NO_TRANSACTIONS};
 use super::groups::warn_of_transactions;
 use super::listener::{ListenerState, text};
 use super::metadata;
-use crate::engine::handle::ReplySink;
+use crate::engine::handle::{Permits, ReplySink};
 use crate::engine::payload::OutReply;
 use crate::limits;
 use crate::services::batches::blamed;
@@ -43,7 +43,13 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
     if transactional {
         warn_of_transactions(listener, call);
     }
-    let terms = RequestTerms { acks, transactional, version, deadline: listener.broker.clock.after(wait) };
+    let terms = RequestTerms {
+        acks,
+        transactional,
+        version,
+        deadline: listener.broker.clock.after(wait),
+        permits: call.permits.clone(),
+    };
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = find(listener, version, &topic.name, TopicId(topic.id.as_u128()));
@@ -51,7 +57,8 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
         for partition in topic.partitions {
             waiting.push(begin(listener, &terms, image.as_deref(), partition).await);
         }
-        topics.push((topic.name, topic.id, image.map(|image| image.id), waiting));
+        // A copy: the name as it came would keep the whole request in memory until the client reads its answer.
+        topics.push((text(topic.name.to_string()), topic.id, image.map(|image| image.id), waiting));
     }
     let (listener, gaps) = (Arc::clone(listener), Arc::clone(&call.gaps));
     Written(Box::pin(async move {
@@ -77,6 +84,7 @@ struct RequestTerms {
     transactional: bool,
     version: i16,
     deadline: Monotonic,
+    permits: Option<Permits>,
 }
 
 /// A batch on its way, or its refusal.
@@ -142,7 +150,11 @@ async fn begin(
     let (sender, reply) = oneshot::channel();
     let (group, deadline) = (record.group, terms.deadline);
     let append = Append { group, bytes: detached(bytes), info, durability, deadline };
-    match partitions.append(writable, append, ReplySink::One(sender)).await {
+    let mut sink = ReplySink::One(sender);
+    if let Some(permits) = terms.permits.clone() {
+        sink = ReplySink::Holding(Box::new(sink), permits);
+    }
+    match partitions.append(writable, append, sink).await {
         Ok(()) => {
             let times = timestamp_type(&topic.configs);
             PendingPartition::Asked { index, record: record.clone(), times, reply }
