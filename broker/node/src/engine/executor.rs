@@ -523,6 +523,7 @@ impl<D: Disk> Executor<D> {
             Effect::PublishImage(image) => outside.publish_image(image),
             Effect::LeaderChanged { group, term, leader, role } => {
                 self.read_orders.cancel_replication(group, answers);
+                self.late_reads.note_role(group, role);
                 outside.leader_changed(group, term, leader, role);
             }
             Effect::FirstCommit { group, term } => outside.first_commit(group, term),

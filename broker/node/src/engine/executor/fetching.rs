@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raftline_proto::batch::BatchHeader;
-use raftline_proto::ids::Offset;
+use raftline_proto::ids::{GroupId, Offset};
+use raftline_raft::types::Role;
 use raftline_shard::types::{Event, FetchError, FetchRequest, LogRead, Reply, RequestId};
 use raftline_storage::{BatchesRead, BegunRead, DeferredRead, Disk, Excerpt, ReadError};
 
@@ -47,6 +48,8 @@ pub(super) struct LateReads {
     queued: VecDeque<RequestId>,
     /// Whose clients have said in this turn that they wait no longer.
     completed: BTreeSet<RequestId>,
+    /// Those that began before this replica was last elected.
+    outdated: BTreeSet<RequestId>,
 }
 
 impl LateReads {
@@ -58,9 +61,20 @@ impl LateReads {
         self.reads.len() - self.queued.len() < limits::READS_OUT_MAX
     }
 
+    /// A leader must not name a high watermark from before its election (KIP-207):
+    /// 1. a read begins with 574, and waits for the disk; 2. another leader commits up to 576;
+    /// 3. this replica is elected again; 4. the read comes back.
+    pub(super) fn note_role(&mut self, group: GroupId, role: Role) {
+        if role == Role::Leader {
+            let fetches = self.reads.values().map(|read| read.fetch);
+            self.outdated.extend(fetches.filter(|fetch| fetch.group == group).map(|fetch| fetch.request));
+        }
+    }
+
     /// The shard knows nothing of a fetch while it is read: were that to come back short, it would wait on for nobody.
     pub(super) fn note_completed(&mut self, events: &[Event<Payload>]) {
         self.completed.clear();
+        self.outdated.retain(|request| self.reads.contains_key(request));
         for event in events {
             if let Event::CompleteFetch { request, .. } = event {
                 self.completed.insert(*request);
@@ -145,6 +159,9 @@ impl<D: Disk> Executor<D> {
     ) {
         let &LogRead { fetch, up_to, force, start_offset } = read;
         let FetchRequest { request, group, from, bytes_min, .. } = fetch;
+        if self.late_reads.outdated.remove(&request) {
+            return outside.reply(request, refusal(FetchError::NotYet));
+        }
         let found = match found {
             Ok(found) => found,
             Err(error) => {

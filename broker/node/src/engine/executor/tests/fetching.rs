@@ -2,7 +2,8 @@
 
 use super::*;
 use crate::engine::payload::OutReply;
-use raftline_shard::types::{FetchRequest, LogRead};
+use raftline_raft::types::Role;
+use raftline_shard::types::{FetchError, FetchRequest, LogRead};
 
 /// Batches, of a hundred records each: more than is read in a turn.
 const BATCHES: u64 = 30;
@@ -97,4 +98,24 @@ fn a_replica_that_has_gone_meanwhile_gives_nothing_and_has_not_failed() {
     assert!(finish_read(&mut machine).is_empty());
     assert!(matches!(machine.world.replies[..], [(_, OutReply::Shard(Reply::Fetched(Err(_))))]));
     assert!(machine.world.failed.is_empty());
+}
+
+#[test]
+fn reads_from_before_an_election_tell_no_high_watermark() {
+    let (mut machine, before) = (filled(), 2 * limits::READS_OUT_MAX);
+    (0..before).for_each(|request| drop(fetch(&mut machine, request as u64, 1)));
+    machine.effects.push(Effect::LeaderChanged {
+        group: GROUP,
+        term: Term(3),
+        leader: None,
+        role: Role::Leader,
+    });
+    fetch(&mut machine, 99, 1);
+    while !machine.world.reads.is_empty() {
+        finish_read(&mut machine);
+    }
+    for (_, reply) in machine.world.replies.drain(..before) {
+        assert!(matches!(reply, OutReply::Shard(Reply::Fetched(Err(FetchError::NotYet)))), "{reply:?}");
+    }
+    assert_eq!(answered(&mut machine), [(99, BATCHES)]);
 }
