@@ -1,6 +1,6 @@
 //! The engine: shard threads, the pulse, the sync pool and the preallocator of one broker, started and stopped together.
 //!
-//! In reading order: this file, `shard_thread` (the turn), `relay` (who takes it), [`inbox`], [`seat`], [`handle`], [`payload`] and `sinks` (the way in and out), `window` (how much of producers is let in),
+//! In reading order: this file, `shard_thread` (the turn), `relay` (who takes it), [`inbox`], [`seat`], [`handle`], [`payload`] and `sinks` (the way in and out), `window` (how much of producers is let in), [`fetch_budget`],
 //! [`executor`] (effects on disk), [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `freer`, `disk_probe`, [`shard_dirs`], `resharding`, [`readmission`]; [`coordinator`] (the cluster's decisions); [`machine_log`] (what state machines ask their logs); [`view`] (what is
 //! published) with `leaderships`, `leader_news` and `leader_lines` (who leads what); [`pulse`] (signs of life);
 //! `counts` and `refusals` (what is told as metrics); `clock_note` (how the wall clock stood when a process ran here last).
@@ -11,6 +11,7 @@ pub(crate) mod counts;
 mod disk_probe;
 mod drops;
 pub mod executor;
+pub mod fetch_budget;
 mod freer;
 pub mod handle;
 pub mod inbox;

@@ -21,6 +21,8 @@ pub(crate) struct EngineCounts {
     pub(crate) journaled_appends: Count,
     /// Written to logs, as leaders and as followers, in bytes.
     pub(crate) appended_bytes: Count,
+    /// Read from logs for fetches, whether or not an answer had room for them.
+    pub(crate) fetched_bytes: Count,
     /// Elections that replicas here began, and those that they won or were handed.
     pub(crate) elections: Count,
     pub(crate) leaderships_won: Count,

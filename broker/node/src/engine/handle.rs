@@ -12,6 +12,7 @@ use raftline_proto::ids::GroupId;
 use raftline_shard::types::{Event, FetchRequest, LogRead, ProduceRequest, RequestId, SnapshotWrite};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::engine::fetch_budget::FetchShare;
 use crate::engine::inbox::{Class, Sender};
 use crate::engine::payload::{OutReply, Payload};
 use crate::engine::shard_thread::Completion;
@@ -39,6 +40,8 @@ pub enum ReplySink {
     },
     /// Into another sink. What the request has taken is given back at that moment, whether or not its client reads the answer.
     Holding(Box<ReplySink>, Permits),
+    /// Into another sink, as one partition's part of an answer that may be full without it.
+    Sharing(Box<ReplySink>, FetchShare),
 }
 
 /// Shares of the broker's budgets. The batches of one request hold them together.
@@ -50,6 +53,7 @@ impl ReplySink {
         match self {
             Self::One(sender) => drop(sender.send(reply)),
             Self::Stream { replies, tag } => drop(replies.send((tag, reply))),
+            Self::Sharing(sink, _) => sink.send(reply),
             Self::Holding(sink, permits) => {
                 drop(permits);
                 sink.send(reply);

@@ -156,3 +156,9 @@ pub struct FetchedBatches {
     pub start_offset: Offset,
     pub high_watermark: Offset,
 }
+
+impl FetchedBatches {
+    pub(crate) fn bytes(&self) -> u64 {
+        self.batches.iter().map(|batch| batch.len() as u64).sum()
+    }
+}

@@ -32,6 +32,7 @@ use crate::engine::executor::{
     CompactionDone, CompactionJob, Executor, FileWork, FileWorkDone, OpenJob, OpenedLog, Outside, ReadDone,
     ReadJob, SyncRound,
 };
+use crate::engine::fetch_budget::FetchShare;
 use crate::engine::handle::{Shards, Submission};
 use crate::engine::inbox::Receiver;
 use crate::engine::payload::{OutReply, Payload, PeerMessage, PeerSender, SendOutcome};
@@ -370,8 +371,14 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     fn reply(&mut self, request: RequestId, reply: OutReply) {
         if let OutReply::Shard(reply) = &reply {
             self.links.view.counts.refusals.count(reply);
+        } else if let OutReply::Fetched(found) = &reply {
+            self.links.view.counts.fetched_bytes.add(found.bytes());
         }
         self.replies.push(request, reply);
+    }
+
+    fn fetch_share(&self, request: RequestId) -> Option<FetchShare> {
+        self.links.shards.sinks().fetch_share(self.links.shard, request)
     }
 
     fn start_sync(&mut self, round: SyncRound<RealDisk>) {

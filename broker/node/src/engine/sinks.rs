@@ -2,6 +2,7 @@
 //! that holds his request does not go on.
 
 use crate::eager;
+use crate::engine::fetch_budget::FetchShare;
 use crate::engine::handle::ReplySink;
 use crate::engine::payload::{OutReply, Payload};
 use crate::limits;
@@ -97,6 +98,13 @@ impl Sinks {
     /// Takes the sink of an answer; `None` if it was answered for a shard that did not go on.
     pub(crate) fn take(&self, shard: usize, request: RequestId) -> Option<ReplySink> {
         self.0[shard].waiting.lock().remove(&request.0).map(|(sink, _)| sink)
+    }
+
+    pub(crate) fn fetch_share(&self, shard: usize, request: RequestId) -> Option<FetchShare> {
+        match self.0[shard].waiting.lock().get(&request.0)? {
+            (ReplySink::Sharing(_, share), _) => Some(share.clone()),
+            _ => None,
+        }
     }
 
     /// These shards do not go on, the others do: whoever waits for one that does not is answered.

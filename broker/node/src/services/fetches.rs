@@ -2,13 +2,17 @@
 
 use super::broker::Broker;
 use super::partitions::{Fetch, Partitions, fetched};
+use crate::engine::fetch_budget::FetchBudget;
 use crate::engine::handle::{Busy, ReplySink};
 use crate::engine::payload::{FetchedBatches, OutReply};
+use bytes::Bytes;
+use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{FetchError, RequestId, ServedBy};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// One partition's part of a request.
@@ -53,16 +57,37 @@ impl Broker {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Enough {
     pub(crate) bytes_min: u64,
-    /// Until when it waits for so much; `None`: not at all.
+    /// Only a first batch may be larger.
+    pub(crate) bytes_max: u64,
+    /// Until when it waits for `bytes_min`; `None`: not at all.
     pub(crate) deadline: Option<Monotonic>,
 }
 
 impl PartitionFetch {
     fn bytes(&self) -> u64 {
         match &self.found {
-            Some(Ok(found)) => found.batches.iter().map(|batch| batch.len() as u64).sum(),
+            Some(Ok(found)) => found.bytes(),
             Some(Err(_)) | None => 0,
         }
+    }
+
+    /// Where what was found ends; `None` if there is no batch.
+    fn found_up_to(&self) -> Option<Offset> {
+        let last = self.found.as_ref()?.as_ref().ok()?.batches.last()?;
+        Some(BatchHeader::decode(last).ok()?.next_offset())
+    }
+
+    /// Takes the answer to a read from [`Self::found_up_to`].
+    fn extend(&mut self, mut more: Result<FetchedBatches, FetchError>) {
+        if let (Some(up_to), Some(Ok(before)), Ok(more)) = (self.found_up_to(), &mut self.found, &mut more) {
+            // Compaction may have made other batches meanwhile.
+            let follows = |first: &Bytes| BatchHeader::decode(first).is_ok_and(|it| it.base_offset >= up_to);
+            if more.batches.first().is_some_and(follows) && before.bytes() + more.bytes() <= self.bytes_max {
+                before.batches.append(&mut more.batches);
+            }
+            more.batches = std::mem::take(&mut before.batches);
+        }
+        self.found = Some(more);
     }
 
     fn is_refused(&self) -> bool {
@@ -74,18 +99,21 @@ impl Partitions {
     /// Reads all partitions; waits, until together they have enough, one is refused, or the time is over.
     pub(crate) async fn fetch_all(&self, reads: &mut [&mut PartitionFetch], enough: Enough) {
         self.read_all(reads, enough).await;
+        let mut answer = AnswerBytes { left: enough.bytes_max, first: true };
         for read in reads {
             if let Some(Ok(found)) = &mut read.found {
                 if matches!(read.route, ReadRoute::Follower(_)) {
                     found.batches.clear();
                 }
+                answer.truncate(&mut found.batches);
                 self.note_sent(read.group, found);
             }
         }
     }
 
     async fn read_all(&self, reads: &mut [&mut PartitionFetch], enough: Enough) {
-        let mut asking = Asking::new(self);
+        let may_overflow = reads.iter().map(|read| read.bytes_max).sum::<u64>() > enough.bytes_max;
+        let mut asking = Asking::new(self, may_overflow.then(|| FetchBudget::new(enough.bytes_max)));
         let deadline = enough.deadline.filter(|_| !is_enough(reads, enough));
         let mut all_wait = deadline.is_some();
         for (nth, read) in reads.iter_mut().enumerate() {
@@ -95,15 +123,15 @@ impl Partitions {
         }
         while all_wait && let Some((nth, reply)) = asking.next().await {
             let before = reads[nth].bytes();
-            reads[nth].found = Some(fetched(reply));
-            // One that comes back with no more than it had is out of time, and so are the others.
-            if is_enough(reads, enough) || reads[nth].bytes() <= before {
+            reads[nth].extend(fetched(reply));
+            // One that comes back with no more than it had is full or out of time.
+            if is_enough(reads, enough) || !(before + 1..reads[nth].bytes_max).contains(&reads[nth].bytes()) {
                 break;
             }
             all_wait = asking.ask(nth, reads[nth], deadline);
         }
         while let Some((nth, reply)) = asking.next_at_hand() {
-            reads[nth].found = Some(fetched(reply));
+            reads[nth].extend(fetched(reply));
         }
         // Whoever still waits answers with what it has: nothing is left behind in the shards. So it is, too, where a shard takes no
         // more questions: what was found goes out.
@@ -115,12 +143,11 @@ impl Partitions {
             cut_short.extend(asking.out.keys());
         }
         while let Some((nth, reply)) = asking.next().await {
-            let found = fetched(reply);
+            reads[nth].extend(fetched(reply));
             // A leader was asking a majority whether the offset is out of range. Beside a busy partition it would never get to say so.
-            if matches!(found, Err(FetchError::NotYet)) && cut_short.remove(&(nth as u64)) {
+            if matches!(reads[nth].found, Some(Err(FetchError::NotYet))) && cut_short.remove(&(nth as u64)) {
                 asking.ask(nth, reads[nth], None);
             }
-            reads[nth].found = Some(found);
         }
     }
 }
@@ -130,9 +157,34 @@ fn is_enough(reads: &[&mut PartitionFetch], enough: Enough) -> bool {
     reads.is_empty() || reads.iter().any(|read| read.is_refused()) || bytes() >= enough.bytes_min
 }
 
+/// The whole answer's share of bytes, spent in the order of the request.
+struct AnswerBytes {
+    left: u64,
+    /// Nothing was taken yet: the first batch goes out however large it is, or its consumer would never get on.
+    first: bool,
+}
+
+impl AnswerBytes {
+    fn truncate(&mut self, batches: &mut Vec<Bytes>) {
+        let mut keep = 0;
+        for batch in &*batches {
+            let bytes = batch.len() as u64;
+            if bytes > self.left && !self.first {
+                self.left = 0;
+                break;
+            }
+            self.first = false;
+            self.left = self.left.saturating_sub(bytes);
+            keep += 1;
+        }
+        batches.truncate(keep);
+    }
+}
+
 /// The questions that are out.
 struct Asking<'a> {
     partitions: &'a Partitions,
+    budget: Option<Arc<FetchBudget>>,
     replies: mpsc::UnboundedSender<(u64, OutReply)>,
     inbox: mpsc::UnboundedReceiver<(u64, OutReply)>,
     /// By place in the list of reads.
@@ -140,9 +192,9 @@ struct Asking<'a> {
 }
 
 impl<'a> Asking<'a> {
-    fn new(partitions: &'a Partitions) -> Self {
+    fn new(partitions: &'a Partitions, budget: Option<Arc<FetchBudget>>) -> Self {
         let (replies, inbox) = mpsc::unbounded_channel();
-        Self { partitions, replies, inbox, out: BTreeMap::new() }
+        Self { partitions, budget, replies, inbox, out: BTreeMap::new() }
     }
 
     /// Asks one partition: for what it has, or until the deadline for more than it had. `false` if its shard takes no more
@@ -151,14 +203,17 @@ impl<'a> Asking<'a> {
         let tag = nth as u64;
         let (bytes_min, deadline) = match more_until {
             None => (0, self.partitions.clock.monotonic()),
-            Some(deadline) => (read.bytes() + 1, deadline),
+            Some(deadline) => (1, deadline),
         };
-        let sink = ReplySink::Stream { replies: self.replies.clone(), tag };
+        let mut sink = ReplySink::Stream { replies: self.replies.clone(), tag };
+        if let (Some(budget), ReadRoute::Here(_)) = (&self.budget, read.route) {
+            sink = ReplySink::Sharing(Box::new(sink), budget.share(nth));
+        }
         let (served_by, bytes_max) = match read.route {
-            ReadRoute::Here(served_by) => (served_by, read.bytes_max),
+            ReadRoute::Here(served_by) => (served_by, read.bytes_max - read.bytes()),
             ReadRoute::Follower(_) => (ServedBy::Leader, 1),
         };
-        let &PartitionFetch { group, from, .. } = read;
+        let (group, from) = (read.group, read.found_up_to().unwrap_or(read.from));
         let fetch = Fetch { group, from, bytes_min, bytes_max, deadline, served_by };
         match self.partitions.begin_fetch(fetch, sink) {
             Ok(request) => {

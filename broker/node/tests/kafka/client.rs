@@ -28,7 +28,7 @@ pub struct Lone {
     pub broker: Running,
     /// Where Kafka clients find it.
     pub kafka: String,
-    directory: tempfile::TempDir,
+    pub directory: tempfile::TempDir,
 }
 
 impl Lone {

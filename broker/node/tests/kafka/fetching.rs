@@ -2,8 +2,10 @@
 
 use crate::client::{Connection, Lone, batches, fetch, name, only_fetched};
 use crate::common::batch;
+use crate::common::http::Door;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, MetadataRequest};
+use raftline_broker::server::HTTP_ADDRESS_FILE;
 use std::time::Duration;
 
 /// What each partition has: its number, and the base offsets of its batches.
@@ -144,5 +146,50 @@ async fn a_client_with_another_leader_epoch_is_told_so() {
     let mut request = fetch("t", &[(0, 0, i32::MAX)]);
     request.topics[0].partitions[0].current_leader_epoch = epoch;
     assert_eq!(only_fetched(connection.ask(12, &request).await).error_code, 74);
+    lone.stop().await;
+}
+
+/// Bytes that were read from logs, and bytes that consumers were sent.
+async fn read_and_sent(lone: &Lone) -> [usize; 2] {
+    let address = std::fs::read_to_string(lone.directory.path().join(HTTP_ADDRESS_FILE)).expect("it listens");
+    let page = Door(address.trim().to_owned()).get("/metrics").await.body;
+    ["raftline_log_fetched_bytes", "raftline_sent_bytes"].map(|name| {
+        let lines = page.lines().filter(|line| line.starts_with(name));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<usize>().ok()).sum()
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_that_an_answer_has_no_room_for_are_not_read() {
+    let lone = Lone::with_topic("t", 40).await;
+    let (mut connection, bytes) = (lone.connect().await, batch(0, &["a"]).len());
+    for partition in 0..40 {
+        connection.produce(9, "t", partition, batch(0, &["a"])).await;
+    }
+    let all: Vec<_> = (0..40).map(|partition| (partition, 0, i32::MAX)).collect();
+    let answer =
+        connection.ask(11, &fetch("t", &all).with_max_bytes(i32::try_from(bytes + 1).unwrap())).await;
+    assert_eq!(found(&answer)[..2], [(0, vec![0]), (1, vec![])]);
+    assert!(answer.responses[0].partitions.iter().all(|it| (it.error_code, it.high_watermark) == (0, 1)));
+    let [read, sent] = read_and_sent(&lone).await;
+    assert_eq!(sent, bytes);
+    // Each shard may read two before it hears of the others'.
+    assert!(read <= 2 * bytes * std::thread::available_parallelism().unwrap().get(), "{read}");
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_that_waits_for_much_reads_each_batch_once() {
+    let lone = Lone::with_topic("t", 1).await;
+    let (mut consumer, mut producer) = (lone.connect().await, lone.connect().await);
+    let bytes = batch(0, &["a"]).len();
+    // The last one does not fit, which ends the wait.
+    let request = fetch("t", &[(0, 0, i32::try_from(20 * bytes - 1).unwrap())]);
+    let number = consumer.send(11, &request.with_min_bytes(1 << 20).with_max_wait_ms(60_000)).await;
+    for _ in 0..20 {
+        producer.produce(9, "t", 0, batch(0, &["a"])).await;
+    }
+    assert_eq!(found(&consumer.answer::<FetchRequest>(11, number).await), [(0, (0..19).collect())]);
+    assert_eq!(read_and_sent(&lone).await, [20 * bytes, 19 * bytes]);
     lone.stop().await;
 }

@@ -7,7 +7,6 @@ use super::{errors, metadata};
 use crate::limits;
 use crate::services::fetches::{Enough, PartitionFetch, ReadRoute};
 use crate::services::partitions::NotHere;
-use bytes::Bytes;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::fetch::{
     FetchAnswer, FetchPartition, FetchPartitionAnswer, FetchRequest, FetchTopicAnswer, Isolation,
@@ -50,18 +49,17 @@ async fn decide(
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
     let deadline = waits.then(|| listener.broker.clock.after(wait));
     let mut fetches: Vec<_> = reads.iter_mut().filter_map(|read| read.fetch.as_mut().ok()).collect();
-    let enough = Enough { bytes_min: bytes(bytes_min), deadline };
+    let enough = Enough { bytes_min: bytes(bytes_min), bytes_max, deadline };
     listener.broker.partitions.fetch_all(&mut fetches, enough).await;
     if listener.stop.is_cancelled()
         && fetches.iter().any(|read| matches!(read.found, Some(Err(FetchError::Busy))))
     {
         return Err(Close::Stopping);
     }
-    let mut budget = AnswerBytes { left: bytes_max, first: true };
     let found = topics.into_iter().zip(reads).map(|(topic, read)| FetchedPartition {
         topic,
         asked: read.wanted,
-        answer: read.answer(listener, isolation, &mut budget),
+        answer: read.answer(listener, isolation),
     });
     let told = listener.sessions.finish(listener.broker.clock.monotonic(), turn, found.collect());
     Ok(encode(listener, call, told))
@@ -164,12 +162,7 @@ impl PartitionRead {
         })
     }
 
-    fn answer(
-        self,
-        listener: &ListenerState,
-        isolation: Isolation,
-        budget: &mut AnswerBytes,
-    ) -> FetchPartitionAnswer {
+    fn answer(self, listener: &ListenerState, isolation: Isolation) -> FetchPartitionAnswer {
         let index = self.wanted.index;
         let preferred_read_replica = match self.fetch {
             Ok(PartitionFetch { route: ReadRoute::Follower(node), .. }) => Some(metadata::node_id(node)),
@@ -187,7 +180,7 @@ impl PartitionRead {
                 log_start_offset: Some(found.start_offset),
                 aborted_transactions: (isolation == Isolation::ReadCommitted).then(Vec::new),
                 preferred_read_replica,
-                records: budget.take(found.batches),
+                records: found.batches,
                 ..FetchPartitionAnswer::of_error(index, ErrorCode::None)
             },
             // Whoever leads is told with it (KIP-951).
@@ -198,31 +191,6 @@ impl PartitionRead {
             }
             Err(error) => FetchPartitionAnswer::of_error(index, error),
         }
-    }
-}
-
-/// The whole answer's share of bytes, spent in the order of the request.
-struct AnswerBytes {
-    left: u64,
-    /// Nothing was taken yet: the first batch goes out however large it is, or its consumer would never get on.
-    first: bool,
-}
-
-impl AnswerBytes {
-    fn take(&mut self, mut batches: Vec<Bytes>) -> Vec<Bytes> {
-        let mut keep = 0;
-        for batch in &batches {
-            let bytes = batch.len() as u64;
-            if bytes > self.left && !self.first {
-                self.left = 0;
-                break;
-            }
-            self.first = false;
-            self.left = self.left.saturating_sub(bytes);
-            keep += 1;
-        }
-        batches.truncate(keep);
-        batches
     }
 }
 

@@ -94,6 +94,14 @@ impl<D: Disk> Executor<D> {
     ) {
         let FetchRequest { request, group, from, .. } = read.fetch;
         let read = LogRead { force: read.force || self.late_reads.completed.contains(&request), ..*read };
+        if outside.fetch_share(request).is_some_and(|share| !share.has_room()) {
+            return self.answer(
+                &LogRead { force: true, ..read },
+                Ok(BatchesRead::default()),
+                outside,
+                answers,
+            );
+        }
         self.write(group);
         let bytes_max = self.bytes_max(&read);
         match self.touched(group).map(|open| open.log.begin_read(from, read.up_to, bytes_max)) {
@@ -175,7 +183,10 @@ impl<D: Disk> Executor<D> {
             answers.push(Event::ReadShort { read: *read, bytes: found.bytes });
             return;
         }
-        let BatchesRead { batches, bytes: _, failed } = found;
+        let BatchesRead { batches, bytes, failed } = found;
+        if let Some(share) = outside.fetch_share(request) {
+            share.spend(bytes);
+        }
         let fetched = FetchedBatches { batches, start_offset, high_watermark: up_to };
         outside.reply(request, OutReply::Fetched(fetched));
         if let Some(error) = failed {

@@ -16,6 +16,7 @@ use super::filing::FileWork;
 use super::opening::OpenJob;
 use super::round::SyncRound;
 use super::trash::Trash;
+use crate::engine::fetch_budget::FetchShare;
 use crate::engine::payload::{OutReply, PeerMessage, SendOutcome};
 
 /// The world around an executor: threads and sockets in production, one event heap in the simulator. Nothing here
@@ -31,6 +32,11 @@ pub trait Outside<D: Disk> {
 
     /// Answers a client.
     fn reply(&mut self, request: RequestId, reply: OutReply);
+
+    /// `None` unless the fetch is a part of an answer that may be full without it.
+    fn fetch_share(&self, _request: RequestId) -> Option<FetchShare> {
+        None
+    }
 
     /// Runs the round on other threads ([`SyncRound::run`], or its parts side by side). At most one is in flight;
     /// it comes back through [`super::Executor::sync_done`].

@@ -182,6 +182,7 @@ impl Broker {
         found.set("raftline_journaled_appends", counts.journaled_appends.get());
         found.set("raftline_produce_window_bytes", self.view.window.size());
         found.set("raftline_log_appended_bytes", counts.appended_bytes.get());
+        found.set("raftline_log_fetched_bytes", counts.fetched_bytes.get());
         found.set("raftline_elections", counts.elections.get());
         found.set("raftline_leaderships_won", counts.leaderships_won.get());
         found.set("raftline_leadership_transfers", counts.transfers.get());

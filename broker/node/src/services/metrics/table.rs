@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// In the order in which they are told.
-pub(crate) const METRICS: [MetricKey; 62] = [
+pub(crate) const METRICS: [MetricKey; 63] = [
     key("raftline_build_info", Gauge, &["version"], "1, with the version of the broker."),
     key(
         "raftline_brokers",
@@ -135,6 +135,12 @@ pub(crate) const METRICS: [MetricKey; 62] = [
         Counter,
         &[],
         "Written to the logs of partitions, as their leader and as a follower. Divided by the syncs: what one of them carries.",
+    ),
+    key(
+        "raftline_log_fetched_bytes",
+        Counter,
+        &[],
+        "Read from logs for consumers and group coordinators, whether or not an answer had room for it.",
     ),
     key("raftline_elections", Counter, &[], "Elections that replicas here began."),
     key("raftline_leaderships_won", Counter, &[], "Leaderships that replicas here won or were given."),
