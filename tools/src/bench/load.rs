@@ -1,7 +1,7 @@
 //! Sending at a pace, or as fast as it goes, and settling what was sent.
 
 use super::Filling;
-use super::report::{Latencies, Span};
+use super::report::{Latencies, Span, rounded};
 use super::timer::Timer;
 use crate::clock;
 use bytes::Bytes;
@@ -66,6 +66,8 @@ pub struct Settled {
     spans: Vec<(u64, Latencies)>,
     /// Records that failed, measured or not.
     pub failed: u64,
+    /// Due in the measured time, and still held back at its end. Latencies count them with their wait until then.
+    pub unsent: u64,
     /// The first failure.
     pub failure: Option<DeliveryError>,
 }
@@ -76,6 +78,7 @@ impl Settled {
         self.latencies.add(&other.latencies);
         self.records += other.records;
         self.failed += other.failed;
+        self.unsent += other.unsent;
         self.failure = self.failure.take().or(other.failure);
         self.bytes += other.bytes;
         for (nth, (records, latencies)) in other.spans.iter().enumerate() {
@@ -98,6 +101,21 @@ impl Settled {
     fn span(&mut self, nth: usize) -> &mut (u64, Latencies) {
         self.spans.resize_with(self.spans.len().max(nth + 1), Default::default);
         &mut self.spans[nth]
+    }
+
+    /// Counts what a producer that is behind has left when it stops at `now`, after `sent` records.
+    fn give_up(&mut self, schedule: &Schedule, sent: u64, now: Instant) {
+        let Some(rate) = schedule.rate else { return };
+        let due_before = |at: Instant| rounded(((at - schedule.start).as_secs_f64() * rate).ceil());
+        let (mut next, all) = (sent.max(due_before(schedule.measure_from)), due_before(schedule.end));
+        self.unsent = all.saturating_sub(next);
+        // In steps: at a rate that nothing can keep there are billions.
+        while next < all {
+            let count = self.unsent.div_ceil(10_000).min(all - next);
+            next += count;
+            let due = schedule.start + Duration::from_secs_f64(whole(next - 1) / rate);
+            self.latencies.note_many(now.saturating_duration_since(due), count);
+        }
     }
 
     fn acknowledged(&mut self, schedule: &Schedule, due: Instant, bytes: usize) {
@@ -177,6 +195,9 @@ pub async fn run(
             Some(rate) => schedule.start + Duration::from_secs_f64(whole(sent) / rate),
         };
         if due.max(now) >= schedule.end {
+            if due < schedule.end {
+                settled.lock().unwrap_or_else(PoisonError::into_inner).give_up(&schedule, sent, now);
+            }
             break;
         }
         if let Some(early) = due.checked_duration_since(now).filter(|early| !early.is_zero()) {
@@ -240,4 +261,21 @@ async fn settle(
 #[allow(clippy::cast_precision_loss, reason = "counts stay far below 2^52")]
 fn whole(count: u64) -> f64 {
     count as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_that_a_stall_holds_back_until_the_end_count_with_their_wait() {
+        let start = clock::monotonic();
+        let [measure_from, end] = [1, 11].map(|seconds| start + Duration::from_secs(seconds));
+        for (sent, unsent, p50_seconds) in [(700_000, 400_000, 2), (0, 1_000_000, 5)] {
+            let mut settled = Settled::default();
+            settled.give_up(&Schedule { start, measure_from, end, rate: Some(100_000.0) }, sent, end);
+            assert_eq!((settled.unsent, settled.latencies.count()), (unsent, unsent));
+            assert!(settled.latencies.summary().p50.abs_diff(p50_seconds * 1_000_000) < 10_000);
+        }
+    }
 }

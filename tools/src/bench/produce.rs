@@ -54,6 +54,7 @@ pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
         costs: Some(costs.await?),
         html: args.html.clone(),
         time: Duration::from_secs_f64(args.duration),
+        unsent: settled.unsent,
         failed: settled.failed,
         failure: settled.failure.map(|failure| failure.to_string()),
         latencies: Some(settled.latencies),

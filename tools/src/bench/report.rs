@@ -30,7 +30,12 @@ const LATENCY_US_MAX: u64 = 3_600_000_000;
 impl Latencies {
     /// Adds one.
     pub fn note(&mut self, latency: Duration) {
-        self.0.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).max(1));
+        self.note_many(latency, 1);
+    }
+
+    /// Adds so many of the same.
+    pub fn note_many(&mut self, latency: Duration, count: u64) {
+        self.0.saturating_record_n(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX).max(1), count);
     }
 
     /// Adds all of another.
@@ -95,6 +100,8 @@ pub struct Measured {
     pub bytes: u64,
     /// The measured time.
     pub time: Duration,
+    /// Records that were due, and still held back at the end.
+    pub unsent: u64,
     /// Records that failed.
     pub failed: u64,
     /// Why the first did.
@@ -154,6 +161,7 @@ fn for_programs(bench: &str, settings: &Value, measured: &Measured) -> Value {
         "bytes": measured.bytes,
         "records_per_second": records_per_second,
         "mb_per_second": megabytes_per_second,
+        "unsent": measured.unsent,
         "failed": measured.failed,
         "failure": measured.failure,
         "latency_us": measured.latencies.as_ref().map(Latencies::summary),
@@ -183,6 +191,10 @@ fn for_people(measured: &Measured) -> String {
             ms(latency.p9999),
             ms(latency.max),
         );
+    }
+    if measured.unsent > 0 {
+        let unsent = count(measured.unsent);
+        text += &format!("due and not sent by the end: {unsent}; so latencies are lower bounds\n");
     }
     if let Some(costs) = &measured.costs {
         text += &costs.lines(measured.records, seconds);
