@@ -104,8 +104,10 @@ impl Judge<'_> {
 
     fn consuming(&mut self) {
         let figure: Figure = ("MB a broker CPU-second", Turn::megabytes_per_broker_second);
-        let sendfile: Limit = ("a bare sendfile loop", |limits| limits.sendfile_mb_per_cpu_second);
+        let sendfile: Limit = ("sendfile of 64 KiB", |limits| limits.sendfile_mb_per_cpu_second);
         self.against_limit(CONSUME_LARGE, Raftline, figure, sendfile, AtLeast(0.6));
+        let large: Limit = ("sendfile of 1 MiB", |limits| limits.sendfile_large_mb_per_cpu_second);
+        self.against_limit(CONSUME_LARGE, Raftline, figure, large, Stated);
         self.against_limit(CONSUME_SMALL, Raftline, figure, sendfile, Stated);
     }
 
@@ -173,7 +175,14 @@ mod tests {
             records,
             unsent: 0,
             records_a_batch: None,
-            cores: Cores { brokers: 1.5, compiling: 0.0, load: 0.5, idle_systems: 0.0, rest: 0.0 },
+            cores: Cores {
+                brokers: 1.5,
+                compiling: 0.0,
+                load: 0.5,
+                idle_systems: 0.0,
+                rest: 0.0,
+                stolen: 0.0,
+            },
             latency: None,
             rates: Vec::new(),
         };

@@ -25,7 +25,7 @@ fn many_partitions() {
 
 #[test]
 fn consuming() {
-    check("raftline,raftline-native,kafka", "consume", &[3, 3], 2);
+    check("raftline,raftline-native,kafka", "consume", &[3, 3], 3);
 }
 
 #[test]

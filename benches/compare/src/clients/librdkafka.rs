@@ -13,6 +13,8 @@ use rdkafka::consumer::{BaseConsumer, Consumer as _};
 use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, ProducerContext};
 use rdkafka::{ClientConfig, ClientContext, Offset, TopicPartitionList};
 use std::fs;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, JoinHandle};
@@ -28,6 +30,8 @@ pub fn producer_config(ports: [u16; BROKERS], load: Load) -> ClientConfig {
     let mut config = config(ports);
     config.set("acks", "all").set("enable.idempotence", "false").set("linger.ms", load.linger_ms.to_string());
     config.set("max.in.flight", IN_FLIGHT.to_string()).set("batch.size", BATCH_BYTES.to_string());
+    // The load's own window bounds it.
+    config.set("queue.buffering.max.messages", "0");
     config
 }
 
@@ -137,8 +141,12 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
     for result in topic.runtime.block_on(admin(topic)?.delete_topics(&[&topic.name], &patient()))? {
         result.map_err(|(name, code)| anyhow!("topic {name} cannot be deleted: {code}"))?;
     }
-    if topic.cluster.kind != ClusterKind::Kafka {
-        return Ok(());
+    if topic.cluster.kind == ClusterKind::Raftline {
+        return clock::wait_for("Raftline has freed the topic's files", || {
+            let mut allowed = LEFT_BYTES_MAX;
+            let mut groups = (1..=BROKERS).map(|node| topic.cluster.folder.join(format!("{node}/groups")));
+            groups.try_for_each(|folder| count_against(&mut allowed, &folder))
+        });
     }
     // Kafka answers first and is quiet for a moment; then it deletes.
     let prefix = format!("{}-", topic.name);
@@ -151,6 +159,18 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
         }
         Ok(())
     })
+}
+
+/// Fails as soon as the partitions' logs and the trash under `folder` take more bytes than are `allowed`.
+fn count_against(allowed: &mut u64, folder: &Path) -> anyhow::Result<()> {
+    for entry in fs::read_dir(folder)?.flatten().filter(|entry| entry.file_name() != COORDINATOR) {
+        let facts = entry.metadata()?;
+        *allowed = allowed.checked_sub(facts.blocks() * 512).context("much is left")?;
+        if facts.is_dir() {
+            count_against(allowed, &entry.path())?;
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn admin(topic: &Topic) -> anyhow::Result<AdminClient<DefaultClientContext>> {
@@ -168,6 +188,10 @@ fn config(ports: [u16; BROKERS]) -> ClientConfig {
     config
 }
 
+/// Of all brokers. Raftline frees slowly, which must not fall into another's turn; what its journals hold goes only with their next checkpoints.
+const LEFT_BYTES_MAX: u64 = 192 << 20;
+/// The folder of Raftline's metadata.
+const COORDINATOR: &str = "0";
 /// For one question to a broker that is up.
 pub(super) const ASK: Duration = Duration::from_secs(20);
 /// Requests on each broker's connection.

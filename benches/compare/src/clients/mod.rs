@@ -10,6 +10,7 @@ mod wire;
 
 pub use sink::Sink;
 
+use crate::cases::PARTITIONS;
 use crate::clusters::Cluster;
 use crate::load::{Due, Load, Pace, Producer, Tally};
 use crate::systems::{ClusterKind, System};
@@ -78,6 +79,8 @@ pub fn window(system: System, load: Load) -> usize {
         _ if load.pace == Pace::OneAtATime => 1,
         // These have a request for each record, and a longer queue only fills their buffers.
         System::Nats | System::NatsSync | System::Rabbitmq => 4096,
+        // As librdkafka's default queue. It bounds a batch: 10 records with 10,000 partitions.
+        _ if load.partitions > PARTITIONS => 100_000,
         _ => 30_000,
     }
 }
@@ -89,8 +92,10 @@ pub fn settings(system: System, load: Load) -> String {
             librdkafka::settings(load)
         }
         System::RaftlineNative => native::settings(),
-        System::Nats | System::NatsSync => "async-nats: no linger, no batches, one connection".into(),
-        System::Rabbitmq => "amqprs: no linger, no batches, persistent, confirms, a channel a queue".into(),
+        System::Nats | System::NatsSync => "async-nats: no linger, no batches, sent to the leader".into(),
+        System::Rabbitmq => {
+            "amqprs: no linger, no batches, persistent, confirms, a channel a queue, at its leader".into()
+        }
     };
     format!("{own}; records under way ≤ {}", window(system, load))
 }

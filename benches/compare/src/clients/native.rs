@@ -12,11 +12,12 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 
 pub(super) fn settings() -> String {
-    let ProducerConfig { linger, batch_bytes, in_flight_batches, .. } = ProducerConfig::default();
+    let ProducerConfig { linger, batch_bytes, in_flight_batches, in_flight_bytes, .. } =
+        ProducerConfig::default();
     let linger = linger.as_millis();
     format!(
         "raftline-client: linger {linger} ms, batch ≤ {batch_bytes} B, {in_flight_batches} batches in flight a \
-         partition, idempotent"
+         partition and {in_flight_bytes} B in all, idempotent"
     )
 }
 

@@ -4,7 +4,7 @@ use super::{Awaiters, Topic};
 use crate::clock::{self, PATIENCE};
 use crate::clusters::{BROKERS, address};
 use crate::load::{Due, Producer, Tally};
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use async_nats::Subject;
 use async_nats::jetstream::context::{Context, PublishAckFuture};
 use async_nats::jetstream::stream::{Config, StorageType};
@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 
 pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
     // A cluster without a leader does not answer at all, so it is asked again soon.
-    let context = connect(topic, Duration::from_secs(2))?;
+    let context = connect(topic, 0, Duration::from_secs(2))?;
     for partition in 0..topic.partitions {
         let name = topic.part_name(partition);
         let config = Config { name, num_replicas: BROKERS, storage: StorageType::File, ..Config::default() };
@@ -31,7 +31,7 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
 }
 
 pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
-    let context = connect(topic, PATIENCE)?;
+    let context = connect(topic, 0, PATIENCE)?;
     for partition in 0..topic.partitions {
         topic.runtime.block_on(context.delete_stream(topic.part_name(partition)))?;
     }
@@ -39,34 +39,41 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
 }
 
 pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
-    Ok(Box::new(NatsProducer {
-        context: connect(topic, PATIENCE)?,
+    let contexts =
+        (0..BROKERS).map(|nth| connect(topic, nth, PATIENCE)).collect::<anyhow::Result<Vec<_>>>()?;
+    let route = |partition| {
+        let stream = topic.runtime.block_on(contexts[0].get_stream(topic.part_name(partition)))?;
+        let leader = stream.cached_info().cluster.as_ref().and_then(|cluster| cluster.leader.clone());
+        let nth = (1..=BROKERS).position(|node| leader == Some(format!("node{node}")));
         // A stream that names no subject has its own name for one.
-        subjects: (0..topic.partitions).map(|partition| topic.part_name(partition).into()).collect(),
+        Ok((contexts[nth.context("a stream has no leader")?].clone(), topic.part_name(partition).into()))
+    };
+    Ok(Box::new(NatsProducer {
+        routes: (0..topic.partitions).map(route).collect::<anyhow::Result<_>>()?,
         awaiters: Awaiters::new(topic, tally),
         runtime: topic.runtime.handle().clone(),
     }))
 }
 
 struct NatsProducer {
-    context: Context,
-    subjects: Vec<Subject>,
+    /// For each partition, at its leader: any other server would have to pass the record on.
+    routes: Vec<(Context, Subject)>,
     awaiters: Awaiters<PublishAckFuture>,
     runtime: Handle,
 }
 
 impl Producer for NatsProducer {
     fn send(&mut self, partition: u32, value: Bytes, due: Due) -> anyhow::Result<()> {
-        let subject = self.subjects[partition as usize].clone();
-        let answer = self.runtime.block_on(self.context.publish(subject, value))?;
+        let (context, subject) = &self.routes[partition as usize];
+        let answer = self.runtime.block_on(context.publish(subject.clone(), value))?;
         self.awaiters.push(partition, due, answer)
     }
 }
 
-fn connect(topic: &Topic, timeout: Duration) -> anyhow::Result<Context> {
+fn connect(topic: &Topic, nth: usize, timeout: Duration) -> anyhow::Result<Context> {
     topic.runtime.block_on(async {
         let options = async_nats::ConnectOptions::new().request_timeout(Some(timeout));
-        let client = options.connect(address(topic.cluster.ports[0])).await?;
+        let client = options.connect(address(topic.cluster.ports[nth])).await?;
         let mut context = async_nats::jetstream::new(client);
         context.set_timeout(timeout);
         Ok(context)

@@ -20,18 +20,21 @@ use tokio::runtime::Handle;
 
 pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
     let mut arguments = FieldTable::new();
-    for (name, value) in [("x-queue-type", "quorum"), ("x-queue-leader-locator", "balanced")] {
+    for (name, value) in [("x-queue-type", "quorum"), ("x-queue-leader-locator", "client-local")] {
         arguments.insert(name.try_into()?, value.into());
     }
     topic.runtime.block_on(async {
-        let connection = connect(topic).await?;
-        let channel = connection.open_channel(None).await?;
-        for partition in 0..topic.partitions {
-            let mut queue = QueueDeclareArguments::durable_client_named(&topic.part_name(partition));
-            channel.queue_declare(queue.arguments(arguments.clone()).finish()).await?;
+        for nth in 0..BROKERS {
+            let connection = connect(topic, nth).await?;
+            let channel = connection.open_channel(None).await?;
+            for partition in (0..topic.partitions).skip(nth).step_by(BROKERS) {
+                let mut queue = QueueDeclareArguments::durable_client_named(&topic.part_name(partition));
+                channel.queue_declare(queue.arguments(arguments.clone()).finish()).await?;
+            }
+            channel.close().await?;
+            connection.close().await?;
         }
-        channel.close().await?;
-        anyhow::Ok(connection.close().await?)
+        anyhow::Ok(())
     })?;
     // AMQP does not tell how many members a queue has, and nodes that had not found each other would make it with one.
     clock::wait_for("every node has a folder for every queue", || {
@@ -47,7 +50,7 @@ pub(super) fn create(topic: &Topic) -> anyhow::Result<()> {
 
 pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
     topic.runtime.block_on(async {
-        let connection = connect(topic).await?;
+        let connection = connect(topic, 0).await?;
         let channel = connection.open_channel(None).await?;
         for partition in 0..topic.partitions {
             channel.queue_delete(QueueDeleteArguments::new(&topic.part_name(partition))).await?;
@@ -59,9 +62,13 @@ pub(super) fn delete(topic: &Topic) -> anyhow::Result<()> {
 
 pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<dyn Producer>> {
     topic.runtime.block_on(async {
-        let connection = connect(topic).await?;
+        let mut connections = Vec::new();
+        for nth in 0..BROKERS {
+            connections.push(connect(topic, nth).await?);
+        }
         let mut queues = Vec::new();
-        for partition in 0..topic.partitions {
+        // Each at the node that has declared it, and so leads it.
+        for (partition, connection) in (0..topic.partitions).zip(connections.iter().cycle()) {
             let channel = connection.open_channel(None).await?;
             let confirms = Confirms { tally: tally.clone(), awaited: Arc::default() };
             channel.register_callback(confirms.clone()).await?;
@@ -71,18 +78,18 @@ pub(super) fn producer(topic: &Topic, tally: &Arc<Tally>) -> anyhow::Result<Box<
             queues.push(Queue { channel, route, confirms, sent: 0 });
         }
         let runtime = topic.runtime.handle().clone();
-        Ok(Box::new(AmqpProducer { connection, queues, runtime }) as Box<dyn Producer>)
+        Ok(Box::new(AmqpProducer { connections, queues, runtime }) as Box<dyn Producer>)
     })
 }
 
-async fn connect(topic: &Topic<'_>) -> anyhow::Result<Connection> {
+async fn connect(topic: &Topic<'_>, nth: usize) -> anyhow::Result<Connection> {
     // The user that a new node has, for the loopback address only.
-    let arguments = OpenConnectionArguments::new("127.0.0.1", topic.cluster.ports[0], "guest", "guest");
+    let arguments = OpenConnectionArguments::new("127.0.0.1", topic.cluster.ports[nth], "guest", "guest");
     Ok(Connection::open(&arguments).await?)
 }
 
 struct AmqpProducer {
-    connection: Connection,
+    connections: Vec<Connection>,
     queues: Vec<Queue>,
     runtime: Handle,
 }
@@ -115,7 +122,9 @@ impl Drop for AmqpProducer {
             for queue in self.queues.drain(..) {
                 let _ = queue.channel.close().await;
             }
-            let _ = self.connection.clone().close().await;
+            for connection in self.connections.drain(..) {
+                let _ = connection.close().await;
+            }
         });
     }
 }
