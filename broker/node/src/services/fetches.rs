@@ -79,7 +79,9 @@ impl PartitionFetch {
 
     /// Takes the answer to a read from [`Self::found_up_to`].
     fn extend(&mut self, mut more: Result<FetchedBatches, FetchError>) {
-        if let (Some(up_to), Some(Ok(before)), Ok(more)) = (self.found_up_to(), &mut self.found, &mut more) {
+        if let (Some(up_to), Some(Ok(before))) = (self.found_up_to(), &mut self.found) {
+            // What is sound goes out. The next request hears of the rest.
+            let Ok(more) = &mut more else { return };
             // Compaction may have made other batches meanwhile.
             let follows = |first: &Bytes| BatchHeader::decode(first).is_ok_and(|it| it.base_offset >= up_to);
             if more.batches.first().is_some_and(follows) && before.bytes() + more.bytes() <= self.bytes_max {
@@ -88,6 +90,12 @@ impl PartitionFetch {
             more.batches = std::mem::take(&mut before.batches);
         }
         self.found = Some(more);
+    }
+
+    /// It has its bytes, or was given less than there is: the next batch is too large, or memory is short.
+    fn is_full(&self) -> bool {
+        let is_more = |found: &FetchedBatches| self.found_up_to() < Some(found.high_watermark);
+        self.bytes() >= self.bytes_max || self.found.iter().flatten().any(is_more)
     }
 
     fn is_refused(&self) -> bool {
@@ -125,7 +133,7 @@ impl Partitions {
             let before = reads[nth].bytes();
             reads[nth].extend(fetched(reply));
             // One that comes back with no more than it had is full or out of time.
-            if is_enough(reads, enough) || !(before + 1..reads[nth].bytes_max).contains(&reads[nth].bytes()) {
+            if is_enough(reads, enough) || reads[nth].bytes() <= before || reads[nth].is_full() {
                 break;
             }
             all_wait = asking.ask(nth, reads[nth], deadline);

@@ -190,6 +190,7 @@ async fn a_fetch_that_waits_for_much_reads_each_batch_once() {
         producer.produce(9, "t", 0, batch(0, &["a"])).await;
     }
     assert_eq!(found(&consumer.answer::<FetchRequest>(11, number).await), [(0, (0..19).collect())]);
-    assert_eq!(read_and_sent(&lone).await, [20 * bytes, 19 * bytes]);
+    let [read, sent] = read_and_sent(&lone).await;
+    assert!(read <= 20 * bytes && sent == 19 * bytes, "{read} and {sent}, in batches of {bytes}");
     lone.stop().await;
 }
