@@ -355,6 +355,11 @@ impl DiskFile for RealFile {
                 Err(error) => return Err(self.named(&error.into())),
             }
         }
+        if self.held.bytes() >= COPIED_BYTES_MAX
+            && let Some(cached) = self.mapped(from, up_to)?
+        {
+            return Ok(cached);
+        }
         bytes.truncate(count);
         Ok(self.held.hold(bytes))
     }
@@ -366,6 +371,10 @@ enum Reservation {
     /// The file system cannot do that without writing.
     NotSupported,
 }
+
+/// While readers hold so much that came from the disk, further ones get the pages that their read has brought in, which the kernel can take
+/// back. Whoever touches such a page then waits for the disk, but the process is not killed for its memory.
+const COPIED_BYTES_MAX: u64 = 64 << 20;
 
 /// Linux takes at most this many parts in one `pwritev`.
 const PARTS_MAX: usize = 1024;
@@ -423,6 +432,22 @@ mod tests {
             assert_eq!(is_bad_sector(&error), is_bad);
             assert!(error.to_string().starts_with("1.segment: "), "{error}");
         }
+    }
+
+    #[test]
+    fn slow_readers_of_cold_bytes_hold_a_bounded_amount_of_copies() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path()).unwrap();
+        let (file, written) = (disk.create(&directory.path().join("cold")).unwrap(), vec![7; 1 << 20]);
+        file.write_at(&[IoSlice::new(&written)], 0).unwrap();
+        file.sync_data().unwrap();
+        let read_cold = |_| {
+            file.expect_no_read(1 << 20);
+            file.read(0, 1 << 20).unwrap()
+        };
+        let held: Vec<_> = (0..(COPIED_BYTES_MAX >> 20) + 8).map(read_cold).collect();
+        assert!(disk.bytes_held() <= COPIED_BYTES_MAX, "{}", disk.bytes_held());
+        assert!(held.iter().all(|bytes| *bytes == written));
     }
 
     #[test]

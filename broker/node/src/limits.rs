@@ -248,7 +248,7 @@ pub const READS_OUT_MAX: usize = 8;
 
 /// Bytes read for fetches and peers that are in memory until their sockets have taken them. Beyond it a fetch gets one
 /// batch a partition.
-pub const READ_BYTES_HELD_MAX: u64 = 512 << 20;
+pub const READ_BYTES_HELD_MAX: u64 = 256 << 20;
 
 /// How much of the logs the scrub reads in each [`SCRUB_INTERVAL`]: 2.5 MiB a second.
 pub const SCRUB_STEP_BYTES: u64 = 256 << 10;
@@ -292,10 +292,13 @@ pub const SCRUB_PERIOD_MIN: Duration = Duration::from_secs(40);
 /// and at most so long.
 pub const SCRUB_REST_MAX: Duration = Duration::from_secs(600);
 
-/// KiB of records copied for replies that are not encoded yet, all fetches of the process together.
-pub const FETCH_KIBIBYTES_MAX: usize = 128 << 10;
+/// A stream of the native API copies so much of small batches at once,
+pub const REPLY_CHUNK_BYTES: usize = 128 << 10;
 
-/// One reply for each subscription of the process holds so much in all. A stream that is not read keeps about three.
+/// and none of this size or more.
+pub const REPLY_SLICE_BYTES_MIN: usize = 60 << 10;
+
+/// One reply for each subscription of the process holds so much in all. A stream that is not read keeps two.
 pub const SUBSCRIBED_BYTES: u64 = 32 << 20;
 
 /// However many there are, a subscription's reply may hold so much; and one batch in any case.

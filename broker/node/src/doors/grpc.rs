@@ -1,13 +1,14 @@
 //! The native API (`api.proto`): what clients and tools ask, turned into events, and the shards' answers into replies.
 //!
 //! In reading order: this file (the service and what its methods share), `gated` (what every request passes),
-//! `errors`, `produce`, `fetch`,
+//! `errors`, `produce`, `fetch` with `fetch_body`,
 //! `metadata`, `admin` (what the coordinator decides), `groups` (consumer groups), `schemas`, `status`, `health`.
 
 mod admin;
 mod consistency;
 pub(crate) mod errors;
 mod fetch;
+mod fetch_body;
 pub(crate) mod gated;
 mod groups;
 mod health;
@@ -30,7 +31,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::Stream;
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
 impl Broker {
@@ -62,7 +62,7 @@ type ReplyStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 #[tonic::async_trait]
 impl pb::broker_server::Broker for BrokerService {
     type ProduceStream = ReplyStream<pb::ProduceReply>;
-    type SubscribeStream = ReplyStream<pb::FetchReply>;
+    type SubscribeStream = tokio_stream::Empty<Result<pb::FetchReply, Status>>;
 
     async fn produce(
         &self,
@@ -74,7 +74,9 @@ impl pb::broker_server::Broker for BrokerService {
     }
 
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchReply>, Status> {
-        Ok(Response::new(fetch::fetch(&self.0, request.into_inner()).await))
+        let (sender, replies) = mpsc::channel(1);
+        drop(sender.try_send(fetch::fetch(&self.0, request.into_inner()).await));
+        Ok(fetch_body::respond(replies, pb::FetchReply::default()))
     }
 
     async fn subscribe(
@@ -84,7 +86,7 @@ impl pb::broker_server::Broker for BrokerService {
         let (sender, replies) = mpsc::channel(1);
         let context = context(&request)?;
         tokio::spawn(fetch::subscribe(Arc::clone(&self.0), context, request.into_inner(), sender));
-        Ok(Response::new(Box::pin(ReceiverStream::new(replies))))
+        Ok(fetch_body::respond(replies, tokio_stream::empty()))
     }
 
     async fn list_offset(

@@ -79,8 +79,6 @@ impl Broker {
 pub struct Budgets {
     /// Of batches, to a quorum.
     pub produce: Arc<Semaphore>,
-    /// Of records, to consumers.
-    pub fetch: Arc<Semaphore>,
     /// How many subscriptions there are.
     subscriptions: AtomicU64,
 }
@@ -89,7 +87,6 @@ impl Default for Budgets {
     fn default() -> Self {
         Self {
             produce: Arc::new(Semaphore::new(limits::PRODUCE_KIBIBYTES_MAX)),
-            fetch: Arc::new(Semaphore::new(limits::FETCH_KIBIBYTES_MAX)),
             subscriptions: AtomicU64::new(0),
         }
     }
@@ -103,8 +100,8 @@ impl Budgets {
     }
 }
 
-/// One subscription's part of [`limits::SUBSCRIBED_BYTES`]. An encoded reply stays with its stream until the client reads it, where no
-/// permit can follow it: so replies are the smaller, the more streams there are.
+/// One subscription's part of [`limits::SUBSCRIBED_BYTES`]. A reply stays with its stream until the client reads it, and with permits one
+/// client that does not would stop all. So replies are the smaller, the more streams there are.
 pub(crate) struct SubscriptionShare<'a>(&'a AtomicU64);
 
 impl SubscriptionShare<'_> {

@@ -3,11 +3,11 @@
 use super::Broker;
 use super::consistency::reach;
 use super::errors::{self, PartitionName};
+use super::fetch_body::ReplyPieces;
 use crate::engine::payload::FetchedBatches;
 use crate::limits;
 use crate::services::gate::RequestContext;
 use crate::services::partitions::{Fetch, FoundOffset};
-use bytes::Bytes;
 use raftline_proto::api::fetch_request::From as FetchFrom;
 use raftline_proto::api::list_offset_request::At;
 use raftline_proto::api::{
@@ -19,8 +19,7 @@ use raftline_proto::time::Timestamp;
 use raftline_shard::types::{OffsetQuery, ServedBy};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use tonic::Status;
+use tokio::sync::mpsc;
 
 /// One fetch, its offset resolved.
 #[derive(Clone, Copy, Debug)]
@@ -34,11 +33,11 @@ struct ResolvedFetch {
 }
 
 /// Answers once.
-pub(super) async fn fetch(broker: &Broker, request: FetchRequest) -> FetchReply {
+pub(super) async fn fetch(broker: &Broker, request: FetchRequest) -> ReplyPieces {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     match resolve(broker, place, &request).await {
         Ok(resolved) => match read(broker, place, resolved).await {
-            Ok(batches) => reply(broker, resolved, &batches).await,
+            Ok(batches) => reply(resolved, batches),
             Err(error) => failed(error),
         },
         Err(error) => failed(error),
@@ -51,20 +50,21 @@ pub(super) async fn subscribe(
     broker: Arc<Broker>,
     mut context: Arc<RequestContext>,
     request: FetchRequest,
-    replies: mpsc::Sender<Result<FetchReply, Status>>,
+    replies: mpsc::Sender<ReplyPieces>,
 ) {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     // The first answer is let in before anything is looked up for it, each that follows once there is one.
     let Ok(first) = broker.admit_in_time(&mut context).await else {
-        return drop(replies.send(Ok(failed(errors::denied(&context)))).await);
+        return drop(replies.send(failed(errors::denied(&context))).await);
     };
     let mut first = Some(first);
     let share = broker.budgets.subscribe();
     let mut resolved = match resolve(&broker, place, &request).await {
         Ok(resolved) => ResolvedFetch { wait: Duration::ZERO, ..resolved },
-        Err(error) => return drop(replies.send(Ok(failed(error))).await),
+        Err(error) => return drop(replies.send(failed(error)).await),
     };
-    loop {
+    // The channel holds one reply: a slow client stops the reading here.
+    while let Ok(room) = replies.reserve().await {
         let bytes_max = resolved.bytes_max.min(share.bytes());
         let shared = ResolvedFetch { bytes_max, bytes_min: resolved.bytes_min.min(bytes_max), ..resolved };
         let found = tokio::select! {
@@ -73,13 +73,12 @@ pub(super) async fn subscribe(
         };
         let batches = match found {
             Ok(batches) => batches,
-            Err(error) => return drop(replies.send(Ok(failed(error))).await),
+            Err(error) => return room.send(failed(error)),
         };
         let next = match next_offset(place, &batches) {
             Ok(next) => next.unwrap_or(resolved.from),
-            Err(error) => return drop(replies.send(Ok(failed(error))).await),
+            Err(error) => return room.send(failed(error)),
         };
-        // The channel holds one reply: a slow client stops the reading here.
         if first.is_some() || next > resolved.from {
             let _admitted = match first.take() {
                 Some(admitted) => admitted,
@@ -89,15 +88,12 @@ pub(super) async fn subscribe(
                         () = replies.closed() => return,
                     };
                     let Ok(admitted) = admitted else {
-                        return drop(replies.send(Ok(failed(errors::denied(&context)))).await);
+                        return room.send(failed(errors::denied(&context)));
                     };
                     admitted
                 }
             };
-            let reply = reply(&broker, resolved, &batches).await;
-            if replies.send(Ok(reply)).await.is_err() {
-                return;
-            }
+            room.send(reply(resolved, batches));
         }
         resolved.from = next;
         resolved.wait = limits::SUBSCRIBE_WAIT;
@@ -203,48 +199,19 @@ fn next_offset(place: PartitionName<'_>, batches: &FetchedBatches) -> Result<Opt
     Ok(Some(header.next_offset()))
 }
 
-async fn reply(broker: &Broker, resolved: ResolvedFetch, batches: &FetchedBatches) -> FetchReply {
-    FetchReply {
-        batches: joined(&broker.budgets.fetch, &batches.batches).await,
-        start_offset: batches.start_offset.0,
-        high_watermark: batches.high_watermark.0,
+fn reply(resolved: ResolvedFetch, found: FetchedBatches) -> ReplyPieces {
+    let fields = FetchReply {
+        start_offset: found.start_offset.0,
+        high_watermark: found.high_watermark.0,
         from_offset: resolved.from.0,
         freshness: resolved.freshness.into(),
-        error: None,
-    }
+        ..FetchReply::default()
+    };
+    ReplyPieces::new(&fields, found.batches)
 }
 
-/// The message's one field. Entry headers stand between the batches in the log, so several have to be copied; the
-/// copies of all replies on their way take from one budget.
-async fn joined(budget: &Arc<Semaphore>, batches: &[Bytes]) -> Bytes {
-    if let [] | [_] = batches {
-        return batches.first().cloned().unwrap_or_default();
-    }
-    let total = batches.iter().map(Bytes::len).sum::<usize>();
-    let kibibytes = u32::try_from(total.div_ceil(1024).min(limits::FETCH_KIBIBYTES_MAX)).unwrap_or(u32::MAX);
-    // Closed never: then there is nothing to wait for.
-    let permit = Arc::clone(budget).acquire_many_owned(kibibytes).await.ok();
-    let mut bytes = Vec::with_capacity(total);
-    for batch in batches {
-        bytes.extend_from_slice(batch);
-    }
-    Bytes::from_owner(Budgeted { bytes, _permit: permit })
-}
-
-/// Bytes that give their part of the budget back when the reply is encoded.
-struct Budgeted {
-    bytes: Vec<u8>,
-    _permit: Option<OwnedSemaphorePermit>,
-}
-
-impl AsRef<[u8]> for Budgeted {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
-    }
-}
-
-fn failed(error: Error) -> FetchReply {
-    FetchReply { error: Some(error), ..FetchReply::default() }
+fn failed(error: Error) -> ReplyPieces {
+    ReplyPieces::new(&FetchReply { error: Some(error), ..FetchReply::default() }, Vec::new())
 }
 
 fn missing(field: &str, choices: &str) -> Error {

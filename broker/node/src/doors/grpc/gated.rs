@@ -2,6 +2,7 @@
 //! words in which it refuses.
 
 use super::errors;
+use super::fetch_body::with_own_body;
 use crate::services::broker::Broker;
 use crate::services::gate::{ANONYMOUS, BROKERS, Denied, GRPC, RequestContext, Work};
 use std::convert::Infallible;
@@ -92,7 +93,7 @@ where
                 false => broker.admit_in_time(&mut context).await.map(Some),
             };
             match admitted {
-                Ok(_admitted) => service.call(request).await,
+                Ok(_admitted) => service.call(request).await.map(with_own_body),
                 Err(Denied) => Ok(Status::permission_denied(errors::denied(&context).message).into_http()),
             }
         })

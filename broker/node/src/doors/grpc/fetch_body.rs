@@ -1,0 +1,175 @@
+//! Replies with records, encoded only as fast as the socket takes them.
+//!
+//! tonic copies a whole reply into a buffer that its stream keeps for good, and hyper queues 400 KiB more for each stream. With a stream for
+//! each partition that is more memory than a broker has. Here a stream has one chunk on its way, and large batches are not copied at all.
+
+use crate::limits::{REPLY_CHUNK_BYTES, REPLY_SLICE_BYTES_MIN};
+use bytes::Bytes;
+use hyper::body::Frame;
+use parking_lot::Mutex;
+use prost::Message;
+use raftline_proto::api::FetchReply;
+use std::collections::VecDeque;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::sync::{mpsc, oneshot};
+use tonic::body::Body;
+use tonic::codegen::http;
+use tonic::{Response, Status};
+
+/// The bytes of one [`FetchReply`] as a gRPC message, in pieces.
+#[derive(Default)]
+pub(super) struct ReplyPieces(VecDeque<Bytes>);
+
+impl ReplyPieces {
+    /// `batches` take the place of the field of that name.
+    pub(super) fn new(fields: &FetchReply, batches: Vec<Bytes>) -> Self {
+        let bytes = batches.iter().map(Bytes::len).sum::<usize>();
+        let mut head = vec![0; PREFIX_BYTES];
+        head.extend(fields.encode_to_vec());
+        // Protobuf takes fields in any order.
+        head.push(BATCHES_KEY);
+        prost::encode_length_delimiter(bytes, &mut head).expect("a vector grows");
+        let length = u32::try_from(head.len() - PREFIX_BYTES + bytes).expect("a fetch is some MiB at most");
+        head[1..PREFIX_BYTES].copy_from_slice(&length.to_be_bytes());
+        Self([head.into()].into_iter().chain(batches).collect())
+    }
+
+    /// A large piece as it is, or a copy of small ones: each chunk costs a write.
+    fn next_chunk(&mut self) -> Option<Bytes> {
+        if self.0.front()?.len() >= REPLY_SLICE_BYTES_MIN {
+            return self.0.pop_front();
+        }
+        let (mut count, mut bytes) = (0, 0);
+        for piece in self.0.iter().take_while(|piece| piece.len() < REPLY_SLICE_BYTES_MIN) {
+            if bytes + piece.len() > REPLY_CHUNK_BYTES {
+                break;
+            }
+            (count, bytes) = (count + 1, bytes + piece.len());
+        }
+        let mut chunk = Vec::with_capacity(bytes);
+        self.0.drain(..count).for_each(|piece| chunk.extend_from_slice(&piece));
+        Some(chunk.into())
+    }
+}
+
+/// What a method returns to have `replies` sent. The generated service insists on a message or a stream, `unsent`.
+pub(super) fn respond<T>(replies: mpsc::Receiver<ReplyPieces>, unsent: T) -> Response<T> {
+    let body = FetchBody { replies: Some(replies), reply: ReplyPieces::default(), written: None };
+    let mut response = Response::new(unsent);
+    response.extensions_mut().insert(OwnBody(Arc::new(Mutex::new(Body::new(body)))));
+    response
+}
+
+/// Gives a response of [`respond`] its body. Others stay as they are.
+pub(super) fn with_own_body(mut response: http::Response<Body>) -> http::Response<Body> {
+    if let Some(OwnBody(body)) = response.extensions_mut().remove() {
+        *response.body_mut() = std::mem::take(&mut body.lock());
+    }
+    response
+}
+
+/// Shared only because an extension has to be `Clone` and `Sync`.
+#[derive(Clone)]
+struct OwnBody(Arc<Mutex<Body>>);
+
+struct FetchBody {
+    /// `None` after the trailers.
+    replies: Option<mpsc::Receiver<ReplyPieces>>,
+    reply: ReplyPieces,
+    /// Closes when the transport lets go of the last chunk.
+    written: Option<oneshot::Receiver<()>>,
+}
+
+impl hyper::body::Body for FetchBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        if let Some(written) = &mut self.written {
+            let _closed = ready!(Pin::new(written).poll(context));
+            self.written = None;
+        }
+        loop {
+            if let Some(bytes) = self.reply.next_chunk() {
+                let (_unwritten, written) = oneshot::channel();
+                self.written = Some(written);
+                return Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(ReplyChunk {
+                    bytes,
+                    _unwritten,
+                })))));
+            }
+            // An idle stream keeps no list as long as its last reply.
+            self.reply = ReplyPieces::default();
+            let Some(replies) = &mut self.replies else { return Poll::Ready(None) };
+            let Some(reply) = ready!(replies.poll_recv(context)) else { break };
+            self.reply = reply;
+        }
+        self.replies = None;
+        let mut trailers = http::HeaderMap::new();
+        Poll::Ready(Some(Status::ok("").add_header(&mut trailers).map(|()| Frame::trailers(trailers))))
+    }
+}
+
+struct ReplyChunk {
+    bytes: Bytes,
+    _unwritten: oneshot::Sender<()>,
+}
+
+impl AsRef<[u8]> for ReplyChunk {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+/// Before each gRPC message: a zero for "not compressed", and its length.
+const PREFIX_BYTES: usize = 5;
+
+/// Field 1, which has a length.
+const BATCHES_KEY: u8 = 1 << 3 | 2;
+
+const _: () = assert!(REPLY_SLICE_BYTES_MIN <= REPLY_CHUNK_BYTES);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use hyper::body::Body as _;
+    use std::task::Waker;
+
+    fn poll(body: &mut Body) -> Poll<Option<Frame<Bytes>>> {
+        Pin::new(body).poll_frame(&mut Context::from_waker(Waker::noop())).map(|it| it.map(Result::unwrap))
+    }
+
+    #[test]
+    fn a_stream_has_one_small_copy_on_its_way() {
+        let (large, fields) = (REPLY_SLICE_BYTES_MIN, FetchReply { from_offset: 7, ..FetchReply::default() });
+        for sizes in [&[][..], &[70], &[3000; 200], &[1 << 20, 70, large - 1, large, large - 1, large - 1]] {
+            let batches: Vec<Bytes> =
+                sizes.iter().zip(0..).map(|(&size, nth)| vec![nth; size].into()).collect();
+            let (sender, replies) = mpsc::channel(1);
+            sender.try_send(ReplyPieces::new(&fields, batches.clone())).unwrap();
+            drop(sender);
+            let mut response = http::Response::new(Body::empty());
+            *response.extensions_mut() = respond(replies, ()).into_parts().2;
+            let (mut body, mut sent) = (with_own_body(response).into_body(), Vec::new());
+            let trailers = loop {
+                let Poll::Ready(Some(frame)) = poll(&mut body) else { panic!("no trailers: {sizes:?}") };
+                let Some(chunk) = frame.data_ref() else { break frame.into_trailers().unwrap() };
+                let is_copy = batches.iter().all(|batch| batch.as_ptr() != chunk.as_ptr());
+                assert!(!is_copy || chunk.len() <= REPLY_CHUNK_BYTES, "{} are copied", chunk.len());
+                assert!(poll(&mut body).is_pending(), "a chunk before the last one is written");
+                sent.extend_from_slice(chunk);
+            };
+            assert_eq!(trailers["grpc-status"], "0");
+            assert!(matches!(poll(&mut body), Poll::Ready(None)));
+            let (prefix, message) = sent.split_at(PREFIX_BYTES);
+            assert_eq!(prefix, &(message.len() as u64).to_be_bytes()[3..]);
+            let whole = FetchReply { batches: batches.concat().into(), ..fields.clone() };
+            assert!(FetchReply::decode(message).unwrap() == whole, "{sizes:?}");
+        }
+    }
+}
