@@ -2,12 +2,15 @@
 
 import argparse
 import collections
+import concurrent.futures
 import contextlib
 import datetime
 import json
 import math
 import os
 import re
+import threading
+import time
 
 from harness import Cluster
 
@@ -43,6 +46,38 @@ def bench(cluster, line, seconds=180):
     done = cluster.cli(f"-o json bench {line}", seconds)
     assert done.returncode == 0, done.stdout[-2000:]
     return json.loads(done.stdout[done.stdout.index("{") :])
+
+
+def with_stalls(work):
+    """What `work` returns, and in words how often the machine itself stood still meanwhile.
+
+    That is when a thread of real-time priority, which no process can keep from its processor, oversleeps by more than 3 ms. Needs root.
+    """
+    ended, began, stalls = threading.Event(), time.monotonic(), []
+
+    def watch():
+        os.sched_setscheduler(0, os.SCHED_FIFO, os.sched_param(1))
+        due = time.monotonic() + 0.002
+        while not ended.wait(0.002):
+            now = time.monotonic()
+            if now > due + 0.003:
+                stalls.append((now, now - due))
+            due = now + 0.002
+
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        watching = threads.submit(watch)
+        try:
+            result = work()
+        finally:
+            ended.set()
+    if watching.exception():
+        return result, f"stalls cannot be watched: {watching.exception()}"
+    if len(stalls) < 2:
+        return result, f"stalls: {len(stalls)}"
+    ends, lengths = zip(*stalls)
+    apart = percentile([later - earlier for earlier, later in zip(ends, ends[1:])], 50)
+    share = sum(lengths) / (time.monotonic() - began)
+    return result, f"stalls: {len(stalls)}, {share:.1%} of the time, mostly {apart * 1000:.0f} ms apart, {spread(lengths)}"
 
 
 def say(line):
