@@ -21,6 +21,7 @@ use crate::peer::forwarding::{CLIENT_HOST, PASSED_ON};
 use crate::services::broker::Broker;
 use crate::services::partitions::NotHere;
 use errors::{PartitionName, Refusable};
+use fetch_body::FetchBody;
 use gated::context;
 pub use health::HealthService;
 use raftline_proto::api as pb;
@@ -29,7 +30,6 @@ use raftline_shard::image::TopicImage;
 use raftline_shard::limits::FORWARDING_LEVEL;
 use std::pin::Pin;
 use std::sync::Arc;
-use tokio::sync::mpsc;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
@@ -74,19 +74,19 @@ impl pb::broker_server::Broker for BrokerService {
     }
 
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchReply>, Status> {
-        let (sender, replies) = mpsc::channel(1);
+        let (sender, body) = FetchBody::channel();
         drop(sender.try_send(fetch::fetch(&self.0, request.into_inner()).await));
-        Ok(fetch_body::respond(replies, pb::FetchReply::default()))
+        Ok(body.respond(pb::FetchReply::default()))
     }
 
     async fn subscribe(
         &self,
         request: Request<pb::FetchRequest>,
     ) -> Result<Response<Self::SubscribeStream>, Status> {
-        let (sender, replies) = mpsc::channel(1);
+        let (sender, body) = FetchBody::channel();
         let context = context(&request)?;
         tokio::spawn(fetch::subscribe(Arc::clone(&self.0), context, request.into_inner(), sender));
-        Ok(fetch_body::respond(replies, tokio_stream::empty()))
+        Ok(body.respond(tokio_stream::empty()))
     }
 
     async fn list_offset(

@@ -33,8 +33,12 @@ pub struct Lone {
 
 impl Lone {
     pub async fn start() -> Self {
+        Self::with_flags(&[]).await
+    }
+
+    pub async fn with_flags(flags: &[&str]) -> Self {
         let directory = tempfile::tempdir().unwrap();
-        let broker = crate::common::lone(directory.path(), &[]).await;
+        let broker = crate::common::lone(directory.path(), flags).await;
         let kafka = kafka_address(directory.path());
         Self { broker, kafka, directory }
     }

@@ -161,7 +161,8 @@ async fn read_and_sent(lone: &Lone) -> [usize; 2] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_that_an_answer_has_no_room_for_are_not_read() {
-    let lone = Lone::with_topic("t", 40).await;
+    let mut lone = Lone::with_flags(&["--shards", "2"]).await;
+    crate::common::create(&mut lone.broker.client, "t", 40, &[]).await;
     let (mut connection, bytes) = (lone.connect().await, batch(0, &["a"]).len());
     for partition in 0..40 {
         connection.produce(9, "t", partition, batch(0, &["a"])).await;
@@ -174,7 +175,7 @@ async fn partitions_that_an_answer_has_no_room_for_are_not_read() {
     let [read, sent] = read_and_sent(&lone).await;
     assert_eq!(sent, bytes);
     // Each shard may read two before it hears of the others'.
-    assert!(read <= 2 * bytes * std::thread::available_parallelism().unwrap().get(), "{read}");
+    assert!(read <= 4 * bytes, "{read}");
     lone.stop().await;
 }
 

@@ -9,6 +9,7 @@ use hyper::body::Frame;
 use parking_lot::Mutex;
 use prost::Message;
 use raftline_proto::api::FetchReply;
+use raftline_storage::pages_lost;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -54,15 +55,7 @@ impl ReplyPieces {
     }
 }
 
-/// What a method returns to have `replies` sent. The generated service insists on a message or a stream, `unsent`.
-pub(super) fn respond<T>(replies: mpsc::Receiver<ReplyPieces>, unsent: T) -> Response<T> {
-    let body = FetchBody { replies: Some(replies), reply: ReplyPieces::default(), written: None };
-    let mut response = Response::new(unsent);
-    response.extensions_mut().insert(OwnBody(Arc::new(Mutex::new(Body::new(body)))));
-    response
-}
-
-/// Gives a response of [`respond`] its body. Others stay as they are.
+/// Gives a response of [`FetchBody::respond`] its body. Others stay as they are.
 pub(super) fn with_own_body(mut response: http::Response<Body>) -> http::Response<Body> {
     if let Some(OwnBody(body)) = response.extensions_mut().remove() {
         *response.body_mut() = std::mem::take(&mut body.lock());
@@ -74,12 +67,31 @@ pub(super) fn with_own_body(mut response: http::Response<Body>) -> http::Respons
 #[derive(Clone)]
 struct OwnBody(Arc<Mutex<Body>>);
 
-struct FetchBody {
+/// Ends when its sender is dropped.
+pub(super) struct FetchBody {
     /// `None` after the trailers.
     replies: Option<mpsc::Receiver<ReplyPieces>>,
     reply: ReplyPieces,
     /// Closes when the transport lets go of the last chunk.
     written: Option<oneshot::Receiver<()>>,
+    /// [`pages_lost`] before anything was read for it.
+    lost_before: u64,
+}
+
+impl FetchBody {
+    /// One reply may wait behind the one that is being written.
+    pub(super) fn channel() -> (mpsc::Sender<ReplyPieces>, Self) {
+        let (sender, replies) = mpsc::channel(1);
+        let reply = ReplyPieces::default();
+        (sender, Self { replies: Some(replies), reply, written: None, lost_before: pages_lost() })
+    }
+
+    /// What a method returns to have this sent. The generated service insists on a message or a stream, `unsent`.
+    pub(super) fn respond<T>(self, unsent: T) -> Response<T> {
+        let mut response = Response::new(unsent);
+        response.extensions_mut().insert(OwnBody(Arc::new(Mutex::new(Body::new(self)))));
+        response
+    }
 }
 
 impl hyper::body::Body for FetchBody {
@@ -96,6 +108,11 @@ impl hyper::body::Body for FetchBody {
         }
         loop {
             if let Some(bytes) = self.reply.next_chunk() {
+                // After the copy, which may itself have met such a page and got zeros.
+                if pages_lost() != self.lost_before {
+                    let why = "a page of a log could not be read any more while a reply waited: ask again";
+                    return Poll::Ready(Some(Err(Status::unavailable(why))));
+                }
                 let (_unwritten, written) = oneshot::channel();
                 self.written = Some(written);
                 return Poll::Ready(Some(Ok(Frame::data(Bytes::from_owner(ReplyChunk {
@@ -145,16 +162,25 @@ mod tests {
     }
 
     #[test]
+    fn nothing_is_sent_once_a_page_was_lost() {
+        let (sender, mut body) = FetchBody::channel();
+        sender.try_send(ReplyPieces::new(&FetchReply::default(), vec![vec![0; 70].into()])).unwrap();
+        body.lost_before = body.lost_before.wrapping_sub(1);
+        let polled = Pin::new(&mut body).poll_frame(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(polled, Poll::Ready(Some(Err(_)))));
+    }
+
+    #[test]
     fn a_stream_has_one_small_copy_on_its_way() {
         let (large, fields) = (REPLY_SLICE_BYTES_MIN, FetchReply { from_offset: 7, ..FetchReply::default() });
         for sizes in [&[][..], &[70], &[3000; 200], &[1 << 20, 70, large - 1, large, large - 1, large - 1]] {
             let batches: Vec<Bytes> =
                 sizes.iter().zip(0..).map(|(&size, nth)| vec![nth; size].into()).collect();
-            let (sender, replies) = mpsc::channel(1);
+            let (sender, body) = FetchBody::channel();
             sender.try_send(ReplyPieces::new(&fields, batches.clone())).unwrap();
             drop(sender);
             let mut response = http::Response::new(Body::empty());
-            *response.extensions_mut() = respond(replies, ()).into_parts().2;
+            *response.extensions_mut() = body.respond(()).into_parts().2;
             let (mut body, mut sent) = (with_own_body(response).into_body(), Vec::new());
             let trailers = loop {
                 let Poll::Ready(Some(frame)) = poll(&mut body) else { panic!("no trailers: {sizes:?}") };
