@@ -4,6 +4,7 @@ use crate::cases::{CONSUME_LARGE, CONSUME_SMALL, Case, FLAT, PACED};
 use crate::limits::Limits;
 use crate::results::{Results, Turn, median, quotient, range};
 use crate::systems::System::{self, Kafka, KafkaFlush, Nats, NatsSync, Rabbitmq, Raftline, RaftlineNative};
+use crate::warm_up::COMPILING_SHARE_MAX;
 use Bound::{AtLeast, AtMost, Stated};
 use serde::Serialize;
 
@@ -16,7 +17,7 @@ pub struct Bar {
     /// Of single turns.
     pub range: Option<(f64, f64)>,
     pub verdict: Verdict,
-    /// Whether every cluster that it rests on had levelled off. If not, the verdict proves nothing.
+    /// Whether every cluster that it rests on had levelled off, and did not compile again. If not, the verdict proves nothing.
     pub is_warm: bool,
 }
 
@@ -126,6 +127,12 @@ impl Judge<'_> {
         self.results.row(case, system).iter().flat_map(|row| &row.turns).filter_map(figure.1).collect()
     }
 
+    fn is_warm(&self, case: Case, system: System) -> bool {
+        let share = |turn: &Turn| quotient(turn.cores.compiling, turn.cores.brokers);
+        let compiling = self.results.row(case, system).and_then(|row| row.median(share));
+        self.results.is_warm(system) && compiling.is_none_or(|share| share <= COMPILING_SHARE_MAX)
+    }
+
     fn push(
         &mut self,
         (case, system, figure): (Case, System, Figure),
@@ -143,7 +150,7 @@ impl Judge<'_> {
             value,
             range: range(ratios),
             verdict: bound.judge(value),
-            is_warm: self.results.is_warm(system) && self.results.is_warm(other),
+            is_warm: self.is_warm(case, system) && self.is_warm(case, other),
         });
     }
 }
@@ -168,6 +175,7 @@ const BROKER_CORES: Figure = ("brokers' CPU", |turn| Some(turn.cores.brokers));
 mod tests {
     use super::*;
     use crate::results::{Comparison, Cores, Row};
+    use crate::warm_up::WarmUp;
 
     fn row(system: System, records: &[u64]) -> Row {
         let turn = |&records| Turn {
@@ -187,6 +195,18 @@ mod tests {
             rates: Vec::new(),
         };
         Row { system, acknowledgement: "", client: String::new(), turns: records.iter().map(turn).collect() }
+    }
+
+    #[test]
+    fn a_jvm_that_compiles_again_is_not_warm() {
+        for (compiling, is_warm) in [(0.01, true), (0.25, false)] {
+            let (mut results, mut row) = (Results::default(), row(Kafka, &[100]));
+            row.turns[0].cores.compiling = compiling;
+            let (cluster, work) = (Kafka.cluster_kind().unwrap(), FLAT.work(&results).unwrap());
+            results.warm_ups.push(WarmUp { cluster, rounds: Vec::new(), is_level: true });
+            results.cases.push(Comparison { case: FLAT, work, rows: vec![row] });
+            assert_eq!(Judge { results: &results, bars: Vec::new() }.is_warm(FLAT, Kafka), is_warm);
+        }
     }
 
     #[test]

@@ -96,7 +96,8 @@ It is level once the median of its last three rounds is at most 5 % more efficie
 and a JVM's compilers take at most 5 % of the brokers' processor time.";
 const ROUNDS_COMPARED: usize = 3;
 const GAIN_MAX: f64 = 0.05;
-const COMPILING_SHARE_MAX: f64 = 0.05;
+/// Of the brokers' processor time: a JVM that compiles more is not warm.
+pub const COMPILING_SHARE_MAX: f64 = 0.05;
 const LEAD_IN: Duration = Duration::from_millis(500);
 
 #[cfg(test)]
