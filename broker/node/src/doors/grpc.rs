@@ -54,6 +54,7 @@ impl Broker {
 }
 
 /// The service: a handle on the broker that tonic may clone for every connection.
+/// It works only behind `Gated`, which gives each request its context, and replies with records their body.
 #[derive(Clone)]
 pub struct BrokerService(pub Arc<Broker>);
 
