@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The cluster as last heard. Replaced as a whole, never changed.
+/// The cluster as last heard. Copied on write: who holds one sees no change.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct View {
     /// Counts refreshes, so that callers who saw the same stale view share one.
@@ -144,12 +144,10 @@ impl Cluster {
             return;
         }
         let known = view.topics.get(topic).and_then(|topic| topic.partitions.get(index));
-        if known.is_some_and(|partition| partition.leader != Some(leader)) {
-            let mut next = View::clone(&view);
-            if let Some(topic) = next.topics.get_mut(topic) {
-                Arc::make_mut(topic).partitions[index].leader = Some(leader);
-            }
-            *view = Arc::new(next);
+        if known.is_some_and(|partition| partition.leader != Some(leader))
+            && let Some(topic) = Arc::make_mut(&mut view).topics.get_mut(topic)
+        {
+            Arc::make_mut(topic).partitions[index].leader = Some(leader);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! time on batches, and the records wait there. They wait as long here, and leave in fewer batches.
 
 use raftline_proto::ids::NodeId;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::Duration;
 
 /// With no more requests at its broker, a batch waits for its linger alone.
@@ -34,24 +34,36 @@ pub(super) struct Backlog {
     requests: HashMap<u64, Request>,
     /// Invariant: how many of them each node has.
     counts: HashMap<NodeId, u32>,
+    /// Invariant: the lane and the id of each of them.
+    by_lane: BTreeSet<(usize, u64)>,
 }
 
 impl Backlog {
     /// `id` is a new one.
     pub(super) fn insert(&mut self, id: u64, request: Request) {
         self.requests.insert(id, request);
+        self.by_lane.insert((request.lane, id));
         *self.counts.entry(request.node).or_default() += 1;
     }
 
     pub(super) fn remove(&mut self, id: u64) -> Option<Request> {
         let request = self.requests.remove(&id)?;
+        self.by_lane.remove(&(request.lane, id));
         self.counts.entry(request.node).and_modify(|count| *count -= 1);
         Some(request)
     }
 
+    /// Forgets the requests of a lane without a look at the others: thousands of lanes may leave a broker at once.
+    pub(super) fn remove_lane(&mut self, lane: usize) {
+        while let Some(&(_, id)) = self.by_lane.range((lane, 0)..=(lane, u64::MAX)).next() {
+            self.remove(id);
+        }
+    }
+
     /// Forgets the other requests.
     pub(super) fn retain(&mut self, stays: impl Fn(&Request) -> bool) {
-        for (_, request) in self.requests.extract_if(|_, request| !stays(request)) {
+        for (id, request) in self.requests.extract_if(|_, request| !stays(request)) {
+            self.by_lane.remove(&(request.lane, id));
             self.counts.entry(request.node).and_modify(|count| *count -= 1);
         }
     }
@@ -78,7 +90,9 @@ mod tests {
         assert_eq!(send(&mut backlog, 128..228), Duration::from_millis(20));
         assert_eq!(send(&mut backlog, 228..9000), WAIT_MAX);
         assert_eq!(backlog.wait(other), Duration::ZERO);
-        backlog.retain(|request| request.lane < 130);
+        backlog.retain(|request| request.lane < 131);
+        backlog.insert(9000, Request { node: busy, lane: 3, number: 1 });
+        [3, 500].into_iter().for_each(|lane| backlog.remove_lane(lane));
         assert_eq!((backlog.remove(7).map(|request| request.lane), backlog.remove(500)), (Some(7), None));
         assert_eq!(backlog.wait(busy), WAIT_PER_REQUEST);
     }

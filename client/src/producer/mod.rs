@@ -7,6 +7,7 @@ mod identify;
 mod lane;
 mod queue;
 mod sender;
+mod stalls;
 mod stream;
 mod ticket;
 

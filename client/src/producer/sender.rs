@@ -7,6 +7,7 @@ use super::batch::Identity;
 use super::identify::identify;
 use super::lane::{Advice, Lane, LaneConfig, Outgoing, StreamId};
 use super::queue::Queue;
+use super::stalls::{STALL, Stalls};
 use super::stream;
 use super::ticket::{BatchDelivery, Ticket};
 use crate::clock;
@@ -47,9 +48,6 @@ pub(crate) enum Event {
     Close,
 }
 
-/// A request unanswered for this long makes the sender ask whether its broker still leads; and again after half of it.
-const STALL: Duration = Duration::from_millis(500);
-
 /// Metadata is refreshed this often even if nothing contradicts it: partitions may have been added.
 const VIEW_AGE_MAX: Duration = Duration::from_secs(60);
 
@@ -89,6 +87,7 @@ pub(crate) struct Sender {
     lanes: Vec<Entry>,
     streams: HashMap<NodeId, Stream>,
     under_way: Backlog,
+    stalls: Stalls,
     /// Correlation ids and stream ids come from here.
     next_id: u64,
     identity: Option<Identity>,
@@ -114,6 +113,7 @@ impl Sender {
             lanes: Vec::new(),
             streams: HashMap::new(),
             under_way: Backlog::default(),
+            stalls: Stalls::default(),
             next_id: 0,
             identity: None,
             identifying: false,
@@ -219,9 +219,10 @@ impl Sender {
     }
 
     fn reply(&mut self, reply: api::ProduceReply) {
-        let Some(Request { lane: index, number, .. }) = self.under_way.remove(reply.correlation_id) else {
+        let Some(Request { node, lane: index, number }) = self.under_way.remove(reply.correlation_id) else {
             return;
         };
+        self.stalls.answered(node, clock::monotonic());
         self.mark(index);
         let entry = &mut self.lanes[index];
         match reply.result {
@@ -493,12 +494,14 @@ impl Sender {
             let reason = format!("node {node} did not answer, and node {leader} leads now");
             entry.lane.stream_lost(id, &reason);
             entry.stall_check_at = None;
-            self.under_way.retain(|request| request.lane != index);
+            self.under_way.remove_lane(index);
             return;
         }
         if entry.stall_check_at.is_none_or(|at| at <= now) {
             entry.stall_check_at = Some(now + STALL / 2);
-            self.refresh();
+            if self.stalls.take_refresh(node, now) {
+                self.refresh();
+            }
         }
     }
 
