@@ -140,6 +140,9 @@ pub const PEER_BULK_BYTES_MAX: u64 = 32 << 20;
 /// Votes, replies and signs of life waiting for one peer's socket.
 pub const PEER_CONTROL_BYTES_MAX: u64 = 4 << 20;
 
+/// Votes and replies of one peer that wait for room in an inbox, while its signs of life are read: several for each of 10,000 groups.
+pub const PEER_CONTROL_WAITING_MAX: usize = 65_536;
+
 /// What a message counts for beside its entries.
 pub const PEER_MESSAGE_OVERHEAD_BYTES: u64 = 128;
 

@@ -15,6 +15,7 @@ mod dial;
 pub(crate) mod forwarding;
 pub(crate) mod group_requests;
 mod handshake;
+mod inflow_queue;
 mod known;
 mod outbox;
 mod outflow;

@@ -139,6 +139,16 @@ impl Shards {
         }
     }
 
+    /// Submits a group's event if its shard goes on and has room; else gives it back, for [`Shards::submit_when_room`].
+    pub(crate) fn offer(&self, event: Event<Payload>) -> Option<Event<Payload>> {
+        let shard = match route(&event) {
+            Route::Group(group) if !self.sinks.is_stuck(self.shard_of(group)) => self.shard_of(group),
+            Route::Group(_) | Route::First | Route::All => return Some(event),
+        };
+        let (class, bytes) = weigh(&event);
+        self.senders[shard].push(Submission { event }, bytes, class).err().map(|refused| refused.event)
+    }
+
     /// Submits a request whose answer goes into `sink`. `make` gets the request's id, for the event; it is returned, to
     /// name the request later. If the shard does not go on, be it now or while it holds the request, the answer is what one
     /// gets of a leader that was deposed.

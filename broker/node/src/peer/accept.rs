@@ -4,6 +4,7 @@ use super::SharedPeers;
 use super::convert::{self, Cost, Inbound};
 use super::coordinate;
 use super::handshake::Remote;
+use super::inflow_queue::InflowQueue;
 use super::outbox::ConnectionClass;
 use super::wire::{FrameReader, Outgoing};
 use crate::clock::Clock;
@@ -252,11 +253,13 @@ impl Inflow {
         let peer = self.remote.node;
         // Whoever came in may have been removed since.
         let gone = self.service.shared.known.get(peer).map(|peer| peer.gone.clone());
+        let (queue, handing_over) = InflowQueue::new(&self.service.shards, self.class);
+        let receiving = receive(&self.service, self.remote, &mut self.frames, queue);
         let outcome = tokio::select! {
             () = ends.cancelled() => Ok(()),
             () = ended(gone) => Ok(()),
             () = self.verdicts.closed() => Ok(()),
-            outcome = receive(&self.service, self.remote, &mut self.frames) => outcome,
+            (outcome, ()) = async { tokio::join!(receiving, handing_over) } => outcome,
         };
         if self.class == ConnectionClass::Control {
             self.service.shared.keep_heard().await;
@@ -283,7 +286,12 @@ async fn ended(gone: Option<CancellationToken>) {
 }
 
 /// Reads batches until the stream ends or the peer breaks the rules, which is the error.
-async fn receive(service: &PeerService, remote: Remote, frames: &mut Inlet) -> Result<(), String> {
+async fn receive(
+    service: &PeerService,
+    remote: Remote,
+    frames: &mut Inlet,
+    queue: InflowQueue<'_>,
+) -> Result<(), String> {
     let dropped = OnceEach::new(limits::PEER_LINE_EVERY);
     loop {
         let batch = match frames.next().await? {
@@ -318,7 +326,7 @@ async fn receive(service: &PeerService, remote: Remote, frames: &mut Inlet) -> R
                         }
                         service.view.set_failed(group, reason.clone());
                         let failed = Event::Failed { group, cause: FailureCause::Other, reason };
-                        if service.shards.submit_when_room(failed).await.is_err() {
+                        if queue.submit(failed).await.is_err() {
                             return Ok(());
                         }
                         continue;
@@ -361,7 +369,7 @@ async fn receive(service: &PeerService, remote: Remote, frames: &mut Inlet) -> R
                     payload: payload.map(Payload::Entries),
                 },
             };
-            if service.shards.submit_when_room(event).await.is_err() {
+            if queue.submit(event).await.is_err() {
                 return Ok(());
             }
         }

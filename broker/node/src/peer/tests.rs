@@ -17,6 +17,7 @@ use raftline_proto::peer::{self as pb, PeerFrame, RefusalReason};
 use raftline_raft::types::{AckWanted, Message, Round};
 use raftline_shard::pulse::Sign;
 use raftline_shard::types::Event;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -36,12 +37,11 @@ enum Heard {
 /// One node's transport, its shard and its pulse replaced by a queue.
 struct Node {
     peers: Peers,
-    shards: Shards,
-    pulse: PulseLine,
+    /// While it is set, the shard takes nothing from its inbox.
+    is_behind: Arc<AtomicBool>,
     events: mpsc::UnboundedReceiver<Heard>,
     stop: CancellationToken,
     tasks: JoinSet<()>,
-    clock: Clock,
     view: Arc<NodeView>,
     directory: Option<tempfile::TempDir>,
 }
@@ -58,7 +58,7 @@ async fn listeners() -> (Addresses, TcpListener, TcpListener) {
 }
 
 /// Shards and a pulse that hand all they are told to a channel.
-fn shards() -> (Shards, PulseLine, mpsc::UnboundedReceiver<Heard>) {
+fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedReceiver<Heard>) {
     let (sender, mut receiver) = inbox(InboxBounds::default());
     let (events, events_here) = mpsc::unbounded_channel();
     let (pulse, news) = pulse::line();
@@ -75,7 +75,8 @@ fn shards() -> (Shards, PulseLine, mpsc::UnboundedReceiver<Heard>) {
             Vec<crate::engine::shard_thread::Completion>,
         ) = (Vec::new(), Vec::new());
         while !events.is_closed() {
-            receiver.take(64, &mut submissions, &mut completions);
+            let count = if is_behind.load(Ordering::SeqCst) { 0 } else { 64 };
+            receiver.take(count, &mut submissions, &mut completions);
             for completion in completions.drain(..) {
                 if let crate::engine::shard_thread::Completion::Event(event) = completion {
                     drop(events.send(Heard::Shard(*event)));
@@ -144,7 +145,8 @@ impl Node {
         let drawn = Incarnation(rand::random());
         let identity = Identity::claim(directory.path(), NodeId(node), cluster, drawn).unwrap();
         let peers = Peers::new(Arc::new(identity), BootId(rand::random()), addresses);
-        let (shards, pulse, events) = shards();
+        let is_behind = Arc::default();
+        let (shards, pulse, events) = shards(Arc::clone(&is_behind));
         let stop = CancellationToken::new();
         let clock = Clock::start();
         let view: Arc<NodeView> = Arc::default();
@@ -157,7 +159,7 @@ impl Node {
         tasks.spawn(async move { server.await.unwrap() });
         tasks.spawn(sort(listener, version, service, for_grpc));
         peers.dial(&pulse, &view, clock, &stop, &mut tasks);
-        Self { peers, shards, pulse, events, stop, tasks, clock, view, directory: Some(directory) }
+        Self { peers, is_behind, events, stop, tasks, view, directory: Some(directory) }
     }
 
     /// The next event of interest.
@@ -258,6 +260,30 @@ async fn nodes_meet_and_messages_arrive_whole() {
             }
             _ => {}
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sign_of_life_is_heard_behind_more_replies_than_the_inbox_holds() {
+    let (addresses, one, two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    let mut two = Node::start(2, "c", &addresses, two);
+    two.is_behind.store(true, Ordering::SeqCst);
+    one.connected().await;
+    let (mut outbox, groups) = (one.peers.outbox(), (1..=10_000).map(GroupId));
+    for group in groups.clone() {
+        let message = Message::VoteReply { term: Term(2), granted: true };
+        let body = PeerBody::Raft { message, entries: Vec::new() };
+        assert_eq!(outbox.send(NodeId(2), PeerMessage { group, body }), SendOutcome::Sent);
+    }
+    assert_eq!(outbox.send(NodeId(2), alive()), SendOutcome::Sent);
+    outbox.flush();
+    two.event(|told| matches!(told, Heard::Pulse(PulseEvent::Sign { .. }))).await;
+
+    two.is_behind.store(false, Ordering::SeqCst);
+    for sent in groups {
+        let heard = two.event(|told| matches!(told, Heard::Shard(_))).await;
+        assert!(matches!(heard, Heard::Shard(Event::Peer { group, .. }) if group == sent), "{heard:?}");
     }
 }
 
@@ -478,5 +504,4 @@ async fn rule_breakers_are_cut_off_by_name_and_the_broker_goes_on() {
     let ended = tokio::time::timeout(PATIENCE, stream.verdicts.message()).await.unwrap();
     assert!(matches!(ended, Ok(None) | Err(_)), "a new stream of the same peer ends the old one");
     drop((again, two));
-    let _ = (&one.shards, &one.pulse, one.clock);
 }
