@@ -11,6 +11,10 @@ pub const INBOX_QUEUED_MAX: usize = INBOX_SLOTS - 64;
 /// How many of them clients may take: peers' messages still get in when clients have filled their share.
 pub const INBOX_QUEUED_BY_CLIENTS_MAX: usize = INBOX_QUEUED_MAX * 3 / 4;
 
+/// Producers wait while an inbox holds so many batches and messages of peers. Each batch brings several such messages, and those that wait for
+/// longer than a leader does are asked after: which brings more.
+pub const INBOX_BACKLOG_MAX: usize = 2 * TURN_EVENTS_MAX;
+
 /// Payload bytes waiting in a shard's inbox. One larger payload is let in alone.
 pub const INBOX_BYTES_MAX: usize = 64 << 20;
 

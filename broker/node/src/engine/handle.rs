@@ -170,7 +170,7 @@ impl Shards {
         Ok(request)
     }
 
-    /// Like [`Shards::request`], but waits for room: for a client's stream, which is then not read on.
+    /// Like [`Shards::request`], but waits for room: for a producer's stream, which is then not read on.
     ///
     /// # Errors
     /// [`Busy`] if the process is stopping; the sink is dropped.
@@ -188,7 +188,7 @@ impl Shards {
         if !self.park(shard, request, &event, sink) {
             return Ok(());
         }
-        let (class, bytes) = weigh(&event);
+        let (class, (_, bytes)) = (Class::Producer, weigh(&event));
         let mut unsent = UnsentRequest { sinks: &self.sinks, shard, request: Some(request) };
         tokio::select! {
             pushed = self.senders[shard].push_when_room(Submission { event }, bytes, class) => pushed.map_err(|_| Busy)?,
@@ -401,7 +401,7 @@ mod tests {
 
     #[tokio::test]
     async fn permits_come_back_with_an_unread_answer_or_when_the_request_is_given_up() {
-        let (sender, _inbox) = inbox(InboxBounds { queued_by_clients_max: 1, ..InboxBounds::default() });
+        let (sender, _inbox) = inbox(InboxBounds { backlog_max: 1, ..InboxBounds::default() });
         let (shards, permits) = (Shards::new(vec![sender]), Arc::new(()));
         let (replies, _unread) = mpsc::unbounded_channel();
         let ask = || {

@@ -37,6 +37,8 @@ pub struct InboxBounds {
     pub queued_max: usize,
     /// Values queued at once up to which clients get in. Invariant: at most `queued_max`.
     pub queued_by_clients_max: usize,
+    /// Values of producers and peers up to which producers get in. At least 1.
+    pub backlog_max: usize,
     /// Payload bytes queued at once.
     pub bytes_max: usize,
 }
@@ -47,6 +49,7 @@ impl Default for InboxBounds {
             slots: limits::INBOX_SLOTS,
             queued_max: limits::INBOX_QUEUED_MAX,
             queued_by_clients_max: limits::INBOX_QUEUED_BY_CLIENTS_MAX,
+            backlog_max: limits::INBOX_BACKLOG_MAX,
             bytes_max: limits::INBOX_BYTES_MAX,
         }
     }
@@ -55,10 +58,19 @@ impl Default for InboxBounds {
 /// Who publishes, and so how full the inbox may be for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// A client's request: refused first.
+    /// A batch whose producer can wait until the shard has caught up with what it has begun.
+    Producer,
+    /// Any other request of a client: refused before a peer's message is.
     Client,
     /// A peer's message.
     Peer,
+}
+
+impl Class {
+    /// Fetches do not count: consumers of many partitions would keep producers out for good.
+    fn backlog(self) -> usize {
+        usize::from(self != Self::Client)
+    }
 }
 
 /// Makes an inbox for values `T` and completions `N`.
@@ -75,12 +87,14 @@ pub fn inbox<T: Send + 'static, N: Send + 'static>(bounds: InboxBounds) -> (Send
     let shared = Arc::new(InboxState {
         bounds,
         queued: AtomicUsize::new(0),
+        backlog: AtomicUsize::new(0),
         bytes: AtomicUsize::new(0),
         closed: AtomicBool::new(false),
         seat: Arc::default(),
         completions: Mutex::new(Vec::new()),
         noticed: AtomicBool::new(false),
         room: Notify::new(),
+        first_producer: tokio::sync::Mutex::default(),
         waiting_for_room: AtomicUsize::new(0),
         wakes: AtomicUsize::new(0),
     });
@@ -109,13 +123,13 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         if !self.shared.take_permit(bytes, class) {
             return Err(value);
         }
-        let mut value = Some((value, bytes));
+        let mut value = Some((value, bytes, class));
         let published = self.producer.lock().try_publish(|slot| *slot.get_mut() = value.take());
         if published.is_err() {
-            self.shared.give_back(1, bytes);
+            self.shared.give_back(1, class.backlog(), bytes);
         }
         match value {
-            Some((value, _)) => Err(value),
+            Some((value, ..)) => Err(value),
             None if self.shared.bytes.load(Ordering::Relaxed) <= limits::UNCALLED_BYTES_MAX => {
                 self.shared.seat.call_soon();
                 Ok(())
@@ -132,12 +146,12 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
     /// # Errors
     /// Gives the value back if the consumer is gone.
     pub async fn push_when_room(&self, value: T, bytes: usize, class: Class) -> Result<(), T> {
-        let mut value = value;
+        let Err(mut value) = self.push(value, bytes, class) else { return Ok(()) };
+        let _first = match class {
+            Class::Producer => Some(self.shared.first_producer.lock().await),
+            Class::Client | Class::Peer => None,
+        };
         loop {
-            match self.push(value, bytes, class) {
-                Ok(()) => return Ok(()),
-                Err(refused) => value = refused,
-            }
             if self.shared.closed.load(Ordering::Acquire) {
                 return Err(value);
             }
@@ -201,11 +215,12 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         if self.shared.noticed.swap(false, Ordering::AcqRel) {
             completions.append(&mut self.shared.completions.lock());
         }
-        let (mut count, mut bytes) = (0, 0);
+        let (mut count, mut backlog, mut bytes) = (0, 0, 0);
         if let Ok(mut slots) = self.poller.take(count_max as u64) {
             for slot in &mut slots {
-                if let Some((value, value_bytes)) = slot.lock().take() {
+                if let Some((value, value_bytes, class)) = slot.lock().take() {
                     values.push(value);
+                    backlog += class.backlog();
                     bytes += value_bytes;
                 }
                 count += 1;
@@ -213,7 +228,7 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
         }
         // The guard is gone, so the slots are free: only now may their permits go to others.
         if count > 0 {
-            self.shared.give_back(count, bytes);
+            self.shared.give_back(count, backlog, bytes);
         }
     }
 
@@ -254,18 +269,22 @@ impl<T, N> Drop for Receiver<T, N> {
 }
 
 /// A value and its payload bytes, until it is taken.
-type Slot<T> = Mutex<Option<(T, usize)>>;
+type Slot<T> = Mutex<Option<(T, usize, Class)>>;
 
 struct InboxState<N> {
     bounds: InboxBounds,
     /// Permits taken. Invariant: values in the ring never exceed `bounds.queued_max`.
     queued: AtomicUsize,
+    /// Those of producers and peers among them.
+    backlog: AtomicUsize,
     bytes: AtomicUsize,
     closed: AtomicBool,
     seat: Arc<Seat>,
     completions: Mutex<Vec<N>>,
     noticed: AtomicBool,
     room: Notify,
+    /// Producers that wait get in by turns, and only the first is woken for room.
+    first_producer: tokio::sync::Mutex<()>,
     waiting_for_room: AtomicUsize,
     wakes: AtomicUsize,
 }
@@ -273,7 +292,10 @@ struct InboxState<N> {
 impl<N> InboxState<N> {
     fn take_permit(&self, bytes: usize, class: Class) -> bool {
         let queued_max = match class {
-            Class::Client => self.bounds.queued_by_clients_max,
+            Class::Producer if self.backlog.load(Ordering::Acquire) >= self.bounds.backlog_max => {
+                return false;
+            }
+            Class::Producer | Class::Client => self.bounds.queued_by_clients_max,
             Class::Peer => self.bounds.queued_max,
         };
         // A refused attempt counts for a moment, which can refuse another one beside it: harmless.
@@ -290,10 +312,12 @@ impl<N> InboxState<N> {
             self.queued.fetch_sub(1, Ordering::Release);
             return false;
         }
+        self.backlog.fetch_add(class.backlog(), Ordering::AcqRel);
         true
     }
 
-    fn give_back(&self, count: usize, bytes: usize) {
+    fn give_back(&self, count: usize, backlog: usize, bytes: usize) {
+        self.backlog.fetch_sub(backlog, Ordering::Release);
         self.bytes.fetch_sub(bytes, Ordering::Release);
         self.queued.fetch_sub(count, Ordering::Release);
         fence(Ordering::SeqCst);
@@ -327,7 +351,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3600);
 
     const SMALL: InboxBounds =
-        InboxBounds { slots: 64, queued_max: 48, queued_by_clients_max: 32, bytes_max: 1000 };
+        InboxBounds { slots: 64, queued_max: 48, queued_by_clients_max: 32, backlog_max: 2, bytes_max: 1000 };
 
     fn take<T: Send + 'static, N: Send + 'static>(receiver: &mut Receiver<T, N>) -> (Vec<T>, Vec<N>) {
         let (mut values, mut completions) = (Vec::new(), Vec::new());
@@ -427,6 +451,22 @@ mod tests {
         assert_eq!(completions.len(), 1);
         sender.push(9, 0, Class::Client).unwrap();
         assert_eq!(take(&mut receiver).0, [9]);
+    }
+
+    #[test]
+    fn producers_wait_by_turns_for_what_the_shard_has_begun_but_not_for_consumers() {
+        let (sender, mut receiver) = inbox::<u8, ()>(SMALL);
+        for class in [Class::Client, Class::Client, Class::Peer, Class::Producer] {
+            sender.push(0, 0, class).unwrap();
+        }
+        let mut waiting = [1, 2].map(|value| Box::pin(sender.push_when_room(value, 0, Class::Producer)));
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        let mut is_in = |number: usize| waiting[number].as_mut().poll(&mut context).is_ready();
+        assert_eq!([0, 1].map(&mut is_in), [false, false]);
+        [Class::Client, Class::Peer].into_iter().for_each(|class| sender.push(0, 0, class).unwrap());
+        assert_eq!(take(&mut receiver).0, [0; 6]);
+        assert_eq!([1, 0, 1].map(&mut is_in), [false, true, true]);
+        assert_eq!(take(&mut receiver).0, [1, 2]);
     }
 
     #[test]
