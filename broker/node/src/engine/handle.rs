@@ -389,7 +389,7 @@ fn weigh(event: &Event<Payload>) -> (Class, usize) {
         Event::Peer { payload, .. } | Event::Side { payload, .. } => {
             (Class::Peer, payload.as_ref().map_or(0, |payload| payload.bytes().len()))
         }
-        _ => (Class::Peer, 0),
+        _ => (Class::Notice, 0),
     }
 }
 
@@ -398,6 +398,14 @@ mod tests {
     use super::*;
     use crate::engine::inbox::{InboxBounds, inbox};
     use std::task::{Context, Waker};
+
+    #[test]
+    fn fetches_that_end_keep_no_producer_waiting() {
+        let (sender, _inbox) = inbox(InboxBounds { backlog_max: 1, ..InboxBounds::default() });
+        let shards = Shards::new(vec![sender.clone()]);
+        shards.submit(Event::CompleteFetch { group: GroupId(1), request: RequestId(1) }).unwrap();
+        assert!(sender.push(Submission { event: Event::Tick }, 0, Class::Producer).is_ok());
+    }
 
     #[tokio::test]
     async fn permits_come_back_with_an_unread_answer_or_when_the_request_is_given_up() {

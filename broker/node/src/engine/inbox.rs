@@ -64,12 +64,14 @@ pub enum Class {
     Client,
     /// A peer's message.
     Peer,
+    /// What this node tells a shard, like the end of a fetch's wait: refused as late as a peer's message.
+    Notice,
 }
 
 impl Class {
     /// Fetches do not count: consumers of many partitions would keep producers out for good.
     fn backlog(self) -> usize {
-        usize::from(self != Self::Client)
+        usize::from(matches!(self, Self::Producer | Self::Peer))
     }
 }
 
@@ -149,7 +151,7 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         let Err(mut value) = self.push(value, bytes, class) else { return Ok(()) };
         let _first = match class {
             Class::Producer => Some(self.shared.first_producer.lock().await),
-            Class::Client | Class::Peer => None,
+            Class::Client | Class::Peer | Class::Notice => None,
         };
         loop {
             if self.shared.closed.load(Ordering::Acquire) {
@@ -296,7 +298,7 @@ impl<N> InboxState<N> {
                 return false;
             }
             Class::Producer | Class::Client => self.bounds.queued_by_clients_max,
-            Class::Peer => self.bounds.queued_max,
+            Class::Peer | Class::Notice => self.bounds.queued_max,
         };
         // A refused attempt counts for a moment, which can refuse another one beside it: harmless.
         if self.closed.load(Ordering::Acquire) {
