@@ -142,7 +142,8 @@ fn a_follower_tells_the_round_that_it_has_heard_of_once_its_term_is_durable() {
     };
     let told = |outputs: &[Output]| -> Option<Round> {
         outputs.iter().find_map(|output| match output {
-            Output::Send { message: Message::AppendReply { round, .. }, .. } => Some(*round),
+            Output::Send { message: Message::AppendReply { round, .. }, .. }
+            | Output::SendUnhurried { message: Message::AppendReply { round, .. }, .. } => Some(*round),
             _ => None,
         })
     };

@@ -1,7 +1,7 @@
 //! A replica that left its group and is wanted again: it has forgotten whom it voted for.
 
 use crate::support::id;
-use crate::tested::{A, B, Tested, committed, config, entry};
+use crate::tested::{A, B, Tested, committed, config, entry, sent};
 use raftline_proto::ids::{EntryId, HardState, Index, Term};
 use raftline_raft::types::{AppendResult, Message, Output, Recovered, Role, Round};
 
@@ -26,14 +26,10 @@ fn is_granted(outputs: &[Output]) -> bool {
 
 /// What the leader was told last of whether this one may vote.
 fn told_joining(outputs: &[Output]) -> Option<bool> {
-    let told = |output: &Output| match output {
-        Output::Send {
-            message: Message::AppendReply { result: AppendResult::Matched { joining, .. }, .. },
-            ..
-        } => Some(*joining),
+    sent(outputs).into_iter().rev().find_map(|(_, message)| match message {
+        Message::AppendReply { result: AppendResult::Matched { joining, .. }, .. } => Some(joining),
         _ => None,
-    };
-    outputs.iter().rev().find_map(told)
+    })
 }
 
 #[test]
@@ -59,7 +55,7 @@ fn who_returns_elects_nobody_before_a_leader_has_committed_in_its_term() {
     let outputs = tested.append(B, 9, id(9, 2), &[], 2);
     let joined = HardState { term: Term(9), ..HardState::default() };
     assert!(outputs.contains(&Output::SaveHardState(joined)), "{outputs:?}");
-    assert_ne!(told_joining(&outputs), Some(false), "that it has joined is not durable yet");
+    assert_eq!(told_joining(&outputs), Some(true), "that it has joined is not durable yet");
     tested.saved();
     let outputs = tested.append(B, 9, id(9, 2), &[], 2);
     assert_eq!(told_joining(&outputs), Some(false));
