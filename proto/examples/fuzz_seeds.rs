@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use prost::Message;
+use raftline_proto::access::{AccessRecord, Acl};
 use raftline_proto::api::ProduceRequest;
 use raftline_proto::batch::{self, Builder, Codec, Header};
 use raftline_proto::command::{Command, TrimReason};
@@ -94,6 +95,9 @@ fn bodies() -> Vec<EntryBody> {
         MetadataRecord::TopicDeleted { id },
         MetadataRecord::ProducerIds { next: ProducerId(1000) },
         MetadataRecord::FeatureLevel { level: 2 },
+        MetadataRecord::Access(AccessRecord::AclCreated(
+            Acl::from_parts([2, 4, 3, 3], ["t", "User:u", "::/8"]).expect("valid"),
+        )),
     ];
     let groups = MetadataRecord::Groups {
         next: GroupId(9),

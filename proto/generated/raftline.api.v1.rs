@@ -1143,6 +1143,37 @@ pub struct AlterSubjectRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotMetadataRequest {}
+/// A principal is allowed or denied an operation on some resources, from some hosts. Meaning and numbers are Kafka's.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Acl {
+    #[prost(enumeration = "ResourceType", tag = "1")]
+    pub resource_type: i32,
+    /// 1 to 1,024 bytes. As a literal, `*` is every name. That of the cluster is `kafka-cluster`.
+    #[prost(string, tag = "2")]
+    pub resource_name: ::prost::alloc::string::String,
+    #[prost(enumeration = "PatternType", tag = "3")]
+    pub pattern_type: i32,
+    /// `User:NAME`; `User:*` is everybody.
+    #[prost(string, tag = "4")]
+    pub principal: ::prost::alloc::string::String,
+    /// `*`, an IP address, or a range such as `10.0.0.0/8`.
+    #[prost(string, tag = "5")]
+    pub host: ::prost::alloc::string::String,
+    #[prost(enumeration = "AclOperation", tag = "6")]
+    pub operation: i32,
+    #[prost(enumeration = "AclPermission", tag = "7")]
+    pub permission: i32,
+}
+/// One part of whom a quota is for.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct QuotaEntityPart {
+    /// `user`, `client-id` or `ip`.
+    #[prost(string, tag = "1")]
+    pub entity_type: ::prost::alloc::string::String,
+    /// Not set: each one that has no quota of its own.
+    #[prost(string, optional, tag = "2")]
+    pub name: ::core::option::Option<::prost::alloc::string::String>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ErrorCode {
@@ -1401,6 +1432,155 @@ impl Pinning {
             "PINNING_PINNED" => Some(Self::Pinned),
             "PINNING_UNPINNED" => Some(Self::Unpinned),
             "PINNING_UNCHANGED" => Some(Self::Unchanged),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ResourceType {
+    Unspecified = 0,
+    Topic = 2,
+    Group = 3,
+    Cluster = 4,
+    TransactionalId = 5,
+}
+impl ResourceType {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "RESOURCE_TYPE_UNSPECIFIED",
+            Self::Topic => "RESOURCE_TYPE_TOPIC",
+            Self::Group => "RESOURCE_TYPE_GROUP",
+            Self::Cluster => "RESOURCE_TYPE_CLUSTER",
+            Self::TransactionalId => "RESOURCE_TYPE_TRANSACTIONAL_ID",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "RESOURCE_TYPE_UNSPECIFIED" => Some(Self::Unspecified),
+            "RESOURCE_TYPE_TOPIC" => Some(Self::Topic),
+            "RESOURCE_TYPE_GROUP" => Some(Self::Group),
+            "RESOURCE_TYPE_CLUSTER" => Some(Self::Cluster),
+            "RESOURCE_TYPE_TRANSACTIONAL_ID" => Some(Self::TransactionalId),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum PatternType {
+    Unspecified = 0,
+    Literal = 3,
+    Prefixed = 4,
+}
+impl PatternType {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PATTERN_TYPE_UNSPECIFIED",
+            Self::Literal => "PATTERN_TYPE_LITERAL",
+            Self::Prefixed => "PATTERN_TYPE_PREFIXED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PATTERN_TYPE_UNSPECIFIED" => Some(Self::Unspecified),
+            "PATTERN_TYPE_LITERAL" => Some(Self::Literal),
+            "PATTERN_TYPE_PREFIXED" => Some(Self::Prefixed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AclOperation {
+    Unspecified = 0,
+    All = 2,
+    Read = 3,
+    Write = 4,
+    Create = 5,
+    Delete = 6,
+    Alter = 7,
+    Describe = 8,
+    ClusterAction = 9,
+    DescribeConfigs = 10,
+    AlterConfigs = 11,
+    IdempotentWrite = 12,
+}
+impl AclOperation {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ACL_OPERATION_UNSPECIFIED",
+            Self::All => "ACL_OPERATION_ALL",
+            Self::Read => "ACL_OPERATION_READ",
+            Self::Write => "ACL_OPERATION_WRITE",
+            Self::Create => "ACL_OPERATION_CREATE",
+            Self::Delete => "ACL_OPERATION_DELETE",
+            Self::Alter => "ACL_OPERATION_ALTER",
+            Self::Describe => "ACL_OPERATION_DESCRIBE",
+            Self::ClusterAction => "ACL_OPERATION_CLUSTER_ACTION",
+            Self::DescribeConfigs => "ACL_OPERATION_DESCRIBE_CONFIGS",
+            Self::AlterConfigs => "ACL_OPERATION_ALTER_CONFIGS",
+            Self::IdempotentWrite => "ACL_OPERATION_IDEMPOTENT_WRITE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACL_OPERATION_UNSPECIFIED" => Some(Self::Unspecified),
+            "ACL_OPERATION_ALL" => Some(Self::All),
+            "ACL_OPERATION_READ" => Some(Self::Read),
+            "ACL_OPERATION_WRITE" => Some(Self::Write),
+            "ACL_OPERATION_CREATE" => Some(Self::Create),
+            "ACL_OPERATION_DELETE" => Some(Self::Delete),
+            "ACL_OPERATION_ALTER" => Some(Self::Alter),
+            "ACL_OPERATION_DESCRIBE" => Some(Self::Describe),
+            "ACL_OPERATION_CLUSTER_ACTION" => Some(Self::ClusterAction),
+            "ACL_OPERATION_DESCRIBE_CONFIGS" => Some(Self::DescribeConfigs),
+            "ACL_OPERATION_ALTER_CONFIGS" => Some(Self::AlterConfigs),
+            "ACL_OPERATION_IDEMPOTENT_WRITE" => Some(Self::IdempotentWrite),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum AclPermission {
+    Unspecified = 0,
+    Deny = 2,
+    Allow = 3,
+}
+impl AclPermission {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "ACL_PERMISSION_UNSPECIFIED",
+            Self::Deny => "ACL_PERMISSION_DENY",
+            Self::Allow => "ACL_PERMISSION_ALLOW",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "ACL_PERMISSION_UNSPECIFIED" => Some(Self::Unspecified),
+            "ACL_PERMISSION_DENY" => Some(Self::Deny),
+            "ACL_PERMISSION_ALLOW" => Some(Self::Allow),
             _ => None,
         }
     }

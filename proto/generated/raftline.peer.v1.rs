@@ -6,7 +6,7 @@ pub struct CoordinateRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(
         oneof = "coordinate_request::Command",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21"
     )]
     pub command: ::core::option::Option<coordinate_request::Command>,
 }
@@ -54,6 +54,9 @@ pub mod coordinate_request {
         RecoverCoordinator(super::RecoverCoordinator),
         #[prost(message, tag = "20")]
         SnapshotMetadata(super::SnapshotMetadata),
+        /// Records of users, ACLs and quotas, as an entry of the log has them. Since feature level 10.
+        #[prost(bytes, tag = "21")]
+        ChangeAccess(::prost::bytes::Bytes),
     }
 }
 /// Where a broker is.

@@ -3,13 +3,14 @@
 //! Without features this crate is `no_std`, takes no clock and does no I/O: the pure crates (`raft`,
 //! `broker/shard`) see it that way. Feature `std` adds compression; feature `grpc` the generated services.
 //!
-//! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`],
+//! In reading order: [`ids`], [`time`], [`limits`], [`cursor`], [`entry`], [`metadata`], [`access`],
 //! [`payload`], [`command`], [`producers`], [`batch`], `api`, `peer`.
 #![cfg_attr(not(feature = "std"), no_std)]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 
+pub mod access;
 pub mod batch;
 pub mod command;
 pub mod cursor;

@@ -77,3 +77,6 @@ const _: () = assert!(
 const _: () = assert!(BATCH_BYTES_MAX <= ENTRY_PAYLOAD_BYTES_MAX);
 
 const _: () = assert!(BROKERS_MAX + VOTERS_MAX <= REPLICAS_MAX, "every broker copies the metadata");
+
+/// Rounds of PBKDF2 that a credential may be made with (KIP-554): fewer are guessed too fast, more cost a broker too much.
+pub const SCRAM_ITERATIONS: core::ops::RangeInclusive<u32> = 4096..=16_384;

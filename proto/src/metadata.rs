@@ -1,5 +1,6 @@
 //! The coordinator's vocabulary: one [`MetadataRecord`] is one committed change of the cluster.
 
+use crate::access::AccessRecord;
 use crate::ids::{
     ClusterId, GroupId, Incarnation, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId,
 };
@@ -56,6 +57,8 @@ pub enum MetadataRecord {
     BrokerRemoved { node: NodeId, incarnation: Incarnation },
     /// All that is set for a broker while the cluster runs, from here on. Since level 6, as the next one.
     BrokerConfigured { node: NodeId, configs: BTreeMap<String, String> },
+    /// A user, an ACL or a quota has changed. Since feature level 10.
+    Access(AccessRecord),
     /// Who is to vote in the coordinator group from here on.
     CoordinatorVoters {
         /// Ascending; one at least.

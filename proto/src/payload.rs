@@ -32,6 +32,7 @@
 //!                      u32 each; since level 7, as the next
 //!  23 CoordinatorRecovered u64 epoch
 //!  24 LeadersPinned    u128 id, u8 1 if they are pinned, u32 partitions, u32 each, ascending; since level 8
+//!  25 Access           a user, an ACL or a quota, as `payload/access.rs` says; since level 10
 //! partitions  u32 count, each: u64 group, u8 replicas, u32 each               preferred leader first
 //! listeners   u32 count, each: text name, text kafka address                  names ascending
 //! configs     u32 count, each: text name, text value                          names ascending
@@ -42,6 +43,7 @@
 //! There is one encoding of each value, so replicas that apply the same records hold the same bytes. A new tag needs a feature
 //! level that allows it (docs/decisions/0013), a change of one that is there a new tag.
 
+mod access;
 mod error;
 mod partitions;
 mod schemas;
@@ -281,6 +283,10 @@ fn put_record(writer: &mut Writer, record: &MetadataRecord) -> Result<(), Payloa
             put_text(writer, "subject name", subject, limits::TEXT_BYTES_MAX)?;
             put_configs(writer, configs)?;
         }
+        MetadataRecord::Access(record) => {
+            writer.u8(TAG_ACCESS);
+            access::put_access(writer, record)?;
+        }
         MetadataRecord::SchemaIds { context, next } => {
             writer.u8(TAG_SCHEMA_IDS);
             put_text(writer, "context name", context, limits::TEXT_BYTES_MAX)?;
@@ -379,6 +385,7 @@ fn get_record(reader: &mut Reader<'_>) -> Result<MetadataRecord, PayloadError> {
             subject: reader.text(limits::TEXT_BYTES_MAX)?,
             configs: get_configs(reader)?,
         },
+        TAG_ACCESS => MetadataRecord::Access(access::get_access(reader)?),
         TAG_SCHEMA_IDS => MetadataRecord::SchemaIds {
             context: reader.text(limits::TEXT_BYTES_MAX)?,
             next: SchemaId(reader.u32()?),
@@ -579,6 +586,7 @@ const TAG_BROKER_CONFIGURED: u8 = 21;
 const TAG_PARTITION_EXTENDED: u8 = 22;
 const TAG_COORDINATOR_RECOVERED: u8 = 23;
 const TAG_LEADERS_PINNED: u8 = 24;
+const TAG_ACCESS: u8 = 25;
 
 /// The shortest record: a tag, an empty text and a `u32`.
 const RECORD_BYTES_MIN: usize = 7;

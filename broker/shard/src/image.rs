@@ -1,5 +1,6 @@
 //! The cluster's state as the committed metadata records make it. Immutable once published.
 
+pub mod access;
 pub mod schemas;
 mod topics;
 
@@ -46,6 +47,8 @@ pub struct MetadataImage {
     pub next_producer: ProducerId,
     /// Every schema, and the subjects whose versions they are.
     pub schemas: Schemas,
+    /// Users, ACLs and quotas.
+    pub access: access::Access,
 }
 
 /// Who is to vote in the coordinator group.

@@ -58,7 +58,7 @@ pub const PREFERRED_LOOKS_PER_WAIT: u32 = 10;
 
 /// The highest feature level that this version knows. docs/decisions/0013 says what belongs to each: nothing of it is written, to disk
 /// or to a peer, before the cluster has that level.
-pub const FEATURE_LEVEL_MAX: u32 = 9;
+pub const FEATURE_LEVEL_MAX: u32 = 10;
 
 /// From this level on the coordinator group's log has snapshots, and lets go of what is below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
@@ -83,6 +83,15 @@ pub const NEWCOMERS_LEVEL: u32 = 8;
 
 /// From this feature level on entries may be durable in a shard's journal alone.
 pub const JOURNAL_LEVEL: u32 = 9;
+
+/// From this level on the coordinator group holds users, ACLs (with address ranges) and quotas, and brokers take each other's audit events.
+pub const ACCESS_LEVEL: u32 = 10;
+
+/// Credentials, ACLs and quotas of a cluster together.
+pub const ACCESS_RECORDS_MAX: usize = 100_000;
+
+/// So many of them change in one entry: some 2 MiB if all names are as long as they can be.
+pub const ACCESS_CHANGES_MAX: usize = 1_000;
 
 /// A recovery raises its group's term by so much. No elections make half as many terms, so a replica can tell a message of a later epoch.
 pub const RECOVERY_TERMS: u64 = 1 << 24;

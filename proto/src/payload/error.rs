@@ -32,6 +32,8 @@ pub enum PayloadError {
     Limit { what: &'static str, found: u64, max: u64 },
     /// Not in ascending order, or with repeats.
     Order { what: &'static str },
+    /// With a field that no such thing has.
+    Invalid { what: &'static str },
     /// A membership that could never commit anything.
     NoVoters,
     /// A producer of whom nothing is known.
@@ -63,6 +65,7 @@ impl fmt::Display for PayloadError {
             Self::Gap { expected, found } => {
                 write!(formatter, "the entries of a gap of {expected} offsets take {found}")
             }
+            Self::Invalid { what } => write!(formatter, "this is no valid {what}"),
             Self::Malformed(error) => write!(formatter, "{error}"),
             Self::Limit { what, found, max } => {
                 write!(formatter, "{found} {what} are over the bound of {max}")

@@ -6,6 +6,9 @@ use proptest::collection::{btree_map, btree_set, vec};
 use proptest::option;
 use proptest::prelude::*;
 use proptest::test_runner::Config;
+use raftline_proto::access::{
+    AccessRecord, Acl, QuotaEntity, QuotaKind, QuotaRate, ScramCredential, ScramMechanism,
+};
 use raftline_proto::batch::{Builder, Codec, Header};
 use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::ProducerBatch;
@@ -221,6 +224,7 @@ pub fn metadata() -> impl Strategy<Value = Vec<MetadataRecord>> {
         }),
         (any::<u32>(), configs())
             .prop_map(|(node, configs)| MetadataRecord::BrokerConfigured { node: NodeId(node), configs }),
+        access_record().prop_map(MetadataRecord::Access),
         any::<(u32, u64)>().prop_map(|(node, incarnation)| MetadataRecord::BrokerRemoved {
             node: NodeId(node),
             incarnation: Incarnation(incarnation),
@@ -282,4 +286,33 @@ pub fn snapshot_part() -> impl Strategy<Value = SnapshotPart> {
         let records = records.into();
         SnapshotPart { part, is_last, records }
     })
+}
+
+fn access_record() -> impl Strategy<Value = AccessRecord> {
+    use proptest::{option, sample::select};
+    let acl = || {
+        ([2..4, 3..5, 2..13, 2..4], ".{1,9}", "User:.{1,9}", select(&["*", "::1", "10.0.0.0/8"][..]))
+            .prop_map(|(codes, name, principal, host)| {
+                Acl::from_parts(codes, [&name, &principal, host]).expect("valid")
+            })
+    };
+    let credential = (".{0,9}", select(ScramMechanism::ALL), option::of((1_u32.., any::<Vec<u8>>())))
+        .prop_map(|(user, mechanism, made)| {
+            let [stored_key, server_key] = [1, 2].map(|byte| vec![byte; mechanism.key_bytes()]);
+            let credential =
+                made.map(|(iterations, salt)| ScramCredential { iterations, salt, stored_key, server_key });
+            AccessRecord::Credential { user: user.into(), mechanism, credential }
+        });
+    let quota =
+        (select(&QuotaEntity::TYPES[..2]), option::of(".{0,9}"), select(QuotaKind::ALL), any::<f64>())
+            .prop_map(|(of, name, kind, rate)| {
+                let entity = QuotaEntity::from_parts([(of, name.as_deref())]).expect("valid");
+                AccessRecord::Quota { entity, kind, rate: QuotaRate::new(rate).ok() }
+            });
+    prop_oneof![
+        acl().prop_map(AccessRecord::AclCreated),
+        acl().prop_map(AccessRecord::AclDeleted),
+        credential,
+        quota
+    ]
 }

@@ -136,6 +136,7 @@ impl From<CoordinatorError> for Refused {
             | CoordinatorError::InvalidRemoval { .. }
             | CoordinatorError::UnknownBroker { .. }
             | CoordinatorError::InvalidVoters { .. }
+            | CoordinatorError::InvalidAccess { .. }
             | CoordinatorError::InvalidRecovery { .. }
             | CoordinatorError::DiskRemoved { .. }
             | CoordinatorError::IncarnationMismatch { .. } => Reason::InvalidRequest,

@@ -4,7 +4,8 @@ mod schemas;
 
 use crate::engine::coordinator::{Reason, Refused};
 use raftline_proto::ids::{Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId};
-use raftline_proto::metadata::BrokerRecord;
+use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
+use raftline_proto::payload::{decode_metadata, encode_metadata};
 use raftline_proto::peer as pb;
 use raftline_proto::peer::coordinate_reply::Outcome;
 use raftline_proto::peer::coordinate_request::Command;
@@ -53,6 +54,11 @@ pub(super) fn request(cluster_name: String, command: CoordinatorCommand) -> pb::
             Command::AlterBroker(pb::AlterBroker { node: node.0, set, reset })
         }
         CoordinatorCommand::SnapshotMetadata => Command::SnapshotMetadata(pb::SnapshotMetadata {}),
+        CoordinatorCommand::ChangeAccess(changes) => {
+            let records: Vec<_> = changes.into_iter().map(MetadataRecord::Access).collect();
+            // What has no encoding is refused there, as it would be here.
+            Command::ChangeAccess(encode_metadata(&records).unwrap_or_default().into())
+        }
         CoordinatorCommand::CountVoters { wanted } => Command::CountVoters(pb::CountVoters { wanted }),
         CoordinatorCommand::CreateTopic { id, name, partitions, replication, configs, assignment } => {
             Command::CreateTopic(pb::CreateTopic {
@@ -143,6 +149,13 @@ pub(super) fn command(asked: pb::CoordinateRequest) -> Option<CoordinatorCommand
             CoordinatorCommand::AlterBroker { node: NodeId(node), configs: changes(set, reset) }
         }
         Command::SnapshotMetadata(_) => CoordinatorCommand::SnapshotMetadata,
+        Command::ChangeAccess(encoded) => {
+            let changes = decode_metadata(&encoded).ok()?.into_iter().map(|record| match record {
+                MetadataRecord::Access(change) => Some(change),
+                _ => None,
+            });
+            CoordinatorCommand::ChangeAccess(changes.collect::<Option<_>>()?)
+        }
         Command::CountVoters(pb::CountVoters { wanted }) => CoordinatorCommand::CountVoters { wanted },
         Command::CreateTopic(topic) => CoordinatorCommand::CreateTopic {
             id: topic_id(&topic.id)?,

@@ -61,6 +61,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.coordinators = Some(CoordinatorVoters { voters: voters.clone(), wanted: *wanted });
         }
         MetadataRecord::CoordinatorRecovered { epoch } => image.recoveries = *epoch,
+        MetadataRecord::Access(record) => image.access.apply(record),
         MetadataRecord::TopicCreated { id, name, partitions, configs } => {
             if image.topics.get(*id).is_some() || image.topics.named(name).is_some() {
                 return Err("the topic exists already");

@@ -4,6 +4,7 @@
 //! once all that is proposed is committed, and plans against that: so two commands in flight cannot contradict each
 //! other.
 
+pub mod access;
 pub mod apply;
 pub mod balancing;
 pub mod broker_configs;

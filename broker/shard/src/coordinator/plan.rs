@@ -6,7 +6,7 @@ use super::brokers::{self, Quorum};
 use super::configs::{check_config, check_config_level, check_config_name, check_together};
 use super::names::check_topic_name;
 use super::placement::{Fitness, assign, place};
-use super::{balancing, internal, levels, losses, moves, recovery, schemas};
+use super::{access, balancing, internal, levels, losses, moves, recovery, schemas};
 use crate::config::TopicDefaults;
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
@@ -103,6 +103,7 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         CoordinatorCommand::SnapshotMetadata => levels::allows_snapshots(situation),
         CoordinatorCommand::RaiseFeatureLevel { level } => levels::raise(situation, *level),
         CoordinatorCommand::ChangeSchemas { judged, change } => schemas::plan(image, judged, change),
+        CoordinatorCommand::ChangeAccess(changes) => access::plan(image, changes),
         CoordinatorCommand::ConfirmMetadata => Ok((Vec::new(), CoordinatorReply::Through(image.applied))),
     }
 }

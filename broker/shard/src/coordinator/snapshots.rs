@@ -15,7 +15,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{EntryId, Index, Offset, PartitionIndex, SchemaId};
-use raftline_proto::limits::METADATA_RECORDS_MAX;
+use raftline_proto::limits::{METADATA_RECORDS_MAX, TEXT_BYTES_MAX};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord, Schema};
 use raftline_proto::snapshot::SnapshotPart;
 
@@ -161,6 +161,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::SubjectVersion { .. }
         | MetadataRecord::SubjectVersionRemoved { .. }
         | MetadataRecord::SubjectConfigured { .. }
+        | MetadataRecord::Access(_)
         | MetadataRecord::SchemaIds { .. } => 1,
         MetadataRecord::Schema { schema, .. } => 1 + schema.text.len() / SCHEMA_BYTES_PER_WEIGHT,
     }
@@ -173,7 +174,7 @@ const SCHEMA_BYTES_PER_WEIGHT: usize = 4096;
 fn image_weight(image: &MetadataImage) -> usize {
     let schema_bytes = usize::try_from(image.schemas.bytes()).unwrap_or(usize::MAX);
     let schemas = 2 * image.schemas.len() + schema_bytes / SCHEMA_BYTES_PER_WEIGHT;
-    image.topics.len() + image.topics.partition_count() + schemas
+    image.topics.len() + image.topics.partition_count() + schemas + image.access.count()
 }
 
 /// What there is, as the entries of a snapshot. None before the cluster has an id.
@@ -201,12 +202,14 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let brokers = brokers.chain(configured).chain(recovered);
     let topics = image.topics.iter().flat_map(|topic| topic_records(topic));
     let schemas = schema_records(&image.schemas);
+    let access = image.access.records().map(MetadataRecord::Access);
     let (mut parts, mut records, mut bytes) = (Vec::new(), Vec::new(), 0);
     let mut close = |records: &mut Vec<MetadataRecord>, is_last| {
         let part = u32::try_from(parts.len()).unwrap_or(u32::MAX);
         parts.push(SnapshotPart { part, is_last, records: core::mem::take(records).into() });
     };
-    for record in [cluster, groups, ids].into_iter().chain(brokers).chain(topics).chain(schemas) {
+    for record in [cluster, groups, ids].into_iter().chain(brokers).chain(topics).chain(schemas).chain(access)
+    {
         let record_bytes = record_bytes(&record);
         if bytes + record_bytes > SNAPSHOT_PART_BYTES || records.len() == METADATA_RECORDS_MAX {
             close(&mut records, false);
@@ -277,10 +280,14 @@ fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '
     ids.chain(texts).chain(subjects)
 }
 
-/// How long a record is, about. Only topics and schemas are many, or long.
+/// How long a record is, about. Those that are neither many nor long count as nothing.
 fn record_bytes(record: &MetadataRecord) -> usize {
     if let MetadataRecord::Schema { schema, .. } = record {
         return 64 + schema.text.len() + schema.details.len();
+    }
+    if let MetadataRecord::Access(_) = record {
+        // At most two long names, and what is short.
+        return 3 * TEXT_BYTES_MAX;
     }
     if let MetadataRecord::LeadersPinned { partitions, .. } = record {
         return 32 + 4 * partitions.len();
@@ -340,6 +347,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             // They are told as they are changed.
             MetadataRecord::Schema { .. }
             | MetadataRecord::SubjectVersion { .. }
+            | MetadataRecord::Access(_)
             | MetadataRecord::SubjectConfigured { .. } => apply(&mut image, record)?,
             MetadataRecord::SchemaIds { context, next } => image.schemas.set_next_id(context, *next)?,
             MetadataRecord::SubjectVersionRemoved { .. }

@@ -7,6 +7,7 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
+use raftline_proto::access::AccessRecord;
 use raftline_proto::ids::{Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId};
 use raftline_proto::metadata::{BrokerRecord, Schema};
 
@@ -26,6 +27,8 @@ pub enum CoordinatorCommand {
     AdmitBroker { node: NodeId },
     /// Sets (`Some`) or resets (`None`) configs of a broker.
     AlterBroker { node: NodeId, configs: BTreeMap<String, Option<String>> },
+    /// Sets and removes users, ACLs and quotas: all of these, or none.
+    ChangeAccess(Vec<AccessRecord>),
     /// Others are to vote in the coordinator group.
     CountVoters {
         /// How many; odd.
@@ -224,6 +227,8 @@ pub enum CoordinatorReply {
 /// Why the coordinator did not do it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CoordinatorError {
+    /// No user, ACL or quota can be like that.
+    InvalidAccess { why: String },
     /// Another node leads the coordinator group, or none.
     NotLeader {
         /// Who leads, if known.
@@ -430,7 +435,8 @@ impl fmt::Display for CoordinatorError {
             Self::UnknownBroker { node } => write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them"),
             Self::InvalidRemoval { node, why } => write!(formatter, "broker {node} cannot be given up: {why}"),
             Self::InvalidRecovery { why } => write!(formatter, "the recovery is refused: {why}"),
-            Self::InvalidVoters { asked, why } => {
+            Self::InvalidAccess { why } => formatter.write_str(why),
+Self::InvalidVoters { asked, why } => {
                 write!(formatter, "{asked} brokers cannot vote about the metadata: {why}")
             }
             Self::BrokerFull { node, held, asked, kept, max } => {

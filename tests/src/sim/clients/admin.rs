@@ -88,6 +88,7 @@ impl Admin {
                 | CoordinatorError::InvalidRemoval { .. }
                 | CoordinatorError::UnknownBroker { .. }
                 | CoordinatorError::InvalidVoters { .. }
+                | CoordinatorError::InvalidAccess { .. }
                 | CoordinatorError::InvalidRecovery { .. }
                 | CoordinatorError::SchemasChanged
                 | CoordinatorError::SchemaReferenced { .. }

@@ -1,0 +1,238 @@
+//! Who there is, what they may do and how much of it: what the coordinator group keeps of users, ACLs and quotas.
+//!
+//! Names and numbers are Kafka's, on the wire and on the disk.
+
+/// An enum whose cases have a number and a name each.
+macro_rules! coded {
+    ($(#[$doc:meta])* $type:ident { $($(#[$case_doc:meta])* $case:ident = $code:literal, $name:literal;)+ }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        pub enum $type {
+            $($(#[$case_doc])* $case = $code,)+
+        }
+
+        impl $type {
+            /// Ascending by their codes.
+            pub const ALL: &[Self] = &[$(Self::$case,)+];
+
+            /// Its number on the wire and on the disk: 1 to 127.
+            #[must_use]
+            pub const fn code(self) -> i8 {
+                self as i8
+            }
+
+            /// `None` for a number that no case has.
+            pub fn from_code(code: impl Into<i32>) -> Option<Self> {
+                let code = code.into();
+                Self::ALL.iter().copied().find(|case| i32::from(case.code()) == code)
+            }
+
+            /// As people read and write it.
+            #[must_use]
+            pub const fn name(self) -> &'static str {
+                match self {
+                    $(Self::$case => $name,)+
+                }
+            }
+        }
+
+        impl core::fmt::Display for $type {
+            fn fmt(&self, formatter: &mut core::fmt::Formatter<'_>) -> core::fmt::Result {
+                formatter.write_str(self.name())
+            }
+        }
+
+        /// Case, dashes and underscores do not matter. The error lists the names.
+        impl core::str::FromStr for $type {
+            type Err = alloc::string::String;
+
+            fn from_str(text: &str) -> Result<Self, Self::Err> {
+                let plain = |name: &str| name.replace(['-', '_'], "").to_ascii_lowercase();
+                let found = Self::ALL.iter().copied().find(|case| plain(case.name()) == plain(text));
+                found.ok_or_else(|| alloc::format!("expected one of {}", [$($name),+].join(", ")))
+            }
+        }
+    };
+}
+
+mod acl;
+mod hosts;
+#[cfg(feature = "grpc")]
+mod messages;
+
+pub use acl::{
+    Acl, AclFilter, CLUSTER_NAME, EVERYBODY, Operation, PatternFilter, PatternType, Permission, Resource,
+    ResourcePattern, ResourceType, WILDCARD,
+};
+pub use hosts::Hosts;
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::fmt;
+
+/// One change. To apply it twice is to apply it once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum AccessRecord {
+    AclCreated(Acl),
+    AclDeleted(Acl),
+    /// `None` takes the credential away. A user without any is gone.
+    Credential {
+        user: Arc<str>,
+        mechanism: ScramMechanism,
+        credential: Option<ScramCredential>,
+    },
+    /// `None` takes the quota away.
+    Quota {
+        entity: QuotaEntity,
+        kind: QuotaKind,
+        rate: Option<QuotaRate>,
+    },
+}
+
+coded! {
+    /// The hash function of a credential (KIP-554).
+    ScramMechanism {
+        Sha256 = 1, "SCRAM-SHA-256";
+        Sha512 = 2, "SCRAM-SHA-512";
+    }
+}
+
+impl ScramMechanism {
+    /// The size of a hash, and so of every key and proof.
+    #[must_use]
+    pub const fn key_bytes(self) -> usize {
+        match self {
+            Self::Sha256 => 32,
+            Self::Sha512 => 64,
+        }
+    }
+}
+
+/// What is kept in the place of a password (RFC 5802, section 3). Nobody logs in with it, but passwords can be tried against it.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ScramCredential {
+    /// Within [`SCRAM_ITERATIONS`](crate::limits::SCRAM_ITERATIONS).
+    pub iterations: u32,
+    /// 1 to 255 bytes.
+    pub salt: Vec<u8>,
+    pub stored_key: Vec<u8>,
+    pub server_key: Vec<u8>,
+}
+
+/// Without salt and keys: records are logged and dumped.
+impl fmt::Debug for ScramCredential {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter
+            .debug_struct("ScramCredential")
+            .field("iterations", &self.iterations)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Whom a quota is for (KIP-546): a user, a client id, both, or else an address.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QuotaEntity {
+    pub user: Option<EntityName>,
+    pub client_id: Option<EntityName>,
+    pub ip: Option<EntityName>,
+}
+
+/// One part of a [`QuotaEntity`].
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum EntityName {
+    /// Each one that has no quota of its own, for itself.
+    Default,
+    Named(Arc<str>),
+}
+
+impl QuotaEntity {
+    /// Kafka's entity types, in the order of [`QuotaEntity::parts`].
+    pub const TYPES: [&str; 3] = ["user", "client-id", "ip"];
+
+    /// Those that it has, each with its entity type.
+    pub fn parts(&self) -> impl Iterator<Item = (&'static str, &EntityName)> {
+        let parts = Self::TYPES.into_iter().zip([&self.user, &self.client_id, &self.ip]);
+        parts.filter_map(|(entity_type, name)| Some((entity_type, name.as_ref()?)))
+    }
+
+    /// Puts one together from entity types and names, of which `None` is the default. An address gets its shortest spelling.
+    ///
+    /// # Errors
+    /// A type is unknown or stands twice, or an address is none.
+    pub fn from_parts<'a>(
+        parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
+    ) -> Result<Self, &'static str> {
+        let mut entity = Self::default();
+        for (entity_type, name) in parts {
+            let (part, name) = match (entity_type, name) {
+                ("user", _) => (&mut entity.user, name.map(Arc::from)),
+                ("client-id", _) => (&mut entity.client_id, name.map(Arc::from)),
+                ("ip", None) => (&mut entity.ip, None),
+                ("ip", Some(name)) => {
+                    let ip: core::net::IpAddr =
+                        name.parse().or(Err("an ip is one address, such as 10.0.0.7"))?;
+                    (&mut entity.ip, Some(alloc::format!("{}", ip.to_canonical()).into()))
+                }
+                _ => return Err("the entity types of quotas are user, client-id and ip"),
+            };
+            if part.replace(name.map_or(EntityName::Default, EntityName::Named)).is_some() {
+                return Err("an entity type stands twice: name each once");
+            }
+        }
+        Ok(entity)
+    }
+}
+
+impl EntityName {
+    /// `None` for the default.
+    #[must_use]
+    pub fn name(&self) -> Option<&str> {
+        match self {
+            Self::Default => None,
+            Self::Named(name) => Some(name),
+        }
+    }
+}
+
+impl fmt::Display for QuotaEntity {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, (entity_type, name)) in self.parts().enumerate() {
+            let comma = if at == 0 { "" } else { "," };
+            write!(formatter, "{comma}{entity_type}={}", name.name().unwrap_or("<default>"))?;
+        }
+        Ok(())
+    }
+}
+
+coded! {
+    /// What a quota bounds, at each broker by itself.
+    QuotaKind {
+        /// Bytes a second.
+        Produce = 1, "producer_byte_rate";
+        /// Bytes a second.
+        Fetch = 2, "consumer_byte_rate";
+        /// Percent of one thread's time (KIP-124).
+        RequestTime = 3, "request_percentage";
+        /// Connections a second, of an address (KIP-612).
+        Connections = 4, "connection_creation_rate";
+    }
+}
+
+/// A finite number above zero, in the unit of its [`QuotaKind`].
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct QuotaRate(f64);
+
+impl Eq for QuotaRate {}
+
+impl QuotaRate {
+    /// # Errors
+    /// The number is zero, negative or not finite.
+    pub fn new(rate: f64) -> Result<Self, &'static str> {
+        if rate.is_normal() && rate > 0.0 { Ok(Self(rate)) } else { Err("a quota is a number above 0") }
+    }
+
+    #[must_use]
+    pub const fn get(self) -> f64 {
+        self.0
+    }
+}

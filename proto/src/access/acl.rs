@@ -1,0 +1,264 @@
+//! One rule of an access control list, and how rules are looked for (KIP-11, KIP-140, KIP-290).
+
+use super::Hosts;
+use crate::limits::TEXT_BYTES_MAX;
+use alloc::format;
+use alloc::string::String;
+use core::fmt;
+use core::net::IpAddr;
+
+/// A principal is allowed or denied an operation on some resources, from some hosts.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Acl {
+    pub pattern: ResourcePattern,
+    /// `TYPE:NAME`, or [`EVERYBODY`].
+    pub principal: String,
+    pub hosts: Hosts,
+    pub operation: Operation,
+    pub permission: Permission,
+}
+
+/// What an ACL is about: one name, all with a prefix, or all of a type.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ResourcePattern {
+    pub resource_type: ResourceType,
+    pub pattern_type: PatternType,
+    pub name: String,
+}
+
+/// What a request is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Resource<'a> {
+    pub resource_type: ResourceType,
+    pub name: &'a str,
+}
+
+/// As a literal pattern: every name.
+pub const WILDCARD: &str = "*";
+/// As the principal of an ACL: every one, the anonymous too.
+pub const EVERYBODY: &str = "User:*";
+/// What Kafka's tools call the one resource of its type.
+pub const CLUSTER_NAME: &str = "kafka-cluster";
+
+coded! {
+    /// Kafka's, without the two that serve delegation tokens.
+    ResourceType {
+        Topic = 2, "topic";
+        Group = 3, "group";
+        Cluster = 4, "cluster";
+        TransactionalId = 5, "transactional-id";
+    }
+}
+
+coded! {
+    /// How the name of a pattern is compared.
+    PatternType {
+        Literal = 3, "literal";
+        Prefixed = 4, "prefixed";
+    }
+}
+
+coded! {
+    /// What is done to a resource.
+    Operation {
+        All = 2, "all";
+        Read = 3, "read";
+        Write = 4, "write";
+        Create = 5, "create";
+        Delete = 6, "delete";
+        Alter = 7, "alter";
+        Describe = 8, "describe";
+        ClusterAction = 9, "cluster-action";
+        DescribeConfigs = 10, "describe-configs";
+        AlterConfigs = 11, "alter-configs";
+        IdempotentWrite = 12, "idempotent-write";
+    }
+}
+
+coded! {
+    /// Where both apply, the denial holds.
+    Permission {
+        Deny = 2, "deny";
+        Allow = 3, "allow";
+    }
+}
+
+impl Acl {
+    /// From the numbers of resource type, pattern type, operation and permission, and the texts of name, principal and host.
+    ///
+    /// # Errors
+    /// Says which part no ACL can have.
+    pub fn from_parts(
+        [resource_type, pattern_type, operation, permission]: [i32; 4],
+        [name, principal, host]: [&str; 3],
+    ) -> Result<Self, String> {
+        if matches!(resource_type, 6 | 7) || matches!(operation, 13 | 14) {
+            return Err("delegation tokens are not served: there are no ACLs for DelegationToken and User resources, or for \
+                        CreateTokens and DescribeTokens"
+                .into());
+        }
+        let none = |what: &str, code: i32| format!("an ACL needs one certain {what}, and {code} is none");
+        let pattern = ResourcePattern {
+            resource_type: ResourceType::from_code(resource_type)
+                .ok_or_else(|| none("resource type", resource_type))?,
+            pattern_type: PatternType::from_code(pattern_type)
+                .ok_or_else(|| none("pattern type", pattern_type))?,
+            name: name.into(),
+        };
+        if name.is_empty() || name.len().max(principal.len()) > TEXT_BYTES_MAX {
+            return Err(format!(
+                "the names of an ACL's resource and principal have 1 to {TEXT_BYTES_MAX} bytes"
+            ));
+        }
+        if pattern.resource_type == ResourceType::Cluster && name != CLUSTER_NAME {
+            return Err(format!("the cluster's name in ACLs is {CLUSTER_NAME}, not `{name}`"));
+        }
+        if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
+            return Err(format!("`{principal}` is no principal: write User:NAME"));
+        }
+        Ok(Self {
+            pattern,
+            principal: principal.into(),
+            hosts: host.parse()?,
+            operation: Operation::from_code(operation).ok_or_else(|| none("operation", operation))?,
+            permission: Permission::from_code(permission).ok_or_else(|| none("permission", permission))?,
+        })
+    }
+
+    /// In the order of [`Acl::from_parts`].
+    #[must_use]
+    pub const fn codes(&self) -> [i8; 4] {
+        [
+            self.pattern.resource_type.code(),
+            self.pattern.pattern_type.code(),
+            self.operation.code(),
+            self.permission.code(),
+        ]
+    }
+
+    /// Whether it speaks of this operation by this client. To allow reading or changing allows describing; a denial implies nothing.
+    #[must_use]
+    pub fn applies(&self, principal: &str, address: Option<IpAddr>, operation: Operation) -> bool {
+        use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
+        let is_implied = self.permission == Permission::Allow
+            && matches!(
+                (self.operation, operation),
+                (Read | Write | Delete | Alter, Describe) | (AlterConfigs, DescribeConfigs)
+            );
+        (self.operation == operation || self.operation == All || is_implied)
+            && (self.principal == principal || self.principal == EVERYBODY)
+            && self.hosts.contain(address)
+    }
+}
+
+impl ResourcePattern {
+    /// Whether a resource of its type and this name is meant.
+    #[must_use]
+    pub fn covers(&self, name: &str) -> bool {
+        match self.pattern_type {
+            PatternType::Literal => self.name == name || self.name == WILDCARD,
+            PatternType::Prefixed => name.starts_with(&self.name),
+        }
+    }
+}
+
+impl<'a> Resource<'a> {
+    pub const CLUSTER: Self = Self { resource_type: ResourceType::Cluster, name: CLUSTER_NAME };
+
+    #[must_use]
+    pub const fn topic(name: &'a str) -> Self {
+        Self { resource_type: ResourceType::Topic, name }
+    }
+
+    #[must_use]
+    pub const fn group(name: &'a str) -> Self {
+        Self { resource_type: ResourceType::Group, name }
+    }
+
+    #[must_use]
+    pub const fn transactional_id(name: &'a str) -> Self {
+        Self { resource_type: ResourceType::TransactionalId, name }
+    }
+}
+
+impl ResourceType {
+    /// What can be done to such a resource (KIP-430).
+    #[must_use]
+    pub const fn operations(self) -> &'static [Operation] {
+        use Operation::{
+            Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
+            Read, Write,
+        };
+        match self {
+            Self::Topic => &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs],
+            Self::Group => &[Read, Delete, Describe],
+            Self::Cluster => {
+                &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
+            }
+            Self::TransactionalId => &[Write, Describe],
+        }
+    }
+}
+
+/// Which ACLs are to be listed or deleted. `None` matches anything.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AclFilter {
+    pub resource_type: Option<ResourceType>,
+    pub name: Option<String>,
+    pub pattern: PatternFilter,
+    pub principal: Option<String>,
+    /// Compared as it is spelt.
+    pub host: Option<String>,
+    pub operation: Option<Operation>,
+    pub permission: Option<Permission>,
+}
+
+/// How the name of an [`AclFilter`] is compared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum PatternFilter {
+    /// Patterns of either type that have this very name.
+    #[default]
+    Any,
+    /// All patterns that cover a resource of this name.
+    Match,
+    Only(PatternType),
+}
+
+impl AclFilter {
+    #[must_use]
+    pub fn matches(&self, acl: &Acl) -> bool {
+        let is_named = self.name.as_ref().is_none_or(|name| *name == acl.pattern.name);
+        let has_pattern = match self.pattern {
+            PatternFilter::Any => is_named,
+            PatternFilter::Match => self.name.as_ref().is_none_or(|name| acl.pattern.covers(name)),
+            PatternFilter::Only(pattern_type) => is_named && pattern_type == acl.pattern.pattern_type,
+        };
+        has_pattern
+            && self.resource_type.is_none_or(|wanted| wanted == acl.pattern.resource_type)
+            && self.principal.as_ref().is_none_or(|wanted| *wanted == acl.principal)
+            && self.host.as_ref().is_none_or(|wanted| wanted == acl.hosts.as_str())
+            && self.operation.is_none_or(|wanted| wanted == acl.operation)
+            && self.permission.is_none_or(|wanted| wanted == acl.permission)
+    }
+}
+
+impl fmt::Display for Acl {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { pattern, principal, hosts, operation, permission } = self;
+        let ResourcePattern { resource_type, pattern_type, name } = pattern;
+        write!(
+            formatter,
+            "{permission} {principal} {operation} on {resource_type}:{name} ({pattern_type}) from {hosts}"
+        )
+    }
+}
+
+/// At most 255 characters of the name, which is a client's to choose.
+impl fmt::Display for Resource<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.resource_type {
+            ResourceType::Cluster => formatter.write_str("cluster"),
+            resource_type => write!(formatter, "{resource_type}:{:.255}", self.name),
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Where an ACL holds for.
+
+use alloc::format;
+use alloc::string::String;
+use core::fmt;
+use core::net::IpAddr;
+use core::str::FromStr;
+
+/// `*`, an address, or a range such as `10.0.0.0/8` (KIP-1276). It keeps its spelling, by which Kafka's tools find it again.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Hosts {
+    written: String,
+    /// An address, and how many of its last bits are free; `None`: anywhere.
+    range: Option<(IpAddr, u32)>,
+}
+
+impl Hosts {
+    /// An IPv4 client of an IPv6 socket counts by its IPv4 address. An unknown address is in `*` alone.
+    #[must_use]
+    pub fn contain(&self, address: Option<IpAddr>) -> bool {
+        let Some((base, free)) = self.range else { return true };
+        let differing = match (base, address.map(|address| address.to_canonical())) {
+            (IpAddr::V4(base), Some(IpAddr::V4(address))) => u128::from(base.to_bits() ^ address.to_bits()),
+            (IpAddr::V6(base), Some(IpAddr::V6(address))) => base.to_bits() ^ address.to_bits(),
+            _ => return false,
+        };
+        differing.unbounded_shr(free) == 0
+    }
+
+    #[must_use]
+    pub fn as_str(&self) -> &str {
+        &self.written
+    }
+}
+
+impl FromStr for Hosts {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == "*" {
+            return Ok(Self { written: text.into(), range: None });
+        }
+        let range = range(text).ok_or_else(|| {
+            format!("the host `{text:.64}` would match nobody: write *, an IP address, or a range such as 10.0.0.0/8 or fd00::/8")
+        })?;
+        Ok(Self { written: text.into(), range: Some(range) })
+    }
+}
+
+fn range(text: &str) -> Option<(IpAddr, u32)> {
+    let Some((base, prefix)) = text.split_once('/') else {
+        return Some((text.parse::<IpAddr>().ok()?.to_canonical(), 0));
+    };
+    let base = base.parse().ok().filter(|base: &IpAddr| base.to_canonical() == *base)?;
+    let prefix = prefix.parse().ok().filter(|bits: &u32| format!("{bits}") == prefix)?;
+    Some((base, if base.is_ipv4() { 32_u32 } else { 128 }.checked_sub(prefix)?))
+}
+
+impl fmt::Display for Hosts {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(&self.written)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ranges_end_where_their_prefix_says() {
+        for (hosts, inside, outside) in [
+            ("10.0.0.7", "::ffff:10.0.0.7", "10.0.0.6"),
+            ("192.168.1.128/25", "192.168.1.255", "192.168.1.127"),
+            ("10.1.2.3/8", "10.0.0.0", "11.0.0.0"),
+            ("0.0.0.0/0", "255.0.0.1", "::1"),
+            ("::/0", "fd00::1", "10.0.0.1"),
+            ("0:0:0:0:0:0:0:1", "::1", "::2"),
+            ("2001:db8::/33", "2001:db8:7fff::1", "2001:db8:8000::"),
+        ] {
+            let hosts: Hosts = hosts.parse().unwrap();
+            assert!(hosts.contain(inside.parse().ok()), "{hosts}");
+            assert!(!hosts.contain(Some(outside.parse().unwrap())) && !hosts.contain(None), "{hosts}");
+        }
+    }
+
+    #[test]
+    fn what_would_match_nobody_is_refused() {
+        for text in [
+            "",
+            "localhost",
+            "10.*",
+            "10.0.0.0/33",
+            "::/129",
+            "10.0.0.0/",
+            "10.0.0.0/+8",
+            "10.0.0/8",
+            "::ffff:10.0.0.0/104",
+        ] {
+            assert!(text.parse::<Hosts>().is_err(), "{text}");
+        }
+    }
+}

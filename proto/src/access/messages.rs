@@ -1,0 +1,39 @@
+//! ACLs and quotas as the native API carries them.
+
+use super::{Acl, QuotaEntity};
+use crate::api;
+
+impl From<&Acl> for api::Acl {
+    fn from(acl: &Acl) -> Self {
+        let [resource_type, pattern_type, operation, permission] = acl.codes().map(i32::from);
+        let (resource_name, principal, host) =
+            (acl.pattern.name.clone(), acl.principal.clone(), acl.hosts.to_string());
+        Self { resource_type, resource_name, pattern_type, principal, host, operation, permission }
+    }
+}
+
+impl TryFrom<&api::Acl> for Acl {
+    type Error = String;
+
+    fn try_from(acl: &api::Acl) -> Result<Self, String> {
+        let codes = [acl.resource_type, acl.pattern_type, acl.operation, acl.permission];
+        Self::from_parts(codes, [&acl.resource_name, &acl.principal, &acl.host])
+    }
+}
+
+impl QuotaEntity {
+    #[must_use]
+    pub fn to_message(&self) -> Vec<api::QuotaEntityPart> {
+        let parts = self.parts().map(|(entity_type, name)| api::QuotaEntityPart {
+            entity_type: entity_type.to_owned(),
+            name: name.name().map(str::to_owned),
+        });
+        parts.collect()
+    }
+
+    /// # Errors
+    /// As [`QuotaEntity::from_parts`].
+    pub fn from_message(parts: &[api::QuotaEntityPart]) -> Result<Self, &'static str> {
+        Self::from_parts(parts.iter().map(|part| (part.entity_type.as_str(), part.name.as_deref())))
+    }
+}
