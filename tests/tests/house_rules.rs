@@ -9,8 +9,9 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Package, folder, and which of ours it may import.
-const EDGES: [(&str, &str, &[&str]); 12] = [
+const EDGES: [(&str, &str, &[&str]); 13] = [
     ("raftline-proto", "proto", &[]),
+    ("raftline-security", "proto/security", &["raftline-proto"]),
     ("raftline-raft", "raft", &["raftline-proto"]),
     ("raftline-storage", "storage", &["raftline-proto"]),
     ("raftline-shard", "broker/shard", &["raftline-proto", "raftline-raft"]),
@@ -27,10 +28,11 @@ const EDGES: [(&str, &str, &[&str]); 12] = [
             "raftline-shard",
             "raftline-machines",
             "raftline-kafka",
+            "raftline-security",
             "raftline-schemas",
         ],
     ),
-    ("raftline-client", "client", &["raftline-proto"]),
+    ("raftline-client", "client", &["raftline-proto", "raftline-security"]),
     ("raftline-tools", "tools", ANY),
     ("raftline-tests", "tests", ANY),
     ("raftline-benches", "benches", ANY),
@@ -104,6 +106,7 @@ const ANY: &[&str] = &[
     "raftline-schemas",
     "raftline-broker",
     "raftline-client",
+    "raftline-security",
     "raftline-tools",
 ];
 

@@ -1,0 +1,130 @@
+//! Certificates and tokens for trying things out and for tests. The key of their issuer lives in memory alone.
+
+use crate::certificate::node_uri;
+use crate::files::FileError;
+use crate::random_bytes;
+use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Timestamp;
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    KeyUsagePurpose, SanType,
+};
+use serde_json::json;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// A certificate authority that writes what it issues into a directory, as `NAME.pem` and `NAME.key`. It overwrites nothing.
+pub struct Authority {
+    directory: PathBuf,
+    issuer: CertifiedIssuer<'static, KeyPair>,
+    /// What all its certificates have in common.
+    template: CertificateParams,
+}
+
+impl Authority {
+    /// Writes `ca.pem`. Everything is valid from an hour before `now` until `days` after it.
+    ///
+    /// # Errors
+    /// The file is there already, or cannot be written.
+    pub fn create(directory: &Path, now: Timestamp, days: u16) -> Result<Self, FileError> {
+        std::fs::create_dir_all(directory).map_err(|error| FileError::new(directory, error))?;
+        let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_millis(now.0.unsigned_abs());
+        let mut template = CertificateParams::default();
+        template.not_before = now - Duration::from_hours(1);
+        template.not_after = now + Duration::from_hours(24 * u64::from(days));
+        template.use_authority_key_identifier_extension = true;
+        let mut own = template.clone();
+        // Two of one name could not be told apart where both are trusted.
+        own.distinguished_name.push(
+            DnType::CommonName,
+            format!("Raftline development CA {:08x}", u32::from_le_bytes(random_bytes())),
+        );
+        own.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        own.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+        let path = directory.join("ca.pem");
+        let issuer = KeyPair::generate().and_then(|key| CertifiedIssuer::self_signed(own, key));
+        let issuer = issuer.map_err(|error| FileError::new(&path, error))?;
+        write(&path, &issuer.pem(), 0o644)?;
+        Ok(Self { directory: directory.to_owned(), issuer, template })
+    }
+
+    /// Writes `node-ID`, for a broker that is reached by these names or addresses.
+    ///
+    /// # Errors
+    /// A name is not ASCII, or a file cannot be written.
+    pub fn issue_node(&self, cluster: &str, node: NodeId, hosts: &[String]) -> Result<(), FileError> {
+        let invalid = |error| FileError::new(&self.directory, error);
+        let mut params = self.template.clone();
+        params.subject_alt_names = CertificateParams::new(hosts).map_err(invalid)?.subject_alt_names;
+        params.subject_alt_names.push(SanType::URI(node_uri(cluster, node).try_into().map_err(invalid)?));
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        self.issue(&format!("node-{node}"), params)
+    }
+
+    /// Writes `NAME`, whose subject is `CN=NAME`.
+    ///
+    /// # Errors
+    /// A file cannot be written.
+    pub fn issue_client(&self, name: &str) -> Result<(), FileError> {
+        self.issue(name, self.template.clone())
+    }
+
+    fn issue(&self, name: &str, mut params: CertificateParams) -> Result<(), FileError> {
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.is_ca = IsCa::ExplicitNoCa;
+        params.key_usages.push(KeyUsagePurpose::DigitalSignature);
+        params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
+        let path = self.directory.join(format!("{name}.pem"));
+        let key = KeyPair::generate().map_err(|error| FileError::new(&path, error))?;
+        let certificate =
+            params.signed_by(&key, &self.issuer).map_err(|error| FileError::new(&path, error))?;
+        write(&path.with_extension("key"), &key.serialize_pem(), 0o600)?;
+        write(&path, &certificate.pem(), 0o644)
+    }
+}
+
+fn write(path: &Path, text: &str, mode: u32) -> Result<(), FileError> {
+    let file = std::fs::File::options().write(true).create_new(true).mode(mode).open(path);
+    file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| match error.kind() {
+        std::io::ErrorKind::AlreadyExists => {
+            FileError::new(path, "it is there already: choose another directory or name")
+        }
+        _ => FileError::new(path, error),
+    })
+}
+
+/// Signs JWTs, with Ed25519.
+pub struct TokenIssuer {
+    key_id: String,
+    key: Ed25519KeyPair,
+}
+
+impl TokenIssuer {
+    /// With a new key, which is called so.
+    #[must_use]
+    pub fn new(key_id: &str) -> Self {
+        let key =
+            Ed25519KeyPair::from_seed_unchecked(&random_bytes::<32>()).expect("any 32 bytes are a seed");
+        Self { key_id: key_id.to_owned(), key }
+    }
+
+    /// What brokers have to know of it.
+    #[must_use]
+    pub fn jwks(&self) -> String {
+        let point = URL_SAFE_NO_PAD.encode(self.key.public_key());
+        json!({"keys": [{"kty": "OKP", "crv": "Ed25519", "kid": self.key_id, "x": point}]}).to_string()
+    }
+
+    /// A token with these claims, which are not looked at.
+    #[must_use]
+    pub fn sign(&self, claims: &str) -> String {
+        let header = json!({"alg": "EdDSA", "kid": self.key_id}).to_string();
+        let signed = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(claims));
+        format!("{signed}.{}", URL_SAFE_NO_PAD.encode(self.key.sign(signed.as_bytes())))
+    }
+}

@@ -1,0 +1,171 @@
+//! The SASL mechanisms, and the messages of those that have only one: PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628). Also HTTP's
+//! header `Authorization`, which says the same.
+
+use crate::Secret;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use raftline_proto::access::ScramMechanism;
+
+/// How a client proves who it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mechanism {
+    Plain,
+    Scram(ScramMechanism),
+    OAuthBearer,
+}
+
+impl Mechanism {
+    pub const ALL: [Self; 4] = [
+        Self::Scram(ScramMechanism::Sha512),
+        Self::Scram(ScramMechanism::Sha256),
+        Self::Plain,
+        Self::OAuthBearer,
+    ];
+
+    /// As IANA has registered it.
+    #[must_use]
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::Plain => "PLAIN",
+            Self::Scram(mechanism) => mechanism.name(),
+            Self::OAuthBearer => "OAUTHBEARER",
+        }
+    }
+
+    /// In capitals or not.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// Why an exchange has failed. It never quotes a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SaslError {
+    #[error("malformed message: expected {0}")]
+    Malformed(&'static str),
+    #[error("the authorization id is not the user's own: leave it out")]
+    OtherIdentity,
+    #[error("wrong user name or password")]
+    WrongPassword,
+    #[error("the broker could not prove that it knows this user")]
+    WrongServer,
+}
+
+/// What a client shows in one message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Evidence {
+    Password {
+        user: String,
+        password: Secret,
+    },
+    /// With the user that the client says it is, if it does.
+    Token {
+        token: Secret,
+        user: Option<String>,
+    },
+    /// What a broker has given for an earlier exchange.
+    Ticket(Secret),
+}
+
+impl Evidence {
+    /// # Errors
+    /// It is no message of PLAIN, or asks to act as somebody else.
+    pub fn of_plain(message: &[u8]) -> Result<Self, SaslError> {
+        match text(message)?.splitn(4, '\0').collect::<Vec<_>>()[..] {
+            [other, user, _] if !other.is_empty() && other != user => Err(SaslError::OtherIdentity),
+            [_, user, password] if !user.is_empty() && !password.is_empty() => {
+                Ok(Self::Password { user: user.to_owned(), password: Secret::new(password) })
+            }
+            _ => Err(SaslError::Malformed("an authorization id, a user and a password, between zero bytes")),
+        }
+    }
+
+    /// Extensions (KIP-342) are passed over.
+    ///
+    /// # Errors
+    /// It is no first message of OAUTHBEARER.
+    pub fn of_oauth_bearer(message: &[u8]) -> Result<Self, SaslError> {
+        let (user, rest) = gs2_header(text(message)?)?;
+        let pairs = rest.strip_prefix('\x01').and_then(|rest| rest.strip_suffix("\x01\x01"));
+        let auth = pairs.and_then(|pairs| pairs.split('\x01').find_map(|pair| pair.strip_prefix("auth=")));
+        match auth.map(|auth| Self::of_header(auth.as_bytes())) {
+            Some(Ok(Self::Token { token, .. })) => Ok(Self::Token { token, user }),
+            _ => Err(SaslError::Malformed("auth=Bearer and a token")),
+        }
+    }
+
+    /// The value of `Authorization`: `Basic` (RFC 7617), `Bearer` (RFC 6750) or `Ticket`.
+    ///
+    /// # Errors
+    /// It is none of these.
+    pub fn of_header(value: &[u8]) -> Result<Self, SaslError> {
+        const MALFORMED: SaslError =
+            SaslError::Malformed("Basic and USER:PASSWORD in base64, or Bearer and a token");
+        let (scheme, rest) = text(value)?.split_once(' ').ok_or(MALFORMED)?;
+        match scheme.to_ascii_lowercase().as_str() {
+            "bearer" => Ok(Self::Token { token: Secret::new(rest.trim()), user: None }),
+            "ticket" => Ok(Self::Ticket(Secret::new(rest.trim()))),
+            "basic" => {
+                let pair = STANDARD.decode(rest.trim()).or(Err(MALFORMED))?;
+                let (user, password) = text(&pair)?.split_once(':').ok_or(MALFORMED)?;
+                Ok(Self::Password { user: user.to_owned(), password: Secret::new(password) })
+            }
+            _ => Err(MALFORMED),
+        }
+    }
+}
+
+pub(crate) fn text(message: &[u8]) -> Result<&str, SaslError> {
+    std::str::from_utf8(message).or(Err(SaslError::Malformed("UTF-8")))
+}
+
+/// The authorization id, and what follows the header (RFC 5801). Channel binding is not offered, as by Kafka.
+pub(crate) fn gs2_header(message: &str) -> Result<(Option<String>, &str), SaslError> {
+    const MALFORMED: SaslError = SaslError::Malformed("a header such as `n,,`, without channel binding");
+    let rest = message.strip_prefix("n,").or_else(|| message.strip_prefix("y,")).ok_or(MALFORMED)?;
+    match rest.split_once(',').ok_or(MALFORMED)? {
+        ("", rest) => Ok((None, rest)),
+        (named, rest) => Ok((Some(unescape(named.strip_prefix("a=").ok_or(MALFORMED)?)?), rest)),
+    }
+}
+
+pub(crate) fn escape(name: &str) -> String {
+    name.replace('=', "=3D").replace(',', "=2C")
+}
+
+pub(crate) fn unescape(escaped: &str) -> Result<String, SaslError> {
+    let name = escaped.replace("=2C", ",").replace("=3D", "=");
+    if name.is_empty() || escape(&name) != escaped {
+        return Err(SaslError::Malformed("a name, with =2C for a comma and =3D for an equals sign"));
+    }
+    Ok(name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn passwords_and_tokens_are_found_and_nothing_else_is() {
+        let password = Ok(Evidence::Password { user: "a".into(), password: Secret::new("b:c") });
+        assert_eq!(Evidence::of_plain(b"\0a\0b:c"), password);
+        assert_eq!(Evidence::of_plain(b"a\0a\0b:c"), password);
+        assert_eq!(Evidence::of_header(b"basic YTpiOmM="), password);
+        assert_eq!(Evidence::of_plain(b"root\0a\0b"), Err(SaslError::OtherIdentity));
+        let token = Evidence::of_oauth_bearer(b"n,a=x=2Cy,\x01k=v\x01auth=Bearer t\x01\x01");
+        assert_eq!(token, Ok(Evidence::Token { token: Secret::new("t"), user: Some("x,y".into()) }));
+        for message in [
+            &b""[..],
+            b"\0a\0",
+            b"\0a\0b\0",
+            b"n,,\x01auth=Ticket t\x01\x01",
+            b"p=x,,\x01auth=Bearer t\x01\x01",
+            b"Basic YQ==",
+        ] {
+            for parse in [Evidence::of_plain, Evidence::of_oauth_bearer, Evidence::of_header] {
+                assert!(parse(message).is_err(), "{message:?}");
+            }
+        }
+    }
+}

@@ -1,0 +1,72 @@
+//! TLS 1.2 and 1.3 by rustls, with AWS-LC: what both ends share, and the end that dials.
+
+use crate::files::{self, FileError};
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
+use rustls::{CipherSuite, ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use tokio::io::{AsyncRead, AsyncWrite, BufReader};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+
+/// A connection, with TLS or without.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Sync + Unpin> Duplex for S {}
+
+/// The algorithms. They are named everywhere, so the program around this crate may have another default.
+#[must_use]
+pub fn provider() -> Arc<CryptoProvider> {
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    // As strong as the key exchange is, in ten rounds for fourteen.
+    provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
+    Arc::new(provider)
+}
+
+/// For beneath TLS: rustls asks for 4 KiB at a time, which would be a system call each.
+pub fn read_ahead<S: AsyncRead>(socket: S) -> BufReader<S> {
+    BufReader::with_capacity(64 << 10, socket)
+}
+
+/// How every configuration for dialling begins.
+#[must_use]
+pub fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
+    ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has both versions")
+}
+
+/// Trusts the authorities in that file, or else those of the system; shows this certificate and key if it is asked.
+///
+/// # Errors
+/// Which file cannot be used, and why.
+pub fn client_config(
+    authorities: Option<&Path>,
+    own: Option<(&Path, &Path)>,
+) -> Result<ClientConfig, FileError> {
+    let roots = authorities.map(files::read_authorities).transpose()?.unwrap_or_else(|| {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        roots
+    });
+    let builder = client_builder().with_root_certificates(roots);
+    let Some((certificate, key)) = own else { return Ok(builder.with_no_client_auth()) };
+    Ok(builder
+        .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::read_key_pair(certificate, key)?))))
+}
+
+/// Dials `HOST:PORT`, with TLS if there is a configuration for it. The caller bounds the time.
+///
+/// # Errors
+/// Of the kind `InvalidData` where TLS has failed, and not the network.
+pub async fn connect(address: &str, tls: Option<Arc<ClientConfig>>) -> io::Result<Box<dyn Duplex>> {
+    let socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    let Some(tls) = tls else { return Ok(Box::new(socket)) };
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+    Ok(Box::new(TlsConnector::from(tls).connect(name, read_ahead(socket)).await?))
+}

@@ -1,0 +1,218 @@
+//! Bearer tokens: JWTs (RFC 7519) that are signed by a key of a JWKS (RFC 7517), judged as by KIP-768.
+
+use crate::Secret;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation};
+use raftline_proto::limits::TEXT_BYTES_MAX;
+use raftline_proto::time::Timestamp;
+use serde_json::Value;
+use std::time::Duration;
+
+/// What a token has to say beside its signature.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TokenRules {
+    pub issuer: String,
+    /// It is for at least one of them.
+    pub audiences: Vec<String>,
+    /// How far the issuer's clock may be from this one.
+    pub clock_skew: Duration,
+    /// The claim that names the user: `sub`, as a rule.
+    pub user_claim: String,
+}
+
+/// Why a token is not taken. It never quotes the token.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    #[error("the token is no signed JWT")]
+    Malformed,
+    #[error("the token is signed by a key that the issuer has not published")]
+    UnknownKey,
+    #[error("the token's signature is wrong")]
+    Signature,
+    #[error("the token has expired: get a new one")]
+    Expired,
+    #[error("the token is not valid yet: compare the clocks")]
+    NotYet,
+    #[error("the token is of another issuer")]
+    Issuer,
+    #[error("the token is for another audience")]
+    Audience,
+    #[error("the token lacks its user, issuer, audience or expiry")]
+    Incomplete,
+}
+
+/// The public keys of an issuer.
+#[derive(Default)]
+pub struct KeySet(Vec<PublishedKey>);
+
+struct PublishedKey {
+    id: Option<String>,
+    /// The only one that it is for, if it says.
+    algorithm: Option<Algorithm>,
+    key: DecodingKey,
+}
+
+impl KeySet {
+    /// Reads a JWKS. Keys for encryption, shared secrets and unknown types are passed over.
+    ///
+    /// # Errors
+    /// It is no JWKS, or no key is left.
+    pub fn parse(json: &[u8]) -> Result<Self, &'static str> {
+        let set: Value = serde_json::from_slice(json).or(Err("expected a JWKS, and this is not JSON"))?;
+        let keys = set["keys"].as_array().ok_or("expected a JWKS, with a list `keys`")?;
+        let keys: Vec<_> = keys.iter().filter_map(PublishedKey::of).collect();
+        if keys.is_empty() {
+            Err("the JWKS has no public key for signatures (RSA, EC or Ed25519)")
+        } else {
+            Ok(Self(keys))
+        }
+    }
+
+    /// The user that a token names, and for how long from `now` it is taken.
+    ///
+    /// # Errors
+    /// The first thing found wrong; nothing is said of the claims before the signature holds.
+    pub fn verify(
+        &self,
+        token: &Secret,
+        rules: &TokenRules,
+        now: Timestamp,
+    ) -> Result<(String, Duration), TokenError> {
+        let claims = self.claims(token, rules)?;
+        // Seconds from now; they may have a fraction.
+        let from_now = |claim: &Value| Some(claim.as_f64()? - now.0 as f64 / 1000.0);
+        let skew = rules.clock_skew.as_secs_f64();
+        let left = from_now(&claims["exp"]).ok_or(TokenError::Incomplete)? + skew;
+        if left <= 0.0 {
+            return Err(TokenError::Expired);
+        }
+        if claims.get("nbf").is_some_and(|claim| from_now(claim).is_none_or(|wait| wait > skew)) {
+            return Err(TokenError::NotYet);
+        }
+        let is_name =
+            |user: &&str| (1..=TEXT_BYTES_MAX).contains(&user.len()) && !user.contains(char::is_control);
+        let user = claims[&rules.user_claim].as_str().filter(is_name).ok_or(TokenError::Incomplete)?;
+        Ok((user.to_owned(), Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX))))
+    }
+
+    fn claims(&self, token: &Secret, rules: &TokenRules) -> Result<Value, TokenError> {
+        let header = jsonwebtoken::decode_header(token.expose()).or(Err(TokenError::Malformed))?;
+        if header.crit.is_some() {
+            return Err(TokenError::Malformed);
+        }
+        let fits = |key: &&PublishedKey| {
+            (header.kid.is_none() || key.id == header.kid)
+                && key.algorithm.is_none_or(|only| only == header.alg)
+                && key.key.family().algorithms().contains(&header.alg)
+        };
+        let mut validation = Validation::new(header.alg);
+        validation.set_required_spec_claims(&["iss", "aud"]);
+        validation.set_issuer(&[&rules.issuer]);
+        validation.set_audience(&rules.audiences);
+        // By the caller's clock instead.
+        validation.validate_exp = false;
+        let mut refusal = TokenError::UnknownKey;
+        for published in self.0.iter().filter(fits).take(KEYS_TRIED_MAX) {
+            refusal = match jsonwebtoken::decode(token.expose(), &published.key, &validation)
+                .map_err(|error| error.into_kind())
+            {
+                Ok(decoded) => return Ok(decoded.claims),
+                Err(ErrorKind::InvalidSignature) => TokenError::Signature,
+                Err(ErrorKind::InvalidIssuer) => return Err(TokenError::Issuer),
+                Err(ErrorKind::InvalidAudience) => return Err(TokenError::Audience),
+                Err(ErrorKind::MissingRequiredClaim(_)) => return Err(TokenError::Incomplete),
+                Err(_) => return Err(TokenError::Malformed),
+            };
+        }
+        Err(refusal)
+    }
+}
+
+impl PublishedKey {
+    fn of(jwk: &Value) -> Option<Self> {
+        let mut key = DecodingKey::from_jwk(&serde_json::from_value(jwk.clone()).ok()?).ok()?;
+        // Issuers written in Java may put a zero in front, for the sign.
+        if let DecodingKeyKind::RsaModulusExponent { n, e } = key.kind()
+            && let [0, n @ ..] = &n[..]
+        {
+            key = DecodingKey::from_rsa_raw_components(n, e);
+        }
+        let algorithm = jwk["alg"].as_str().map(str::parse).transpose().ok()?;
+        let signs =
+            key.family() != AlgorithmFamily::Hmac && jwk.get("use").is_none_or(|purpose| purpose == "sig");
+        signs.then(|| Self { id: jwk["kid"].as_str().map(str::to_owned), algorithm, key })
+    }
+}
+
+/// For a token that does not name its key.
+const KEYS_TRIED_MAX: usize = 4;
+/// 20 days: clients wait for the end of a session with timers of 31 bits of milliseconds.
+const LIFETIME_SECONDS_MAX: f64 = 20.0 * 86_400.0;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::dev::TokenIssuer;
+    use serde_json::json;
+
+    fn verify(issuer: &TokenIssuer, token: &str) -> Result<(String, Duration), TokenError> {
+        let rules = TokenRules {
+            issuer: "i".into(),
+            audiences: vec!["a".into()],
+            clock_skew: Duration::from_secs(30),
+            user_claim: "sub".into(),
+        };
+        KeySet::parse(issuer.jwks().as_bytes()).unwrap().verify(
+            &Secret::new(token),
+            &rules,
+            Timestamp(1_000_000),
+        )
+    }
+
+    fn claims() -> Value {
+        json!({"iss": "i", "aud": "a", "sub": "ann", "exp": 1060})
+    }
+
+    #[test]
+    fn every_claim_is_judged() {
+        let issuer = TokenIssuer::new("k");
+        for (claim, value, expected) in [
+            ("aud", json!(["x", "a"]), Ok(90)),
+            ("exp", json!(971.5), Ok(1)),
+            ("nbf", json!(1030), Ok(90)),
+            ("exp", json!(970), Err(TokenError::Expired)),
+            ("exp", json!(null), Err(TokenError::Incomplete)),
+            ("nbf", json!(1031), Err(TokenError::NotYet)),
+            ("nbf", json!("2000"), Err(TokenError::NotYet)),
+            ("iss", json!("j"), Err(TokenError::Issuer)),
+            ("iss", json!(null), Err(TokenError::Incomplete)),
+            ("aud", json!(["x"]), Err(TokenError::Audience)),
+            ("aud", json!(null), Err(TokenError::Incomplete)),
+            ("sub", json!(""), Err(TokenError::Incomplete)),
+        ] {
+            let mut claims = claims();
+            claims[claim] = value;
+            assert_eq!(
+                verify(&issuer, &issuer.sign(&claims.to_string())).map(|(_, left)| left.as_secs()),
+                expected,
+                "{claims}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_the_issuers_signature_counts() {
+        let (issuer, claims) = (TokenIssuer::new("k"), claims().to_string());
+        assert_eq!(verify(&issuer, &TokenIssuer::new("k").sign(&claims)), Err(TokenError::Signature));
+        assert_eq!(verify(&issuer, &TokenIssuer::new("l").sign(&claims)), Err(TokenError::UnknownKey));
+        let token = issuer.sign(&claims);
+        let body = token.split('.').nth(1).unwrap();
+        // {"alg":"none"} and {"alg":"HS256"}
+        assert_eq!(verify(&issuer, &format!("eyJhbGciOiJub25lIn0.{body}.")), Err(TokenError::Malformed));
+        assert_eq!(
+            verify(&issuer, &format!("eyJhbGciOiJIUzI1NiJ9.{body}.AAAA")),
+            Err(TokenError::UnknownKey)
+        );
+        assert!(KeySet::parse(br#"{"keys": [{"kty": "oct", "k": "AAAA"}]}"#).is_err());
+    }
+}
