@@ -26,6 +26,9 @@ pub mod time;
 /// How a broker's words to a client begin that speaks gRPC at Kafka's port: HTTP/2 takes them along as it closes.
 pub const WRONG_DOOR: &str = "a gRPC client came to Kafka's port";
 
+/// The header of gRPC in which a client names itself for quotas and the audit log. Without it the user agent stands for it.
+pub const CLIENT_ID_HEADER: &str = "raftline-client-id";
+
 /// The client API, generated from `proto/api.proto`.
 #[cfg(feature = "grpc")]
 #[allow(clippy::pedantic, clippy::all)]

@@ -69,6 +69,7 @@ const HOUSES: [House; 3] = [
             "limits",
             "log_limit",
             "logging",
+            "security",
             "shutdown",
         ],
         // `gate` is a name for a part of `services`, for those outside.

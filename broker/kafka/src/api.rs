@@ -20,6 +20,7 @@ pub enum Api {
     SyncGroup,
     DescribeGroups,
     ListGroups,
+    SaslHandshake,
     ApiVersions,
     CreateTopics,
     DeleteTopics,
@@ -32,6 +33,7 @@ pub enum Api {
     DescribeConfigs,
     AlterConfigs,
     DescribeLogDirs,
+    SaslAuthenticate,
     CreatePartitions,
     DeleteGroups,
     ElectLeaders,
@@ -39,6 +41,10 @@ pub enum Api {
     AlterPartitionReassignments,
     ListPartitionReassignments,
     OffsetDelete,
+    DescribeClientQuotas,
+    AlterClientQuotas,
+    DescribeUserScramCredentials,
+    AlterUserScramCredentials,
     DescribeCluster,
     UnregisterBroker,
     ConsumerGroupHeartbeat,
@@ -63,7 +69,7 @@ struct Row {
 }
 
 #[rustfmt::skip]
-const TABLE: [Row; 37] = [
+const TABLE: [Row; 43] = [
     row(Api::Produce,                  0,  (0, 3, 13), 13, Some(9)),
     row(Api::Fetch,                    1,  (4, 4, 18), 18, Some(12)),
     row(Api::ListOffsets,              2,  (1, 1, 10), 10, Some(6)),
@@ -77,6 +83,7 @@ const TABLE: [Row; 37] = [
     row(Api::SyncGroup,                14, (0, 0, 5),   5, Some(4)),
     row(Api::DescribeGroups,           15, (0, 0, 6),   6, Some(5)),
     row(Api::ListGroups,               16, (0, 0, 5),   5, Some(3)),
+    row(Api::SaslHandshake,            17, (0, 0, 1),   1, None),
     row(Api::ApiVersions,              18, (0, 0, 4),   4, Some(3)),
     row(Api::CreateTopics,             19, (2, 2, 7),   7, Some(5)),
     row(Api::DeleteTopics,             20, (1, 1, 6),   6, Some(4)),
@@ -89,6 +96,7 @@ const TABLE: [Row; 37] = [
     row(Api::DescribeConfigs,          32, (1, 1, 4),   4, Some(4)),
     row(Api::AlterConfigs,             33, (0, 0, 2),   2, Some(2)),
     row(Api::DescribeLogDirs,          35, (1, 1, 4),   4, Some(2)),
+    row(Api::SaslAuthenticate,         36, (0, 0, 2),   2, Some(2)),
     row(Api::CreatePartitions,         37, (0, 0, 3),   3, Some(2)),
     row(Api::DeleteGroups,             42, (0, 0, 2),   2, Some(2)),
     row(Api::ElectLeaders,             43, (0, 0, 2),   2, Some(2)),
@@ -96,6 +104,10 @@ const TABLE: [Row; 37] = [
     row(Api::AlterPartitionReassignments, 45, (0, 0, 1), 1, Some(0)),
     row(Api::ListPartitionReassignments, 46, (0, 0, 0), 0, Some(0)),
     row(Api::OffsetDelete,             47, (0, 0, 0),   0, None),
+    row(Api::DescribeClientQuotas,     48, (0, 0, 1),   1, Some(1)),
+    row(Api::AlterClientQuotas,        49, (0, 0, 1),   1, Some(1)),
+    row(Api::DescribeUserScramCredentials, 50, (0, 0, 0),   0, Some(0)),
+    row(Api::AlterUserScramCredentials, 51, (0, 0, 0),   0, Some(0)),
     row(Api::DescribeCluster,          60, (0, 0, 2),   2, Some(0)),
     row(Api::UnregisterBroker,         64, (0, 0, 0),   0, Some(0)),
     row(Api::ConsumerGroupHeartbeat,   68, (0, 0, 1),   1, Some(0)),

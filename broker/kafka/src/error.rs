@@ -204,6 +204,8 @@ error_codes! {
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", Useless;
     /// The same thing twice in one request.
     DuplicateResource = 92, "DUPLICATE_RESOURCE", Useless;
+    /// No credential of SCRAM can be like that.
+    UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", Useless;
     /// The topic id is unknown here.
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", Allowed;
     /// There is no such broker.

@@ -16,6 +16,19 @@ use core::time::Duration;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
+/// The answers of a login have no place for it.
+macro_rules! tell_throttle {
+    (SaslHandshake, $answer:ident, $millis:ident) => {
+        _ = $millis
+    };
+    (SaslAuthenticate, $answer:ident, $millis:ident) => {
+        _ = $millis
+    };
+    ($api:ident, $answer:ident, $millis:ident) => {
+        $answer.throttle_time_ms = $millis
+    };
+}
+
 macro_rules! messages {
     ($($api:ident: $request:ident, $answer:ident, $shape:ident;)+) => {
         /// The body of a request, decoded: one variant for each API that can be served.
@@ -65,6 +78,7 @@ macro_rules! messages {
                     | Self::SyncGroup(_)
                     | Self::DescribeGroups(_)
                     | Self::ListGroups(_)
+                    | Self::SaslHandshake(_)
                     | Self::ApiVersions(_)
                     | Self::InitProducerId(_)
                     | Self::OffsetForLeaderEpoch(_)
@@ -74,10 +88,15 @@ macro_rules! messages {
                     | Self::DescribeConfigs(_)
                     | Self::AlterConfigs(_)
                     | Self::DescribeLogDirs(_)
+                    | Self::SaslAuthenticate(_)
                     | Self::DeleteGroups(_)
                     | Self::IncrementalAlterConfigs(_)
                     | Self::ListPartitionReassignments(_)
                     | Self::OffsetDelete(_)
+                    | Self::DescribeClientQuotas(_)
+                    | Self::AlterClientQuotas(_)
+                    | Self::DescribeUserScramCredentials(_)
+                    | Self::AlterUserScramCredentials(_)
                     | Self::DescribeCluster(_)
                     | Self::UnregisterBroker(_)
                     | Self::ConsumerGroupHeartbeat(_)
@@ -101,7 +120,7 @@ macro_rules! messages {
             const API: Api = Api::$api;
 
             fn tell_throttle(&mut self, millis: i32) {
-                self.throttle_time_ms = millis;
+                tell_throttle!($api, self, millis);
             }
         })+
     };
@@ -119,6 +138,7 @@ messages! {
     SyncGroup: SyncGroupRequest, SyncGroupResponse, SYNC_GROUP;
     DescribeGroups: DescribeGroupsRequest, DescribeGroupsResponse, DESCRIBE_GROUPS;
     ListGroups: ListGroupsRequest, ListGroupsResponse, LIST_GROUPS;
+    SaslHandshake: SaslHandshakeRequest, SaslHandshakeResponse, SASL_HANDSHAKE;
     ApiVersions: ApiVersionsRequest, ApiVersionsResponse, API_VERSIONS;
     CreateTopics: CreateTopicsRequest, CreateTopicsResponse, CREATE_TOPICS;
     DeleteTopics: DeleteTopicsRequest, DeleteTopicsResponse, DELETE_TOPICS;
@@ -131,6 +151,7 @@ messages! {
     DescribeConfigs: DescribeConfigsRequest, DescribeConfigsResponse, DESCRIBE_CONFIGS;
     AlterConfigs: AlterConfigsRequest, AlterConfigsResponse, ALTER_CONFIGS;
     DescribeLogDirs: DescribeLogDirsRequest, DescribeLogDirsResponse, DESCRIBE_LOG_DIRS;
+    SaslAuthenticate: SaslAuthenticateRequest, SaslAuthenticateResponse, SASL_AUTHENTICATE;
     CreatePartitions: CreatePartitionsRequest, CreatePartitionsResponse, CREATE_PARTITIONS;
     DeleteGroups: DeleteGroupsRequest, DeleteGroupsResponse, DELETE_GROUPS;
     ElectLeaders: ElectLeadersRequest, ElectLeadersResponse, ELECT_LEADERS;
@@ -141,6 +162,13 @@ messages! {
     ListPartitionReassignments:
         ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, LIST_PARTITION_REASSIGNMENTS;
     OffsetDelete: OffsetDeleteRequest, OffsetDeleteResponse, OFFSET_DELETE;
+    DescribeClientQuotas:
+        DescribeClientQuotasRequest, DescribeClientQuotasResponse, DESCRIBE_CLIENT_QUOTAS;
+    AlterClientQuotas: AlterClientQuotasRequest, AlterClientQuotasResponse, ALTER_CLIENT_QUOTAS;
+    DescribeUserScramCredentials:
+        DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, DESCRIBE_USER_SCRAM_CREDENTIALS;
+    AlterUserScramCredentials:
+        AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ALTER_USER_SCRAM_CREDENTIALS;
     DescribeCluster: DescribeClusterRequest, DescribeClusterResponse, DESCRIBE_CLUSTER;
     UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerResponse, UNREGISTER_BROKER;
     ConsumerGroupHeartbeat:

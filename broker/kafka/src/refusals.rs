@@ -62,6 +62,20 @@ pub fn refuse(
         Body::ConsumerGroupDescribe(body) => call.encode(&consumer_group_describe(body))?,
         Body::InitProducerId(_) => call.encode(&init_producer_id())?,
         Body::DescribeAcls(_) => call.encode(&m::DescribeAclsResponse::default().with_error_code(CLUSTER))?,
+        Body::SaslHandshake(_) => {
+            call.encode(&m::SaslHandshakeResponse::default().with_error_code(CLUSTER))?
+        }
+        Body::SaslAuthenticate(_) => {
+            call.encode(&m::SaslAuthenticateResponse::default().with_error_code(CLUSTER))?
+        }
+        Body::DescribeClientQuotas(_) => {
+            call.encode(&m::DescribeClientQuotasResponse::default().with_error_code(CLUSTER))?
+        }
+        Body::DescribeUserScramCredentials(_) => {
+            call.encode(&m::DescribeUserScramCredentialsResponse::default().with_error_code(CLUSTER))?
+        }
+        Body::AlterClientQuotas(body) => call.encode(&alter_client_quotas(body))?,
+        Body::AlterUserScramCredentials(body) => call.encode(&alter_credentials(&body))?,
         Body::CreateAcls(body) => call.encode(&create_acls(&body))?,
         Body::DeleteAcls(body) => call.encode(&delete_acls(&body))?,
         Body::DescribeLogDirs(_) => call.encode(&describe_log_dirs(version))?,
@@ -346,6 +360,32 @@ fn create_acls(body: &m::CreateAclsRequest) -> m::CreateAclsResponse {
 fn delete_acls(body: &m::DeleteAclsRequest) -> m::DeleteAclsResponse {
     let refused = m::delete_acls_response::DeleteAclsFilterResult::default().with_error_code(CLUSTER);
     m::DeleteAclsResponse::default().with_filter_results(vec![refused; body.filters.len()])
+}
+
+fn alter_client_quotas(body: m::AlterClientQuotasRequest) -> m::AlterClientQuotasResponse {
+    m::AlterClientQuotasResponse::default()
+        .with_entries(each(body.entries, |entry| quota_result(entry).with_error_code(CLUSTER)))
+}
+
+/// A result without an error that names the entity as it was asked for: clients find it by that.
+#[must_use]
+pub fn quota_result(
+    asked: m::alter_client_quotas_request::EntryData,
+) -> m::alter_client_quotas_response::EntryData {
+    use m::alter_client_quotas_response::{EntityData, EntryData};
+    let entity = each(asked.entity, |part| {
+        EntityData::default().with_entity_type(part.entity_type).with_entity_name(part.entity_name)
+    });
+    EntryData::default().with_entity(entity).with_error_message(None)
+}
+
+fn alter_credentials(body: &m::AlterUserScramCredentialsRequest) -> m::AlterUserScramCredentialsResponse {
+    use m::alter_user_scram_credentials_response::AlterUserScramCredentialsResult as UserResult;
+    let users: std::collections::BTreeSet<_> =
+        body.deletions.iter().map(|it| &it.name).chain(body.upsertions.iter().map(|it| &it.name)).collect();
+    let results =
+        users.into_iter().map(|user| UserResult::default().with_user(user.clone()).with_error_code(CLUSTER));
+    m::AlterUserScramCredentialsResponse::default().with_results(results.collect())
 }
 
 fn describe_log_dirs(version: i16) -> m::DescribeLogDirsResponse {

@@ -170,6 +170,9 @@ pub(crate) const LIST_GROUPS: Shape = Shape::of::<m::ListGroupsRequest>(
     &[Field::texts("states_filter").since(4), Field::texts("types_filter").since(5)],
 );
 
+pub(crate) const SASL_HANDSHAKE: Shape =
+    Shape::of::<m::SaslHandshakeRequest>("SaslHandshake", &[Field::text("mechanism")]);
+
 pub(crate) const API_VERSIONS: Shape = Shape::of::<m::ApiVersionsRequest>(
     "ApiVersions",
     &[Field::text("client_software_name").since(3), Field::text("client_software_version").since(3)],
@@ -314,6 +317,9 @@ const DESCRIBABLE_LOG_DIR_TOPIC: Shape = Shape::of::<m::describe_log_dirs_reques
     &[Field::text("topic"), Field::i32s("partitions")],
 );
 
+pub(crate) const SASL_AUTHENTICATE: Shape =
+    Shape::of::<m::SaslAuthenticateRequest>("SaslAuthenticate", &[Field::bytes("auth_bytes")]);
+
 pub(crate) const CREATE_PARTITIONS: Shape = Shape::of::<m::CreatePartitionsRequest>(
     "CreatePartitions",
     &[Field::array("topics", &CREATE_PARTITIONS_TOPIC), Field::i32("timeout_ms"), Field::i8("validate_only")],
@@ -407,6 +413,60 @@ const OFFSET_DELETE_PARTITION: Shape = Shape::of::<m::offset_delete_request::Off
     "OffsetDeletePartition",
     &[Field::i32("partition_index")],
 );
+
+pub(crate) const DESCRIBE_CLIENT_QUOTAS: Shape = Shape::of::<m::DescribeClientQuotasRequest>(
+    "DescribeClientQuotas",
+    &[Field::array("components", &QUOTA_COMPONENT), Field::i8("strict")],
+);
+const QUOTA_COMPONENT: Shape = Shape::of::<m::describe_client_quotas_request::ComponentData>(
+    "ComponentData",
+    &[Field::text("entity_type"), Field::i8("match_type"), Field::text("match").or_null()],
+);
+
+pub(crate) const ALTER_CLIENT_QUOTAS: Shape = Shape::of::<m::AlterClientQuotasRequest>(
+    "AlterClientQuotas",
+    &[Field::array("entries", &QUOTA_ENTRY), Field::i8("validate_only")],
+);
+const QUOTA_ENTRY: Shape = Shape::of::<m::alter_client_quotas_request::EntryData>(
+    "EntryData",
+    &[Field::array("entity", &QUOTA_ENTITY), Field::array("ops", &QUOTA_OPERATION)],
+);
+const QUOTA_ENTITY: Shape = Shape::of::<m::alter_client_quotas_request::EntityData>(
+    "EntityData",
+    &[Field::text("entity_type"), Field::text("entity_name").or_null()],
+);
+const QUOTA_OPERATION: Shape = Shape::of::<m::alter_client_quotas_request::OpData>(
+    "OpData",
+    &[Field::text("key"), Field::i64("value"), Field::i8("remove")],
+);
+
+pub(crate) const DESCRIBE_USER_SCRAM_CREDENTIALS: Shape = Shape::of::<m::DescribeUserScramCredentialsRequest>(
+    "DescribeUserScramCredentials",
+    &[Field::array("users", &USER_NAME).or_null()],
+);
+const USER_NAME: Shape =
+    Shape::of::<m::describe_user_scram_credentials_request::UserName>("UserName", &[Field::text("name")]);
+
+pub(crate) const ALTER_USER_SCRAM_CREDENTIALS: Shape = Shape::of::<m::AlterUserScramCredentialsRequest>(
+    "AlterUserScramCredentials",
+    &[Field::array("deletions", &CREDENTIAL_DELETION), Field::array("upsertions", &CREDENTIAL_UPSERTION)],
+);
+const CREDENTIAL_DELETION: Shape =
+    Shape::of::<m::alter_user_scram_credentials_request::ScramCredentialDeletion>(
+        "ScramCredentialDeletion",
+        &[Field::text("name"), Field::i8("mechanism")],
+    );
+const CREDENTIAL_UPSERTION: Shape =
+    Shape::of::<m::alter_user_scram_credentials_request::ScramCredentialUpsertion>(
+        "ScramCredentialUpsertion",
+        &[
+            Field::text("name"),
+            Field::i8("mechanism"),
+            Field::i32("iterations"),
+            Field::bytes("salt"),
+            Field::bytes("salted_password"),
+        ],
+    );
 
 pub(crate) const DESCRIBE_CLUSTER: Shape = Shape::of::<m::DescribeClusterRequest>(
     "DescribeCluster",

@@ -49,12 +49,18 @@ fn clients_of_every_version_read_the_answers() {
     check!(
         ListOffsetsResponse MetadataResponse OffsetCommitResponse OffsetFetchResponse FindCoordinatorResponse
         JoinGroupResponse HeartbeatResponse LeaveGroupResponse SyncGroupResponse DescribeGroupsResponse
-        ListGroupsResponse ApiVersionsResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
+        ListGroupsResponse
+        SaslHandshakeResponse ApiVersionsResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
         InitProducerIdResponse OffsetForLeaderEpochResponse DescribeAclsResponse
         CreateAclsResponse DeleteAclsResponse DescribeConfigsResponse AlterConfigsResponse
-        DescribeLogDirsResponse CreatePartitionsResponse DeleteGroupsResponse IncrementalAlterConfigsResponse
+        DescribeLogDirsResponse
+        SaslAuthenticateResponse CreatePartitionsResponse DeleteGroupsResponse IncrementalAlterConfigsResponse
         ElectLeadersResponse AlterPartitionReassignmentsResponse ListPartitionReassignmentsResponse
-        OffsetDeleteResponse DescribeClusterResponse UnregisterBrokerResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
+        OffsetDeleteResponse
+        DescribeClientQuotasResponse
+        AlterClientQuotasResponse
+        DescribeUserScramCredentialsResponse
+        AlterUserScramCredentialsResponse DescribeClusterResponse UnregisterBrokerResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
         DescribeTopicPartitionsResponse
     );
     let by_hand = |api: &Api| !matches!(api, Api::Produce | Api::Fetch);

@@ -34,9 +34,15 @@ fn encode(body: &Body, version: i16) -> Bytes {
     }
     let encoded = encode!(
         ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup SyncGroup
-        DescribeGroups ListGroups ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId
-        OffsetForLeaderEpoch DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs CreatePartitions DeleteGroups
-        ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete DescribeCluster UnregisterBroker ConsumerGroupHeartbeat ConsumerGroupDescribe
+        DescribeGroups ListGroups
+        SaslHandshake ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId
+        OffsetForLeaderEpoch DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs
+        SaslAuthenticate CreatePartitions DeleteGroups
+        ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete
+        DescribeClientQuotas
+        AlterClientQuotas
+        DescribeUserScramCredentials
+        AlterUserScramCredentials DescribeCluster UnregisterBroker ConsumerGroupHeartbeat ConsumerGroupDescribe
         DescribeTopicPartitions
     );
     encoded.expect("what was decoded can be encoded");
@@ -123,17 +129,23 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
         ListOffsets: ListOffsetsRequest Metadata: MetadataRequest OffsetCommit: OffsetCommitRequest
         OffsetFetch: OffsetFetchRequest FindCoordinator: FindCoordinatorRequest JoinGroup: JoinGroupRequest
         Heartbeat: HeartbeatRequest LeaveGroup: LeaveGroupRequest SyncGroup: SyncGroupRequest
-        DescribeGroups: DescribeGroupsRequest ListGroups: ListGroupsRequest ApiVersions: ApiVersionsRequest
+        DescribeGroups: DescribeGroupsRequest ListGroups: ListGroupsRequest
+        SaslHandshake: SaslHandshakeRequest ApiVersions: ApiVersionsRequest
         CreateTopics: CreateTopicsRequest DeleteTopics: DeleteTopicsRequest DeleteRecords: DeleteRecordsRequest
         InitProducerId: InitProducerIdRequest OffsetForLeaderEpoch: OffsetForLeaderEpochRequest
         DescribeAcls: DescribeAclsRequest CreateAcls: CreateAclsRequest DeleteAcls: DeleteAclsRequest
         DescribeConfigs: DescribeConfigsRequest AlterConfigs: AlterConfigsRequest
-        DescribeLogDirs: DescribeLogDirsRequest CreatePartitions: CreatePartitionsRequest
+        DescribeLogDirs: DescribeLogDirsRequest
+        SaslAuthenticate: SaslAuthenticateRequest CreatePartitions: CreatePartitionsRequest
         DeleteGroups: DeleteGroupsRequest IncrementalAlterConfigs: IncrementalAlterConfigsRequest
         ElectLeaders: ElectLeadersRequest
         AlterPartitionReassignments: AlterPartitionReassignmentsRequest
         ListPartitionReassignments: ListPartitionReassignmentsRequest
-        OffsetDelete: OffsetDeleteRequest DescribeCluster: DescribeClusterRequest UnregisterBroker: UnregisterBrokerRequest
+        OffsetDelete: OffsetDeleteRequest
+        DescribeClientQuotas: DescribeClientQuotasRequest
+        AlterClientQuotas: AlterClientQuotasRequest
+        DescribeUserScramCredentials: DescribeUserScramCredentialsRequest
+        AlterUserScramCredentials: AlterUserScramCredentialsRequest DescribeCluster: DescribeClusterRequest UnregisterBroker: UnregisterBrokerRequest
         ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest ConsumerGroupDescribe: ConsumerGroupDescribeRequest
         DescribeTopicPartitions: DescribeTopicPartitionsRequest
     }

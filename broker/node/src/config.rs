@@ -1,15 +1,17 @@
 //! What a broker is told at its start: flags, environment, file and defaults, resolved into one valid [`Config`].
 //!
 //! In reading order: this file (the typed result and its rules), `keys` (the table), `sources` (who said what),
-//! `listeners` (those for Kafka's clients).
+//! `listeners` (those for Kafka's clients), `security`.
 
 mod keys;
 mod listeners;
+mod security;
 mod sources;
 #[cfg(test)]
 mod tests;
 
 use crate::identity::Copies;
+use crate::security::SecurityConfig;
 use raftline_machines::consumer_groups::limits::{GroupsConfig, MigrationPolicy};
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::{PARTITIONS_MAX, REPLICAS_MAX, VOTERS_MAX};
@@ -71,6 +73,8 @@ pub struct Config {
     pub timings: Timings,
     /// What consumer groups are held to.
     pub groups: GroupsConfig,
+    /// Who is let in, and for what.
+    pub security: SecurityConfig,
     /// How log lines look.
     pub log_format: LogFormat,
     /// Which are written.
@@ -160,6 +164,9 @@ pub enum ConfigError {
     /// A key has to be set and is not.
     #[error("`{key}` is not set: give --{key}, or {variable}, or `{key}` in the file; or start with --dev")]
     Missing { key: &'static str, variable: String },
+    /// Another key is of no use without this one.
+    #[error("`{key}` is not set: give --{key}, which is needed for {by}")]
+    Needed { key: &'static str, by: &'static str },
 }
 
 /// Parses a command line, its first item the program's name, with the process's environment.
@@ -223,7 +230,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         reader.check_own_peer(node, peers.as_ref(), &grpc)?;
     }
     let kafka = reader.kafka()?;
-    let http = reader.optional("http", "HOST:PORT, such as 127.0.0.1:9292", host_port)?;
+    let http = reader.listener("http")?.map(|(_, address)| address);
     let advertise_http = reader.advertise_http(http.as_deref())?;
     let peers = match peers {
         Some(peers) => peers,
@@ -239,6 +246,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         data_dir,
         grpc,
         advertise_grpc,
+        security: reader.security(&kafka)?,
         kafka,
         http,
         advertise_http,
@@ -427,7 +435,7 @@ impl Reader<'_> {
 
     /// The listener's address: as said, else as the peers know it, else the default.
     fn grpc(&self, node: NodeId, peers: &Option<BTreeMap<NodeId, String>>) -> Result<String, ConfigError> {
-        let said = self.required("grpc", "HOST:PORT, such as 127.0.0.1:9192", host_port)?;
+        let (_, said) = self.listener("grpc")?.expect("it has a default");
         let own = peers.as_ref().and_then(|peers| peers.get(&node));
         let by_default =
             self.values.get("grpc").is_some_and(|v| matches!(v.origin, Origin::Default | Origin::Dev));
@@ -490,7 +498,7 @@ impl Reader<'_> {
         let value = self.values.get(key);
         ConfigError::Invalid {
             key,
-            value: value.map(|value| value.texts.join(",")).unwrap_or_default(),
+            value: value.map(|value| security::shown(&value.texts)).unwrap_or_default(),
             origin: value.map_or(Origin::Default, |value| value.origin.clone()),
             expected: expected.to_owned(),
         }

@@ -35,6 +35,9 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool) -> String {
         let _ = writeln!(text, "  Schema registry   http://{http}");
     }
     let brokers = if grpc == GRPC_DEFAULT { String::new() } else { format!(" --brokers {grpc}") };
+    text.push_str(
+        "\nListeners without TLS and logins stay on loopback, unless --insecure-listen is given.\n",
+    );
     text.push_str("\nTry next, in another terminal:\n");
     if !makes_topics {
         let _ = writeln!(text, "  raftline topic create events{brokers}");

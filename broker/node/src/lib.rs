@@ -10,7 +10,7 @@
 //!   between brokers.
 //!
 //! Around them: [`server`] puts them together, starts and stops them ([`config`], [`identity`], [`logging`], [`shutdown`] and
-//! `greeting` serve it). Beneath them, for all: [`allocator`], [`clock`], [`limits`], `log_limit`, `ballast`, `capacity`.
+//! `greeting` serve it). Beneath them, for all: [`allocator`], [`clock`], [`limits`], [`security`], `log_limit`, `ballast`, `capacity`.
 //! [`free_addresses`] is for clusters on one machine.
 
 pub mod allocator;
@@ -29,6 +29,7 @@ mod log_limit;
 pub mod logging;
 pub mod peer;
 pub mod restore;
+pub mod security;
 pub mod server;
 mod services;
 pub mod shutdown;

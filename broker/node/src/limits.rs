@@ -1,5 +1,7 @@
 //! The bounds of this process's own queues. What both ends of a wire must agree on stands in `raftline_proto::limits`.
 
+pub mod security;
+
 use std::time::Duration;
 
 /// Slots of a shard's inbox ring. A power of two, at least 64.

@@ -1,4 +1,4 @@
-//! The transport between brokers: frames on plain TCP, or streams of gRPC with a broker that knows no frames.
+//! The transport between brokers: frames on TCP or TLS, or streams of gRPC with a broker that knows no frames.
 //!
 //! Every node dials every other, twice (bulk and control), and sends only on what it dialled; the answering
 //! direction carries the verdict of the handshake and nothing else. Both ends know each other's cluster, node id
@@ -29,6 +29,7 @@ use crate::engine::pulse::{PulseEvent, PulseLine};
 use crate::engine::view::NodeView;
 use crate::identity::{Identity, IdentityError};
 use crate::limits;
+use crate::security::PeerConnector;
 use dial::Dialler;
 use forwarding::OtherBroker;
 use handshake::{Local, removed_disk};
@@ -43,7 +44,9 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use accept::PeerProof;
 pub use accept::PeerService;
+pub(crate) use dial::chain;
 pub use outbox::Outbox;
 pub(crate) use wire::FIRST_BYTE;
 
@@ -56,6 +59,7 @@ pub struct Peers {
 #[derive(Debug)]
 struct SharedPeers {
     local: Local,
+    connector: PeerConnector,
     known: Arc<KnownPeers>,
     /// Whether any peer has let this node in since its start.
     let_in: AtomicBool,
@@ -90,6 +94,16 @@ impl Peers {
     /// Peers at these addresses, and later those that join; this node's own is skipped. Nothing is dialled yet.
     #[must_use]
     pub fn new(identity: Arc<Identity>, boot: BootId, addresses: &BTreeMap<NodeId, String>) -> Self {
+        Self::with_connector(identity, boot, addresses, PeerConnector::default())
+    }
+
+    /// The same, perhaps over TLS.
+    pub(crate) fn with_connector(
+        identity: Arc<Identity>,
+        boot: BootId,
+        addresses: &BTreeMap<NodeId, String>,
+        connector: PeerConnector,
+    ) -> Self {
         let known = KnownPeers::new(identity.node(), addresses);
         for (node, address) in identity.addresses() {
             known.add(node, &address);
@@ -101,12 +115,18 @@ impl Peers {
         let shared = SharedPeers {
             local,
             known,
+            connector,
             let_in: AtomicBool::new(false),
             refused: watch::Sender::new(None),
             stranger: Notify::new(),
             met: Notify::new(),
         };
         Self { shared: Arc::new(shared) }
+    }
+
+    /// To whichever broker of the cluster is at this address, for questions.
+    pub(crate) async fn connect(&self, address: &str) -> Result<OtherBroker, tonic::transport::Error> {
+        self.shared.connect(address).await
     }
 
     /// There is a broker at this address, which nobody has configured here.
@@ -221,6 +241,10 @@ impl Peers {
 }
 
 impl SharedPeers {
+    async fn connect(&self, address: &str) -> Result<OtherBroker, tonic::transport::Error> {
+        OtherBroker::connect(&self.connector, address, self.local.identity.cluster_name()).await
+    }
+
     /// Keeps a connection to each peer. Returns only when the engine is gone.
     async fn follow(self: Arc<Self>, pulse: PulseLine, view: Arc<NodeView>, clock: Clock) {
         let mut dialling = JoinSet::new();
@@ -274,8 +298,7 @@ impl SharedPeers {
     async fn ask_who_there_is(&self, known: &Arc<MetadataImage>) -> Option<Arc<MetadataImage>> {
         for peer in self.known.all().values() {
             let asked = async {
-                let broker =
-                    OtherBroker::connect(&peer.address(), self.local.identity.cluster_name()).await.ok()?;
+                let broker = self.connect(&peer.address()).await.ok()?;
                 let (applied, parts) = broker.read_metadata().await.ok()?;
                 let told = snapshots::restored(known, &parts).ok()?;
                 (applied > known.applied).then(|| Arc::new(MetadataImage { applied, ..told }))

@@ -11,6 +11,9 @@ use crate::engine::{Engine, EngineError, EngineOptions};
 use crate::identity::{Identity, IdentityError, witness};
 use crate::limits;
 use crate::peer::Peers;
+use crate::security::Security;
+use crate::services::access::AccessState;
+use crate::services::audit::AuditLog;
 use crate::services::broker::{Broker, Budgets};
 use crate::services::cluster::{Cluster, NewTopics};
 use crate::services::connection_slots::ConnectionSlots;
@@ -26,6 +29,7 @@ use crate::services::registration::{self, Addresses};
 use crate::services::schemas::SchemaRegistry;
 use crate::shutdown::Stop;
 use raftline_proto::ids::{BootId, GroupId, Incarnation};
+use raftline_security::files::FileError;
 use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
 use raftline_storage::RealDisk;
 use std::net::SocketAddr;
@@ -66,6 +70,14 @@ pub enum ServeError {
         "cannot listen for HTTP on {address}: {error}; choose another --http address, or stop who has it"
     )]
     ListenForHttp { address: String, error: std::io::Error },
+    /// A certificate or a key cannot be used.
+    #[error(transparent)]
+    Security(#[from] FileError),
+    /// A listener would let strangers in, and nobody has said that this is meant.
+    #[error(
+        "--{key} {address} is not on loopback, and whoever reaches it would be let in: write sasl+tls:// or mtls:// before it (docs/security.md), or say --insecure-listen"
+    )]
+    Exposed { key: &'static str, address: String },
     /// Nobody could ask this process to stop.
     #[error("this process may not handle signals: {0}")]
     Signals(std::io::Error),
@@ -121,9 +133,13 @@ pub async fn serve_behind(
     config.data_dir = std::path::absolute(&config.data_dir)
         .map_err(|error| io("resolve the data directory's path", error))?;
     let clock = Clock::start();
+    listeners::check_exposure(&config).await?;
+    let security = Arc::new(Security::load(config.security.clone(), &config.cluster_name, config.node)?);
+    let _reloading = security.keep_current().map_err(ServeError::Signals)?;
+    security.warnings(clock.now().wall).iter().for_each(|warning| tracing::warn!("{warning}"));
     let identity = Arc::new(claim(&config)?);
     let boot = BootId(rand::random());
-    let peers = Peers::new(Arc::clone(&identity), boot, &config.peers);
+    let peers = Peers::with_connector(Arc::clone(&identity), boot, &config.peers, security.peer_connector());
     let joins = tokio::select! {
         joins = joining::learn_members(&config, &identity, &peers) => joins?,
         () = asked.in_order.cancelled() => return Ok(()),
@@ -142,7 +158,8 @@ pub async fn serve_behind(
     config.shards = reshard(&config, &identity, &disk)?;
     let pending = readmitting::pending(&config, &disk);
 
-    let own = Own { identity: &identity, disk: &disk, boot, clock, joins, pending: &pending };
+    let own =
+        Own { identity: &identity, disk: &disk, boot, clock, joins, pending: &pending, security: &security };
     let clock_note = ClockNote::read(&config.data_dir);
     let mut engine = start_engine(&config, own, &clock_note, &peers)?;
     // Before anybody hears of this node.
@@ -239,6 +256,7 @@ async fn leave(identity: &Arc<Identity>, is_right: bool) {
 struct Own<'a> {
     identity: &'a Arc<Identity>,
     disk: &'a RealDisk,
+    security: &'a Arc<Security>,
     boot: BootId,
     clock: Clock,
     /// Whether the cluster began without this broker, or with another disk of it, and may not know this one yet.
@@ -351,7 +369,7 @@ struct Services {
 fn services(
     (gate, process): (Arc<dyn Gate>, ProcessState),
     config: &Config,
-    Own { identity, clock, .. }: Own<'_>,
+    Own { identity, clock, security, .. }: Own<'_>,
     peers: &Peers,
     engine: &Engine,
     stop: &CancellationToken,
@@ -395,6 +413,9 @@ fn services(
         pulse: engine.pulse().clone(),
         groups,
         gatehouse: Gatehouse::new(gate, Arc::clone(&metrics), clock),
+        security: Arc::clone(security),
+        access: AccessState::default(),
+        audit: AuditLog::new(&security.config, identity.node(), clock),
         process,
         metrics,
         budgets: Budgets::default(),

@@ -1,12 +1,14 @@
 //! What a broker does for clients, whatever they speak.
 //!
-//! In reading order: [`broker`] (what all doors work with), [`gate`] (what every request passes), [`cluster`] (has the coordinator
+//! In reading order: [`broker`] (what all doors work with), [`gate`] (what every request passes), [`access`] (logins, rights, quotas), [`audit`], [`cluster`] (has the coordinator
 //! group decide, over [`forward`], with [`producer_ids`] in stock), [`registration`] (tells it where this broker is),
 //! [`partitions`] (written, read, asked and cut; [`fetches`]: many read at once; [`batches`]: what a topic takes),
 //! [`outlook`] and [`replicas`] (who leads and is counted on, as clients are told), [`leadership`] (handed over), [`losses`] (whether a disk may be struck off),
 //! [`groups`] (consumer groups, one of the [`machines`] that ride on internal topics), [`schemas`], [`health`], [`metrics`],
 //! [`second_hand`] (the metadata, where this broker's copy is closed), [`connection_slots`], [`host`].
 
+pub(crate) mod access;
+pub(crate) mod audit;
 pub mod batches;
 pub mod broker;
 pub mod cluster;

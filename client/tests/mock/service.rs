@@ -183,6 +183,34 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn list_users(&self, _: Request<api::ListUsersRequest>) -> Answer<api::ListUsersReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn set_user(&self, _: Request<api::SetUserRequest>) -> Answer<api::AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn list_acls(&self, _: Request<api::ListAclsRequest>) -> Answer<api::ListAclsReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn alter_acls(&self, _: Request<api::AlterAclsRequest>) -> Answer<api::AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn test_acl(&self, _: Request<api::TestAclRequest>) -> Answer<api::TestAclReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn list_quotas(&self, _: Request<api::ListQuotasRequest>) -> Answer<api::ListQuotasReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn alter_quotas(&self, _: Request<api::AlterQuotasRequest>) -> Answer<api::AdminReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn count_voters(&self, _: Request<api::CountVotersRequest>) -> Answer<AdminReply> {
         Err(Status::unimplemented("not in the mock"))
     }

@@ -68,5 +68,5 @@ pub async fn connect(address: &str, tls: Option<Arc<ClientConfig>>) -> io::Resul
     let Some(tls) = tls else { return Ok(Box::new(socket)) };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    Ok(Box::new(TlsConnector::from(tls).connect(name, read_ahead(socket)).await?))
+    Ok(Box::new(Box::pin(TlsConnector::from(tls).connect(name, read_ahead(socket))).await?))
 }

@@ -95,6 +95,13 @@ impl KeySet {
         Ok((user.to_owned(), Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX))))
     }
 
+    /// Whether the token names a key that is not among these: perhaps a newer one. No signature is looked at.
+    #[must_use]
+    pub fn lacks_key_of(&self, token: &Secret) -> bool {
+        let named = jsonwebtoken::decode_header(token.expose()).ok().and_then(|header| header.kid);
+        named.is_some() && self.0.iter().all(|key| key.id != named)
+    }
+
     fn claims(&self, token: &Secret, rules: &TokenRules) -> Result<Value, TokenError> {
         let header = jsonwebtoken::decode_header(token.expose()).or(Err(TokenError::Malformed))?;
         if header.crit.is_some() {

@@ -46,7 +46,21 @@ impl Key {
 }
 
 /// Variables that one of the two programs reads and that set no key.
-const OTHER_VARIABLES: [&str; 3] = ["RAFTLINE_CONFIG", "RAFTLINE_BROKERS", "RAFTLINE_LOG"];
+const OTHER_VARIABLES: [&str; 13] = [
+    "RAFTLINE_CONFIG",
+    "RAFTLINE_BROKERS",
+    "RAFTLINE_LOG",
+    "RAFTLINE_TLS",
+    "RAFTLINE_CA_CERT",
+    "RAFTLINE_CLIENT_CERT",
+    "RAFTLINE_CLIENT_KEY",
+    "RAFTLINE_USERNAME",
+    "RAFTLINE_PASSWORD",
+    "RAFTLINE_PASSWORD_FILE",
+    "RAFTLINE_SASL_MECHANISM",
+    "RAFTLINE_TOKEN",
+    "RAFTLINE_TOKEN_FILE",
+];
 
 /// The variables among `names` that look as if they were for Raftline, and that nobody reads; each with the most similar
 /// one that somebody does.
@@ -127,9 +141,9 @@ pub const KEYS: &[Key] = &[
     },
     one(
         "grpc",
-        "HOST:PORT",
+        "[SCHEME://]HOST:PORT",
         "127.0.0.1:9192",
-        "Where to listen for clients and peers; port 0 takes a free one",
+        "Where to listen for clients and peers; port 0 takes a free one. Schemes: tls, mtls, sasl, sasl+tls, sasl+mtls, each also after optional+",
     ),
     unset("advertise-grpc", "HOST:PORT", "Where clients reach that listener [default: its own address]"),
     Key {
@@ -137,7 +151,7 @@ pub const KEYS: &[Key] = &[
         arity: Arity::Many,
         ..unset(
             "kafka",
-            "[NAME=]HOST:PORT",
+            "[NAME=][SCHEME://]HOST:PORT",
             "Where to listen for Kafka clients, several with names; port 0 takes a free one [default: nowhere]",
         )
     },
@@ -153,7 +167,7 @@ pub const KEYS: &[Key] = &[
         dev_default: Some("127.0.0.1:9292"),
         ..unset(
             "http",
-            "HOST:PORT",
+            "[SCHEME://]HOST:PORT",
             "Where to listen for HTTP: schema registry, health, metrics; port 0 takes a free one [default: nowhere]",
         )
     },
@@ -267,6 +281,105 @@ pub const KEYS: &[Key] = &[
         "How long a broker that decides about the metadata may be down before another one does instead; 0: for ever",
     ),
     one("drain-timeout-ms", "MS", "5000", "How long a stop may take to hand leadership over"),
+    Key {
+        arity: Arity::Switch,
+        ..one("insecure-listen", "", "false", "Listen beyond loopback though strangers are let in there")
+    },
+    unset(
+        "tls-cert",
+        "FILE",
+        "This broker's certificate and its chain, in PEM; read again when it changes, and at SIGHUP",
+    ),
+    unset("tls-key", "FILE", "Its private key, which nobody else may be able to read"),
+    unset("tls-ca", "FILE", "The authorities that sign the certificates of this cluster's brokers"),
+    unset(
+        "tls-client-ca",
+        "FILE",
+        "The authorities that sign the certificates of clients [default: --tls-ca]",
+    ),
+    unset(
+        "tls-principal-rules",
+        "RULES",
+        "From a certificate's subject to a user, as Kafka's ssl.principal.mapping.rules [default: the subject]",
+    ),
+    unset(
+        "peer-tls",
+        "plaintext|optional|required",
+        "Mutual TLS between brokers [default: required where --grpc demands TLS and --tls-ca is given]",
+    ),
+    unset("peer-tls-cert", "FILE", "The certificate that other brokers are shown [default: --tls-cert]"),
+    unset("peer-tls-key", "FILE", "Its private key [default: --tls-key]"),
+    Key {
+        arity: Arity::Many,
+        ..unset(
+            "sasl-mechanisms",
+            "NAME,…",
+            "Of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN and OAUTHBEARER [default: all; the last with --oauth-jwks]",
+        )
+    },
+    one(
+        "sasl-session-max-ms",
+        "MS",
+        "0",
+        "After how long clients log in again, as Kafka's connections.max.reauth.ms; 0: when their token expires",
+    ),
+    one(
+        "login-timeout-ms",
+        "MS",
+        "10000",
+        "How long a new connection has for its TLS handshake and its login",
+    ),
+    unset("oauth-jwks", "FILE|URL", "The public keys of whoever issues bearer tokens"),
+    unset(
+        "oauth-jwks-ca",
+        "FILE",
+        "Who signs the certificate at that URL [default: the system's authorities]",
+    ),
+    unset("oauth-issuer", "ISSUER", "What a token's iss has to be"),
+    Key {
+        arity: Arity::Many,
+        ..unset("oauth-audience", "AUDIENCE", "What a token's aud has to name; of several, one")
+    },
+    one("oauth-user-claim", "CLAIM", "sub", "The claim of a token that names its user"),
+    one("oauth-clock-skew-ms", "MS", "30000", "How far the issuer's clock may be from this broker's"),
+    one(
+        "acls",
+        "off|log|enforce",
+        "off",
+        "Whether what no ACL allows is served, served and logged, or refused",
+    ),
+    unset("super-users", "User:NAME;…", "Who may do everything, whatever the ACLs say"),
+    one(
+        "allow-everyone-if-no-acl-found",
+        "BOOL",
+        "false",
+        "Leave a resource open for as long as no ACL covers it",
+    ),
+    unset(
+        "audit",
+        "BOOL",
+        "Write changes and refusals to the topic __audit [default: with ACLs, SASL or mutual TLS]",
+    ),
+    Key {
+        arity: Arity::Many,
+        ..unset(
+            "max-connections",
+            "[LISTENER=]N",
+            "Connections of each listener, or of one: GRPC, HTTP, a name of --kafka [default: what descriptors allow]",
+        )
+    },
+    Key {
+        arity: Arity::Many,
+        ..unset("max-connections-per-address", "[LISTENER=]N", "The same, from one IP address")
+    },
+    Key {
+        arity: Arity::Many,
+        ..unset(
+            "max-connection-rate",
+            "[LISTENER=]N",
+            "New connections a second; for an address see `raftline quota`",
+        )
+    },
     one("log-format", "text|json", "text", "How log lines look"),
     Key {
         // The terminal belongs to whoever types there; what matters is greeted with.

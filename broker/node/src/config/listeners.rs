@@ -3,7 +3,9 @@
 //! Clients that came in by a listener are told of all brokers' addresses of that listener's name, as with Kafka's
 //! `advertised.listeners`: so one name is for inside a network of containers, say, and another for outside.
 
+use super::security::SCHEMES;
 use super::{ConfigError, Reader, host_port, is_wildcard};
+use crate::security::ListenerSecurity;
 use raftline_proto::limits::KAFKA_LISTENERS_MAX;
 use raftline_proto::metadata::PLAINTEXT;
 use std::collections::BTreeMap;
@@ -17,13 +19,15 @@ pub struct KafkaListener {
     pub bind: String,
     /// Where clients reach it; `None`: at the address it is bound to.
     pub advertise: Option<String>,
+    /// What its scheme demands of clients.
+    pub security: ListenerSecurity,
 }
 
 impl Reader<'_> {
     /// All listeners for Kafka's clients, in the order in which they were written.
     pub(super) fn kafka(&self) -> Result<Vec<KafkaListener>, ConfigError> {
         let mut listeners: Vec<KafkaListener> = Vec::new();
-        for (name, bind) in self.named("kafka")? {
+        for ListenerAddress { name, security, address: bind } in self.named("kafka")? {
             let name = name.unwrap_or_else(|| PLAINTEXT.to_owned());
             if listeners.iter().any(|other| other.name == name || (other.bind == bind && !is_any_port(&bind)))
             {
@@ -32,7 +36,7 @@ impl Reader<'_> {
                 );
                 return Err(self.invalid("kafka", &expected));
             }
-            listeners.push(KafkaListener { name, bind, advertise: None });
+            listeners.push(KafkaListener { name, bind, advertise: None, security });
         }
         if listeners.len() > KAFKA_LISTENERS_MAX {
             return Err(self.invalid("kafka", &format!("at most {KAFKA_LISTENERS_MAX} listeners")));
@@ -51,7 +55,7 @@ impl Reader<'_> {
     fn advertise_kafka(&self, listeners: &mut [KafkaListener]) -> Result<(), ConfigError> {
         const KEY: &str = "advertise-kafka";
         let mut told = BTreeMap::new();
-        for (name, address) in self.named(KEY)? {
+        for ListenerAddress { name, address, .. } in self.named(KEY)? {
             if is_wildcard(&address) || is_any_port(&address) {
                 return Err(
                     self.invalid(KEY, "HOST:PORT that clients can dial, such as broker1.example:9092")
@@ -90,15 +94,19 @@ impl Reader<'_> {
     }
 
     /// The `[NAME=][SCHEME://]HOST:PORT` of a key, names in capitals.
-    fn named(&self, key: &'static str) -> Result<Vec<(Option<String>, String)>, ConfigError> {
-        let Some(value) = self.values.get(key) else { return Ok(Vec::new()) };
-        let texts = value.texts.iter().flat_map(|text| text.split(','));
-        texts.map(|text| named(text.trim()).map_err(|expected| self.invalid(key, &expected))).collect()
+    fn named(&self, key: &'static str) -> Result<Vec<ListenerAddress>, ConfigError> {
+        self.texts(key).map(|text| named(text).map_err(|expected| self.invalid(key, &expected))).collect()
     }
 }
 
+struct ListenerAddress {
+    name: Option<String>,
+    security: ListenerSecurity,
+    address: String,
+}
+
 /// One of them; else what was expected.
-fn named(text: &str) -> Result<(Option<String>, String), String> {
+fn named(text: &str) -> Result<ListenerAddress, String> {
     let (name, rest) = match text.split_once('=') {
         Some((name, rest)) => (Some(name.trim()), rest.trim()),
         None => (None, text),
@@ -110,36 +118,26 @@ fn named(text: &str) -> Result<(Option<String>, String), String> {
     if name.is_some_and(|name| !is_legal(name)) {
         return Err("a listener's name of 1 to 64 letters, digits, dots, underscores or dashes".to_owned());
     }
-    // Without a scheme, Kafka takes such a name for the protocol: whoever wrote it counts on TLS or passwords.
-    if let Some(protocol) = name.and_then(unserved) {
-        return Err(format!("another name than {protocol}: {protocol} is not served, {NOT_YET}"));
+    let name = name.map(str::to_ascii_uppercase);
+    if let Some(taken @ ("GRPC" | "HTTP" | "BROKERS")) = name.as_deref() {
+        return Err(format!("another name than {taken}, which a listener of another protocol has"));
     }
-    let address = match rest.split_once("://") {
-        None => rest,
-        Some((scheme, address)) if scheme.eq_ignore_ascii_case(PLAINTEXT) => address,
+    let (security, address) = match rest.split_once("://") {
+        // As Kafka does, a name such as SASL_SSL is taken for the protocol: whoever wrote it counts on that.
+        None => (name.as_deref().and_then(ListenerSecurity::of_scheme).unwrap_or_default(), rest),
         Some((scheme, address)) => {
-            return Err(match unserved(scheme) {
-                Some(protocol) => {
-                    format!("PLAINTEXT:// or no scheme: {protocol} is not served, {NOT_YET}")
-                }
-                None => format!("NAME=HOST:PORT for a listener with a name, here {scheme}={address}"),
-            });
+            let expected = || {
+                format!(
+                    "NAME=HOST:PORT for a listener with a name, here {scheme}={address}; schemes are {SCHEMES}"
+                )
+            };
+            (ListenerSecurity::of_scheme(scheme).ok_or_else(expected)?, address)
         }
     };
-    match host_port(address) {
-        Some(address) => Ok((name.map(str::to_ascii_uppercase), address)),
-        None => {
-            Err("[NAME=][PLAINTEXT://]HOST:PORT, such as 127.0.0.1:9092 or INSIDE=10.0.0.1:9092".to_owned())
-        }
-    }
+    let address = host_port(address)
+        .ok_or("[NAME=][SCHEME://]HOST:PORT, such as 127.0.0.1:9092 or OUTSIDE=sasl+tls://10.0.0.1:9093")?;
+    Ok(ListenerAddress { name, security, address })
 }
-
-/// Kafka's security protocol of this name, if it is one that is not served.
-fn unserved(name: &str) -> Option<&'static str> {
-    ["SSL", "SASL_PLAINTEXT", "SASL_SSL"].into_iter().find(|protocol| protocol.eq_ignore_ascii_case(name))
-}
-
-const NOT_YET: &str = "there are no TLS and no authentication yet";
 
 fn is_any_port(address: &str) -> bool {
     address.ends_with(":0")

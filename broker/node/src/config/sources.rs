@@ -60,7 +60,7 @@ impl Values {
         let mut text = String::new();
         for key in KEYS {
             let (value, origin) = match self.0.get(key.name) {
-                Some(value) => (value.texts.join(","), value.origin.to_string()),
+                Some(value) => (super::security::shown(&value.texts), value.origin.to_string()),
                 None => ("-".to_owned(), "not set".to_owned()),
             };
             text.push_str(&format!("{:<24} {value:<40} {origin}\n", key.name));

@@ -175,6 +175,7 @@ fn kafka_listeners_have_names_and_addresses() {
         name: name.to_owned(),
         bind: bind.to_owned(),
         advertise: advertise.map(str::to_owned),
+        security: <_>::default(),
     };
     let kafka = |args: &[&str]| config(&[BASE, args].concat(), &[]).kafka;
     assert_eq!(kafka(&[]), []);
@@ -200,11 +201,11 @@ fn kafka_listeners_have_names_and_addresses() {
 #[test]
 fn errors_of_kafka_listeners_say_what_is_right() {
     let cases: &[(&[&str], &str)] = &[
-        (&["--kafka", "nonsense"], "[NAME=][PLAINTEXT://]HOST:PORT"),
-        (&["--kafka", "SSL://a:1"], "SSL is not served"),
-        (&["--kafka", "OUT=SASL_SSL://a:1"], "SASL_SSL is not served"),
-        (&["--kafka", "SSL=a:1"], "SSL is not served"),
-        (&["--kafka", "A=a:1,sasl_plaintext=b:1"], "SASL_PLAINTEXT is not served"),
+        (&["--kafka", "nonsense"], "[NAME=][SCHEME://]HOST:PORT"),
+        (&["--kafka", "SSL://a:1"], "give --tls-cert"),
+        (&["--kafka", "OUT=SASL_SSL://a:1"], "give --tls-cert"),
+        (&["--kafka", "SSL=a:1"], "give --tls-cert"),
+        (&["--kafka", "grpc=b:1"], "another name than GRPC"),
         (&["--kafka", "INSIDE://a:1"], "here INSIDE=a:1"),
         (&["--kafka", "=a:1"], "a listener's name of 1 to 64"),
         (&["--kafka", "A=a:1,a=b:1"], "every listener's name and every address once"),
@@ -261,5 +262,41 @@ fn sizes_have_binary_suffixes() {
     }
     for text in ["", "MiB", "-1", "1.5MiB", "99999999999TiB"] {
         assert_eq!(size(text), None, "{text}");
+    }
+}
+
+#[test]
+fn schemes_say_what_a_listener_demands() {
+    for (written, expected) in [
+        ("a=sasl+tls://", "sasl+tls"),
+        ("SASL_SSL=", "sasl+tls"),
+        ("SSL://", "tls"),
+        ("a=Optional+SASL+mtls://", "optional+sasl+mtls"),
+    ] {
+        let flags = ["--kafka", &format!("{written}a:1"), "--tls-cert=c", "--tls-key=k", "--tls-ca=a"];
+        assert_eq!(config(&[BASE, &flags].concat(), &[]).kafka[0].security.to_string(), expected);
+    }
+}
+
+#[test]
+fn security_with_a_hole_in_it_is_refused() {
+    for (flags, expected) in [
+        ("--acls=enforce --join=a:1", "`peer-tls required` beside it"),
+        ("--grpc=sasl://a:2 --join=a:1", "`peer-tls required` beside it"),
+        ("--tls-cert=c --tls-key=k", "nothing would be encrypted"),
+        ("--http=tls://a:1 --tls-cert=c", "give --tls-key"),
+        ("--http=mtls://a:1 --tls-cert=c --tls-key=k", "give --tls-client-ca"),
+        ("--peer-tls=optional --tls-cert=c --tls-key=k", "give --tls-ca"),
+        ("--http=https://a:1", "tls, mtls"),
+        ("--oauth-jwks=http://idp/keys", "https://"),
+        ("--oauth-jwks=https://a:planted@idp/keys", "`https://(hidden)`"),
+        ("--tls-key=-----BEGINplanted", "`(hidden)`"),
+        ("--oauth-jwks=f --oauth-issuer=i", "give --oauth-audience"),
+        ("--sasl-mechanisms=OAUTHBEARER", "with oauth-jwks"),
+        ("--super-users=User:a,User:b", "semicolons"),
+        ("--max-connections=NOBODY=1", "a name of kafka"),
+    ] {
+        let found = error(&[BASE, &flags.split(' ').collect::<Vec<_>>()].concat(), &[]);
+        assert!(found.contains(expected) && !found.contains("planted"), "{flags}: {found}");
     }
 }

@@ -9,10 +9,10 @@ use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::peer::forwarding_server::Forwarding;
 use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{
-    ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply, DescribeMembersRequest, Electorate,
-    EntryId, ListConsumerGroupsReply, ListConsumerGroupsRequest, MetadataPart, ReadEndsReply,
-    ReadEndsRequest, ReadMetadataRequest, ReadTermsReply, ReadTermsRequest, TransferLeadershipReply,
-    TransferLeadershipRequest,
+    AppendAuditReply, AppendAuditRequest, ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply,
+    DescribeMembersRequest, Electorate, EntryId, ListConsumerGroupsReply, ListConsumerGroupsRequest,
+    MetadataPart, ReadEndsReply, ReadEndsRequest, ReadMetadataRequest, ReadTermsReply, ReadTermsRequest,
+    TransferLeadershipReply, TransferLeadershipRequest,
 };
 use raftline_shard::coordinator::{levels, snapshots};
 use raftline_shard::limits::MOVES_LEVEL;
@@ -77,6 +77,19 @@ impl Forwarding for ForwardingService {
         self.check(&cluster_name)?;
         let done = self.0.hand_over(GroupId(group), to.map(NodeId)).await;
         Ok(Response::new(forwarding::hand_over(done)))
+    }
+
+    async fn append_audit(
+        &self,
+        request: Request<AppendAuditRequest>,
+    ) -> Result<Response<AppendAuditReply>, Status> {
+        let AppendAuditRequest { cluster_name, batch } = request.into_inner();
+        self.check(&cluster_name)?;
+        self.0
+            .append_audit(batch)
+            .await
+            .ok_or_else(|| Status::unavailable("the audit topic is not led here"))?;
+        Ok(Response::new(AppendAuditReply {}))
     }
 
     async fn read_ends(&self, request: Request<ReadEndsRequest>) -> Result<Response<ReadEndsReply>, Status> {

@@ -1,14 +1,15 @@
 //! Brokers send their frames to the port of the native API. Here they are told from those who speak gRPC, and pass the gate.
 
 use super::incoming::{Connection, Incoming};
-use crate::peer::PeerService;
+use super::securing::{SecuredConnection, secure};
+use crate::peer::{PeerProof, PeerService};
+use crate::security::PeerProtocol;
 use crate::services::broker::Broker;
-use crate::services::gate::{ANONYMOUS, BROKERS, RequestContext, Work};
+use crate::services::gate::{GRPC, RequestContext, Work};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio_stream::Stream;
 
@@ -18,7 +19,7 @@ pub(crate) struct ForGrpc {
     broker: Arc<Broker>,
     peers: PeerService,
     /// Bounded by the listener's places.
-    sorting: JoinSet<Option<Connection>>,
+    sorting: JoinSet<Option<SecuredConnection>>,
 }
 
 impl ForGrpc {
@@ -28,7 +29,7 @@ impl ForGrpc {
 }
 
 impl Stream for ForGrpc {
-    type Item = io::Result<Connection>;
+    type Item = io::Result<SecuredConnection>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         while let Poll::Ready(Some(connection)) = Pin::new(&mut self.incoming).poll_next(context) {
@@ -45,26 +46,22 @@ impl Stream for ForGrpc {
 }
 
 /// Gives the connection back if it is for gRPC.
-async fn sort(mut connection: Connection, broker: Arc<Broker>, peers: PeerService) -> Option<Connection> {
-    if !connection.is_of_frames().await.ok()? {
+async fn sort(connection: Connection, broker: Arc<Broker>, peers: PeerService) -> Option<SecuredConnection> {
+    let connection = secure(&broker, GRPC.into(), broker.security.config.grpc, connection).await?;
+    if connection.visitor.peer_protocol != Some(PeerProtocol::Frames) {
         return Some(connection);
     }
-    let address = connection.peer();
+    let (caller, proof) = (connection.visitor.as_broker(), connection.visitor.peer);
+    if proof == PeerProof::Missing {
+        // Its hello is read all the same, so that it is refused by name.
+        broker.turn_away(&caller, PeerProof::MISSING);
+    }
+    let address = caller.address;
     let is_allowed = |api| {
-        let request = RequestContext {
-            principal: ANONYMOUS.into(),
-            client_id: "".into(),
-            address,
-            listener: BROKERS.into(),
-            api,
-            version: 1,
-            work: Work::Alter,
-            deadline: None,
-            throttled: Duration::ZERO,
-        };
+        let request = RequestContext { api, work: Work::Alter, ..caller };
         broker.authorize(&request).is_ok()
     };
-    if let Err(error) = peers.serve_frames(connection, address, is_allowed).await {
+    if let Err(error) = peers.serve_frames(connection, (address, proof), is_allowed).await {
         tracing::debug!(?address, %error, "a connection of frames has ended");
     }
     None

@@ -1,9 +1,10 @@
 //! The native API (`api.proto`): what clients and tools ask, turned into events, and the shards' answers into replies.
 //!
-//! In reading order: this file (the service and what its methods share), `gated` (what every request passes),
+//! In reading order: this file (the service and what its methods share), `gated` (what every request passes), `login`, `rights`,
 //! `errors`, `produce`, `fetch` with `fetch_body`,
-//! `metadata`, `admin` (what the coordinator decides), `groups` (consumer groups), `schemas`, `status`, `health`.
+//! `metadata`, `admin` (what the coordinator decides), `groups` (consumer groups), `schemas`, `access`, `status`, `health`.
 
+mod access;
 mod admin;
 mod consistency;
 pub(crate) mod errors;
@@ -12,22 +13,28 @@ mod fetch_body;
 pub(crate) mod gated;
 mod groups;
 mod health;
+mod login;
 mod metadata;
 mod produce;
+mod rights;
 mod schemas;
 mod status;
 
 use crate::peer::forwarding::{CLIENT_HOST, PASSED_ON};
+use crate::services::audit::{self, Outcome, changes};
 use crate::services::broker::Broker;
+use crate::services::gate::RequestContext;
 use crate::services::partitions::NotHere;
 use errors::{PartitionName, Refusable};
 use fetch_body::FetchBody;
 use gated::context;
 pub use health::HealthService;
+pub(crate) use login::LoginService;
 use raftline_proto::api as pb;
 use raftline_proto::ids::GroupId;
 use raftline_shard::image::TopicImage;
 use raftline_shard::limits::FORWARDING_LEVEL;
+use rights::NeedsRights;
 use std::pin::Pin;
 use std::sync::Arc;
 use tokio_stream::Stream;
@@ -76,7 +83,8 @@ impl pb::broker_server::Broker for BrokerService {
 
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchReply>, Status> {
         let (sender, body) = FetchBody::channel();
-        drop(sender.try_send(fetch::fetch(&self.0, request.into_inner()).await));
+        let context = self.allowed(&request)?;
+        drop(sender.try_send(fetch::fetch(&self.0, &context, request.into_inner()).await));
         Ok(body.respond(pb::FetchReply::default()))
     }
 
@@ -94,6 +102,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::ListOffsetRequest>,
     ) -> Result<Response<pb::ListOffsetReply>, Status> {
+        self.allowed(&request)?;
         Ok(Response::new(fetch::list_offset(&self.0, request.into_inner()).await))
     }
 
@@ -103,15 +112,20 @@ impl pb::broker_server::Broker for BrokerService {
     ) -> Result<Response<pb::MetadataReply>, Status> {
         let (broker, context) = (Arc::clone(&self.0), gated::context(&request)?);
         // It may make several topics, and none is left out since the client does not wait for the answer.
-        let asked = async move { metadata::metadata(&broker, &context, request.into_inner()).await };
+        let asked = async move {
+            broker
+                .serve(&context, std::pin::pin!(metadata::metadata(&broker, &context, request.into_inner())))
+                .await
+        };
         let told = tokio::spawn(asked).await;
         told.map_err(|_| Status::internal("the answer was lost"))?.map(Response::new)
     }
 
     async fn init_producer(
         &self,
-        _: Request<pb::InitProducerRequest>,
+        request: Request<pb::InitProducerRequest>,
     ) -> Result<Response<pb::InitProducerReply>, Status> {
+        self.allowed(&request)?;
         Ok(Response::new(admin::init_producer(&self.0).await))
     }
 
@@ -119,7 +133,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::CreateTopicRequest>,
     ) -> Result<Response<pb::CreateTopicReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(Response::new(admin::create_topic(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -127,7 +141,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DeleteTopicRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(Response::new(admin::delete_topic(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -135,7 +149,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::AlterTopicRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(Response::new(admin::alter_topic(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -143,7 +157,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::AddPartitionsRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(Response::new(admin::add_partitions(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -159,7 +173,8 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DescribeTopicRequest>,
     ) -> Result<Response<pb::DescribeTopicReply>, Status> {
-        Ok(Response::new(metadata::describe_topic(&self.0, &request.into_inner())))
+        let context = self.allowed(&request)?;
+        Ok(Response::new(metadata::describe_topic(&self.0, &context, &request.into_inner())))
     }
 
     async fn node_status(
@@ -244,7 +259,11 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         _: Request<pb::TrustClockRequest>,
     ) -> Result<Response<pb::TrustClockReply>, Status> {
-        Ok(Response::new(pb::TrustClockReply { wall_time_ms: self.0.trust_clock().0 }))
+        let change = || {
+            changes::one("trust-clock", format!("broker:{}", self.0.identity.node()), serde_json::json!({}))
+        };
+        let wall = audit::recorded(change, async { self.0.trust_clock() }, |_| Outcome::Done).await;
+        Ok(Response::new(pb::TrustClockReply { wall_time_ms: wall.0 }))
     }
 
     async fn list_consumer_groups(
@@ -261,7 +280,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DescribeConsumerGroupRequest>,
     ) -> Result<Response<pb::DescribeConsumerGroupReply>, Status> {
-        let context = context(&request)?;
+        let context = self.allowed(&request)?;
         Ok(or_refused(groups::describe_consumer_group(&self.0, &context, request.into_inner()).await))
     }
 
@@ -269,7 +288,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::ConsumerGroupHeartbeatRequest>,
     ) -> Result<Response<pb::ConsumerGroupHeartbeatReply>, Status> {
-        let context = context(&request)?;
+        let context = self.allowed(&request)?;
         let host = self.client_host(&request).unwrap_or_else(|| context.host());
         Ok(or_refused(groups::consumer_group_heartbeat(&self.0, &context, request.into_inner(), host).await))
     }
@@ -278,7 +297,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::CommitOffsetsRequest>,
     ) -> Result<Response<pb::CommitOffsetsReply>, Status> {
-        let context = context(&request)?;
+        let context = self.allowed(&request)?;
         Ok(or_refused(groups::commit_offsets(&self.0, &context, request.into_inner()).await))
     }
 
@@ -286,7 +305,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::FetchOffsetsRequest>,
     ) -> Result<Response<pb::FetchOffsetsReply>, Status> {
-        let context = context(&request)?;
+        let context = self.allowed(&request)?;
         Ok(or_refused(groups::fetch_offsets(&self.0, &context, request.into_inner()).await))
     }
 
@@ -294,7 +313,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DeleteOffsetsRequest>,
     ) -> Result<Response<pb::DeleteOffsetsReply>, Status> {
-        let context = context(&request)?;
+        let context = self.allowed(&request)?;
         Ok(or_refused(groups::delete_offsets(&self.0, &context, request.into_inner()).await))
     }
 
@@ -302,7 +321,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DeleteConsumerGroupRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let context = context(&request)?;
+        let context = self.allowed(&request)?;
         Ok(or_refused(groups::delete_consumer_group(&self.0, &context, request.into_inner()).await))
     }
 
@@ -310,7 +329,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::RegisterSchemaRequest>,
     ) -> Result<Response<pb::RegisterSchemaReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(or_refused(schemas::register_schema(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -318,7 +337,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::CheckSchemaRequest>,
     ) -> Result<Response<pb::CheckSchemaReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(or_refused(schemas::check_schema(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -326,23 +345,23 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::GetSchemaRequest>,
     ) -> Result<Response<pb::GetSchemaReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(or_refused(schemas::get_schema(&self.0, request.into_inner(), deadline).await))
+        let context = self.allowed(&request)?;
+        Ok(or_refused(schemas::get_schema(&self.0, &context, request.into_inner()).await))
     }
 
     async fn list_subjects(
         &self,
         request: Request<pb::ListSubjectsRequest>,
     ) -> Result<Response<pb::ListSubjectsReply>, Status> {
-        let deadline = context(&request)?.deadline;
-        Ok(or_refused(schemas::list_subjects(&self.0, request.into_inner(), deadline).await))
+        let context = context(&request)?;
+        Ok(or_refused(schemas::list_subjects(&self.0, &context, request.into_inner()).await))
     }
 
     async fn delete_schema(
         &self,
         request: Request<pb::DeleteSchemaRequest>,
     ) -> Result<Response<pb::DeleteSchemaReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(or_refused(schemas::delete_schema(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -350,7 +369,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::DescribeSubjectRequest>,
     ) -> Result<Response<pb::DescribeSubjectReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(or_refused(schemas::describe_subject(&self.0, request.into_inner(), deadline).await))
     }
 
@@ -358,12 +377,68 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         request: Request<pb::AlterSubjectRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        let deadline = context(&request)?.deadline;
+        let deadline = self.allowed(&request)?.deadline;
         Ok(or_refused(schemas::alter_subject(&self.0, request.into_inner(), deadline).await))
+    }
+
+    async fn list_users(
+        &self,
+        request: Request<pb::ListUsersRequest>,
+    ) -> Result<Response<pb::ListUsersReply>, Status> {
+        Ok(or_refused(access::list_users(&self.0, &*context(&request)?, request.into_inner()).await))
+    }
+
+    async fn set_user(
+        &self,
+        request: Request<pb::SetUserRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        Ok(or_refused(access::set_user(&self.0, &*context(&request)?, request.into_inner()).await))
+    }
+
+    async fn list_acls(
+        &self,
+        request: Request<pb::ListAclsRequest>,
+    ) -> Result<Response<pb::ListAclsReply>, Status> {
+        Ok(or_refused(access::list_acls(&self.0, &*context(&request)?, request.into_inner()).await))
+    }
+
+    async fn alter_acls(
+        &self,
+        request: Request<pb::AlterAclsRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        Ok(or_refused(access::alter_acls(&self.0, &*context(&request)?, request.into_inner()).await))
+    }
+
+    async fn test_acl(
+        &self,
+        request: Request<pb::TestAclRequest>,
+    ) -> Result<Response<pb::TestAclReply>, Status> {
+        Ok(or_refused(access::test_acl(&self.0, &*context(&request)?, request.into_inner()).await))
+    }
+
+    async fn list_quotas(
+        &self,
+        request: Request<pb::ListQuotasRequest>,
+    ) -> Result<Response<pb::ListQuotasReply>, Status> {
+        Ok(or_refused(access::list_quotas(&self.0, &*context(&request)?, request.into_inner()).await))
+    }
+
+    async fn alter_quotas(
+        &self,
+        request: Request<pb::AlterQuotasRequest>,
+    ) -> Result<Response<pb::AdminReply>, Status> {
+        Ok(or_refused(access::alter_quotas(&self.0, &*context(&request)?, request.into_inner()).await))
     }
 }
 
 impl BrokerService {
+    /// The context of a request whose sender has the rights to all that it names.
+    fn allowed(&self, request: &Request<impl NeedsRights>) -> Result<Arc<RequestContext>, Status> {
+        let context = context(request)?;
+        request.get_ref().demand(&self.0, &context)?;
+        Ok(context)
+    }
+
     /// Whether an older broker passed the request on. Nobody is believed that once there can be none any more.
     fn passed_on<T>(&self, request: &Request<T>) -> bool {
         let may_be_older = self.0.view.image().feature_level < FORWARDING_LEVEL;

@@ -11,13 +11,20 @@ mod patience;
 mod schemas;
 
 use super::incoming::{Connection, Incoming};
+use super::securing::Reception;
+use super::visitor::Visitor;
 use super::wrong_door::{Caller, Signposts, go_away};
 use crate::limits;
+use crate::security::TlsMode;
+use crate::services::access::logins::LoginError;
+use crate::services::access::rights::Right;
+use crate::services::access::subjects::of_subject;
 use crate::services::broker::Broker;
-use crate::services::gate::{ANONYMOUS, HTTP, RequestContext, Work};
+use crate::services::gate::{HTTP, RequestContext, Work};
 use answers::HttpRefusal;
+use axum::RequestExt;
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, Request, State};
+use axum::extract::{DefaultBodyLimit, RawPathParams, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
@@ -27,9 +34,8 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use patience::Patient;
-use std::net::SocketAddr;
+use raftline_proto::access::Resource;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -53,7 +59,13 @@ pub(crate) async fn serve(
         };
         // What goes wrong with one connection is its own.
         let Some(Ok(connection)) = accepted else { continue };
-        connections.spawn(connected(connection, router.clone(), Arc::clone(&signposts), closes.clone()));
+        connections.spawn(connected(
+            Arc::clone(&broker),
+            connection,
+            router.clone(),
+            Arc::clone(&signposts),
+            closes.clone(),
+        ));
     }
     // Whoever comes now is refused, and does not wait unheard.
     drop(incoming);
@@ -66,12 +78,19 @@ pub(crate) async fn serve(
 }
 
 async fn connected(
+    broker: Arc<Broker>,
     mut connection: Connection,
     router: Router,
     signposts: Arc<Signposts>,
     closes: CancellationToken,
 ) {
     let from = connection.peer();
+
+    let Some(reception) =
+        Reception::begin(&broker, HTTP.into(), broker.security.config.http, &mut connection).await
+    else {
+        return;
+    };
     let caller = tokio::select! {
         // What was sent before the door closed is read.
         biased;
@@ -80,17 +99,21 @@ async fn connected(
     };
     // Else it said nothing, or went.
     let Ok(Ok(caller)) = caller else { return };
-    if let Some(why) = signposts.at_http(caller) {
+    if let Some(why) = signposts.at_http(caller)
+        && (caller != Caller::Tls || broker.security.config.http.tls == TlsMode::Off)
+    {
         signposts.warn_at_http(from, &why);
         if caller == Caller::Grpc {
             drop(timeout(limits::WRONG_DOOR_WAIT, connection.write_all(&go_away(&why))).await);
         }
         return;
     }
+    let Some(connection) = reception.finish(connection).await else { return };
+    let visitor = Arc::clone(&connection.visitor);
     let service = TowerToHyperService::new(router);
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         paths::make_plain(request.uri_mut());
-        request.extensions_mut().insert(From(from));
+        request.extensions_mut().insert(Arc::clone(&visitor));
         service.call(request)
     });
     let mut server = http1::Builder::new();
@@ -113,10 +136,6 @@ async fn connected(
     }
 }
 
-/// Where a connection comes from.
-#[derive(Clone, Copy)]
-struct From(Option<SocketAddr>);
-
 fn router(broker: &Arc<Broker>) -> Router {
     let paths = Paths { broker: Arc::clone(broker), router: Router::new(), negotiates: false };
     let paths = schemas::paths(Paths { negotiates: true, ..metrics::paths(health::paths(paths)) });
@@ -137,10 +156,11 @@ impl Paths {
     fn serve(
         mut self,
         path: &str,
-        (api, work): (&'static str, Work),
+        (api, work, right): (&'static str, Work, Right),
         methods: MethodRouter<Arc<Broker>>,
     ) -> Self {
-        let asked = Endpoint { broker: Arc::clone(&self.broker), api, work, negotiates: self.negotiates };
+        let asked =
+            Endpoint { broker: Arc::clone(&self.broker), api, work, right, negotiates: self.negotiates };
         self.router = self.router.route(path, methods.layer(from_fn_with_state(asked, admit)));
         self
     }
@@ -152,39 +172,76 @@ struct Endpoint {
     broker: Arc<Broker>,
     api: &'static str,
     work: Work,
+    right: Right,
     negotiates: bool,
 }
 
 /// All that every request passes, in one layer: each layer copies all those below it for each request.
 async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) -> Response {
-    let Endpoint { broker, api, work, negotiates } = asked;
-    let from = request.extensions().get::<From>().and_then(|From(from)| *from);
-    let mut context = Arc::new(RequestContext {
-        principal: ANONYMOUS.into(),
+    let Endpoint { broker, api, work, right, negotiates } = asked;
+    let visitor: Arc<Visitor> = request.extensions_mut().remove().expect("its connection has put it there");
+    let deadline = Some(broker.clock.after(limits::HTTP_REQUEST_TIMEOUT));
+    let mut context = RequestContext {
         client_id: client_id(request.headers()).into(),
-        address: from,
-        listener: HTTP.into(),
         api,
-        version: 1,
         work,
-        deadline: Some(broker.clock.after(limits::HTTP_REQUEST_TIMEOUT)),
-        throttled: Duration::ZERO,
-    });
+        deadline,
+        ..visitor.client.clone()
+    };
+    let authorization = request.headers_mut().remove(header::AUTHORIZATION);
+    if let Err(error) = visitor
+        .identify(&broker, &mut context, right, authorization.as_ref().map(|value| value.as_bytes()))
+        .await
+    {
+        return not_logged_in(&visitor, error);
+    }
+    let mut context = Arc::new(context);
     let Ok(_admitted) = broker.admit_in_time(&mut context).await else {
         let text = format!("{} may not ask for this ({api})", context.principal);
         return HttpRefusal::new(StatusCode::FORBIDDEN, 40301, text).into_response();
     };
-    request.extensions_mut().insert(context);
+    let named = request.extract_parts::<RawPathParams>().await;
+    let subject = named.iter().flatten().find(|(name, _)| *name == "subject");
+    let allowed = match (right, subject) {
+        (Right::OnSubject(operation), Some((_, subject))) => {
+            broker.demand(&context, operation, of_subject(subject))
+        }
+        (Right::OnSubject(operation) | Right::OnCluster(operation), _) => {
+            broker.demand(&context, operation, Resource::CLUSTER)
+        }
+        (Right::Public | Right::ByName, _) => Ok(()),
+    };
+    if let Err(denial) = allowed {
+        return HttpRefusal::from(denial).into_response();
+    }
+    request.extensions_mut().insert(Arc::clone(&context));
     DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX).apply(&mut request);
     let answer =
         async { if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await } };
-    match timeout(limits::HTTP_REQUEST_TIMEOUT, answer).await {
+    match timeout(limits::HTTP_REQUEST_TIMEOUT, broker.serve(&context, std::pin::pin!(answer))).await {
         Ok(response) => response,
         Err(_) => {
             let text = "the request took too long to arrive or to be answered; whether it was done is unknown: look, then \
                         try again";
             HttpRefusal::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, text).into_response()
         }
+    }
+}
+
+fn not_logged_in(visitor: &Visitor, error: LoginError) -> Response {
+    match error {
+        LoginError::Unavailable => {
+            HttpRefusal::new(StatusCode::SERVICE_UNAVAILABLE, 503, error.to_string()).into_response()
+        }
+        // Nobody is asked for a password that would come in plain text, and be of no use.
+        LoginError::Refused(why) if visitor.refusal.is_some() => {
+            HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why).into_response()
+        }
+        LoginError::Refused(why) => (
+            [(header::WWW_AUTHENTICATE, r#"Basic realm="raftline", charset="UTF-8""#)],
+            HttpRefusal::new(StatusCode::UNAUTHORIZED, 401, why),
+        )
+            .into_response(),
     }
 }
 

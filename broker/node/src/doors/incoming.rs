@@ -1,8 +1,8 @@
 //! The listener's connections: bounded, counted, and refused in words where there is no room.
 
+use crate::doors::securing::Probation;
 use crate::doors::wrong_door::{Caller, HTTP2_PREFACE, Signposts};
 use crate::limits;
-use crate::peer::FIRST_BYTE;
 use crate::services::connection_slots::{ConnectionSlot, ConnectionSlots};
 use std::future::poll_fn;
 use std::io;
@@ -14,7 +14,6 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Sleep;
 use tokio_stream::Stream;
-use tonic::transport::server::{Connected, TcpConnectInfo};
 
 /// Accepts connections for as long as it is asked to. Never ends and never fails: what goes wrong with one
 /// connection, or for lack of descriptors, is waited out.
@@ -62,7 +61,7 @@ impl Incoming {
             tracing::debug!(%error, "TCP_NODELAY could not be set");
         }
         let preface = self.grpc_only.clone().map(|signposts| Preface { signposts, seen: 0 });
-        Some(Connection { stream, place, preface })
+        Some(Connection { stream, place, preface, probation: None })
     }
 }
 
@@ -111,12 +110,12 @@ fn is_of_one_connection(error: &io::Error) -> bool {
 }
 
 /// A connection that holds its place until it is closed.
-#[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
     place: ConnectionSlot,
     /// What is still to be seen of how a gRPC connection begins.
     preface: Option<Preface>,
+    pub(super) probation: Option<Probation>,
 }
 
 /// The beginning of a gRPC connection, as it arrives.
@@ -155,39 +154,34 @@ impl Connection {
     ///
     /// # Errors
     /// It is closed, or has to make room for another one.
-    pub(crate) async fn caller(&self) -> io::Result<Caller> {
+    pub(crate) async fn caller(&mut self) -> io::Result<Caller> {
         self.peek(Caller::of).await
     }
 
-    /// Whether it is another broker that sends frames. Then it need not begin as gRPC does.
+    /// Whether it is TLS, or another broker that sends frames, going by the first byte. Then it need not begin as gRPC does.
     ///
     /// # Errors
     /// As [`Connection::caller`].
-    pub(crate) async fn is_of_frames(&mut self) -> io::Result<bool> {
-        let is_of_frames = self.peek(|first| first[0] == FIRST_BYTE).await?;
-        self.preface.take_if(|_| is_of_frames);
-        Ok(is_of_frames)
+    pub(crate) async fn begins_with(&mut self, byte: u8) -> io::Result<bool> {
+        let begins_so = self.peek(|first| first[0] == byte).await?;
+        self.preface.take_if(|_| begins_so);
+        Ok(begins_so)
     }
 
-    async fn peek<T>(&self, judge: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
+    async fn peek<T>(&mut self, judge: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
         let mut first = [0; 4];
         let mut first = ReadBuf::new(&mut first);
-        let peeked = poll_fn(|context| match self.stream.poll_peek(context, &mut first) {
-            Poll::Pending if self.place.is_given_up(context) => Poll::Ready(Ok(0)),
-            peeked => peeked,
+        let peeked = poll_fn(|context| {
+            ready!(Probation::poll(&mut self.probation, context))?;
+            match self.stream.poll_peek(context, &mut first) {
+                Poll::Pending if self.place.is_given_up(context) => Poll::Ready(Ok(0)),
+                peeked => peeked,
+            }
         });
         match peeked.await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(judge(first.filled())),
         }
-    }
-}
-
-impl Connected for Connection {
-    type ConnectInfo = TcpConnectInfo;
-
-    fn connect_info(&self) -> TcpConnectInfo {
-        self.stream.connect_info()
     }
 }
 
@@ -197,6 +191,7 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        ready!(Probation::poll(&mut self.probation, context))?;
         let before = into.filled().len();
         match Pin::new(&mut self.stream).poll_read(context, into) {
             Poll::Ready(read) => read?,
@@ -205,7 +200,10 @@ impl AsyncRead for Connection {
             Poll::Pending => return Poll::Pending,
         }
         self.place.is_busy();
-        let Connection { stream, preface, .. } = &mut *self;
+        let Connection { stream, preface, probation, .. } = &mut *self;
+        if let Some(Probation { bytes_left, .. }) = probation {
+            *bytes_left = bytes_left.saturating_sub(into.filled().len() - before);
+        }
         if let Some(expected) = preface
             && expected.check(&into.filled()[before..], stream)?
         {

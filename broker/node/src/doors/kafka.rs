@@ -3,7 +3,7 @@
 //! In reading order: this file (the listener), `connection` (frames in, answers out, in order), `dispatch` (the table of what is
 //! served, and by whom), `call` (what handlers are given, and give back), `listener` (and know), `errors`, `metadata`, `topic_pages`, `produce`, `sessions`, `fetch`,
 //! `offsets`, `deletion`, `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumers`, `commits`,
-//! `acls`.
+//! `acls`, `users`, `quotas`. Before any of these a connection passes `sasl`, and a request `rights`.
 //!
 //! Bytes are validated once, at the listener, and never re-encoded: a batch goes from the frame to the log, and from the
 //! log's map to the socket.
@@ -27,16 +27,21 @@ mod log_dirs;
 mod metadata;
 mod offsets;
 mod produce;
+mod quotas;
 mod reassignments;
 mod registrations;
+mod rights;
+mod sasl;
 mod sessions;
 mod topic_pages;
 mod topics;
+mod users;
 
 use crate::doors::incoming::{Connection, Incoming};
 use crate::doors::wrong_door::Signposts;
 use crate::limits;
 use crate::log_limit::{LogLimit, OnceEach};
+use crate::security::ListenerSecurity;
 use crate::services::broker::Broker;
 use crate::services::connection_slots::ConnectionSlots;
 use crate::services::groups::GroupCoordinators;
@@ -58,6 +63,7 @@ pub(crate) struct Listener {
     pub(crate) socket: TcpListener,
     /// Where they are told to do so.
     pub(crate) advertised: String,
+    pub(crate) security: ListenerSecurity,
 }
 
 /// Serves Kafka clients until the process stops; then connections end once their answers are out. Returns before that if a
@@ -81,9 +87,10 @@ pub(crate) async fn serve(
         .filter_map(|listener| Some(format!("{}://{}", listener.name, listener.socket.local_addr().ok()?)));
     let bound: Arc<str> = bound.collect::<Vec<_>>().join(",").into();
     let mut listening = JoinSet::new();
-    for Listener { name, socket, .. } in listeners {
+    for Listener { name, socket, security, .. } in listeners {
         let listener = Arc::new(ListenerState {
             name: name.into(),
+            security,
             bound: Arc::clone(&bound),
             registered: AtomicBool::new(false),
             broker: Arc::clone(&broker),

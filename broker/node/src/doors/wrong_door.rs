@@ -77,7 +77,9 @@ impl Signposts {
             ),
             Caller::Kafka => format!("a Kafka client came to the gRPC port {grpc}: Kafka's is {kafka}"),
             Caller::Tls => {
-                format!("a client wants TLS at the gRPC port {grpc}: TLS is not served, use plain text")
+                format!(
+                    "a client wants TLS at the gRPC port {grpc}: it has none (see --grpc and --peer-tls), use plain text"
+                )
             }
             Caller::Http => {
                 format!(
@@ -95,9 +97,9 @@ impl Signposts {
         let Self { grpc, kafka, .. } = self;
         match caller {
             Caller::Grpc => Some(format!("{WRONG_DOOR} {kafka}: gRPC's is {grpc}")),
-            Caller::Tls => {
-                Some(format!("a client wants TLS at Kafka's port {kafka}: TLS is not served, use PLAINTEXT"))
-            }
+            Caller::Tls => Some(format!(
+                "a client wants TLS at Kafka's port {kafka}: that listener has none, use PLAINTEXT or give it a scheme such as tls://"
+            )),
             Caller::Http => Some(format!(
                 "a client speaks HTTP at Kafka's port {kafka}, where Kafka's protocol is spoken: {}",
                 self.http()
@@ -117,9 +119,9 @@ impl Signposts {
                 "a Kafka client came to the HTTP port {http}, and there is none for Kafka: start the broker with --kafka"
             )),
             Caller::Kafka => Some(format!("a Kafka client came to the HTTP port {http}: Kafka's is {kafka}")),
-            Caller::Tls => {
-                Some(format!("a client wants TLS at the HTTP port {http}: TLS is not served, use http://"))
-            }
+            Caller::Tls => Some(format!(
+                "a client wants TLS at the HTTP port {http}: it has none, use http:// or give it a scheme such as tls://"
+            )),
             // Whoever speaks something else is told in HTTP.
             Caller::Http | Caller::Unknown => None,
         }

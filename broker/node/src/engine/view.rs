@@ -35,6 +35,8 @@ pub struct NodeView {
     is_current: watch::Sender<bool>,
     /// See [`NodeView::may_lack_topics`].
     has_all_topics: AtomicBool,
+    /// Whether any image since the start had one.
+    has_quotas: AtomicBool,
     /// Whether the coordinator's log was found damaged since the start.
     pub(crate) were_metadata_damaged: AtomicBool,
     leaderships: RwLock<Leaderships>,
@@ -110,6 +112,7 @@ impl Default for NodeView {
             changes: watch::Sender::new(0),
             is_current: watch::Sender::new(false),
             has_all_topics: AtomicBool::new(false),
+            has_quotas: AtomicBool::new(false),
             were_metadata_damaged: AtomicBool::new(false),
             leaderships: RwLock::default(),
             failures: RwLock::default(),
@@ -137,6 +140,16 @@ impl NodeView {
     #[must_use]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
+    }
+
+    /// For a moment, and without counting a reference that all threads share.
+    pub(crate) fn with_image<T>(&self, look: impl FnOnce(&MetadataImage) -> T) -> T {
+        look(&self.image.load())
+    }
+
+    /// Cheaper than a look at the image: every request asks.
+    pub(crate) fn has_quotas(&self) -> bool {
+        self.has_quotas.load(Ordering::Relaxed)
     }
 
     /// A receiver that wakes whenever the image, a leader or a peer's liveness changed. The value counts changes
@@ -408,6 +421,7 @@ impl NodeView {
     }
 
     pub(crate) fn set_image(&self, image: Arc<MetadataImage>) {
+        self.has_quotas.fetch_or(!image.access.quotas.is_empty(), Ordering::Relaxed);
         let before = self.image.swap(Arc::clone(&image));
         if !Arc::ptr_eq(&before.removed, &image.removed) {
             for gone in before

@@ -53,6 +53,32 @@ pub struct PeerService {
     refused: Arc<OnceEach>,
 }
 
+/// What the connection says about who has dialled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PeerProof {
+    /// Its certificate is that of this node.
+    Node(NodeId),
+    /// Nothing, and brokers are taken at their word.
+    NotNeeded,
+    Missing,
+}
+
+impl PeerProof {
+    pub(crate) const MISSING: &str =
+        "it shows no certificate of a node of this cluster: start both brokers with --peer-tls required";
+
+    /// Why the caller is not believed to be that node.
+    fn against(self, claimed: NodeId) -> Option<String> {
+        match self {
+            Self::Node(certified) if certified != claimed => {
+                Some(format!("its certificate is that of node {certified}"))
+            }
+            Self::Missing => Some(Self::MISSING.to_owned()),
+            Self::Node(_) | Self::NotNeeded => None,
+        }
+    }
+}
+
 type Verdicts = ReceiverStream<Result<PeerVerdict, Status>>;
 
 impl PeerService {
@@ -77,7 +103,7 @@ impl PeerService {
     pub(crate) async fn serve_frames(
         &self,
         socket: impl AsyncRead + AsyncWrite + Send + 'static,
-        address: Option<SocketAddr>,
+        caller: (Option<SocketAddr>, PeerProof),
         is_allowed: impl FnOnce(&'static str) -> bool,
     ) -> io::Result<()> {
         let (from, mut to) = tokio::io::split(socket);
@@ -88,8 +114,7 @@ impl PeerService {
             return Ok(());
         }
         let (mut watch, mut outgoing) = (reader.watch(class), Outgoing::beginning(class));
-        let mut verdicts =
-            self.serve(class, address, Inlet::Plain(reader)).await.map_err(io::Error::other)?;
+        let mut verdicts = self.serve(class, caller, Inlet::Plain(reader)).await.map_err(io::Error::other)?;
         loop {
             tokio::select! {
                 biased;
@@ -108,8 +133,8 @@ impl PeerService {
         class: ConnectionClass,
         request: Request<Streaming<PeerFrame>>,
     ) -> Result<Response<Verdicts>, Status> {
-        let verdicts =
-            self.serve(class, request.remote_addr(), Inlet::Grpc(request.into_inner().into())).await?;
+        let caller = request.extensions().get().copied().unwrap_or((None, PeerProof::NotNeeded));
+        let verdicts = self.serve(class, caller, Inlet::Grpc(request.into_inner().into())).await?;
         Ok(Response::new(ReceiverStream::new(verdicts)))
     }
 
@@ -117,7 +142,7 @@ impl PeerService {
     async fn serve(
         &self,
         class: ConnectionClass,
-        address: Option<SocketAddr>,
+        (address, proof): (Option<SocketAddr>, PeerProof),
         mut frames: Inlet,
     ) -> Result<mpsc::Receiver<Result<PeerVerdict, Status>>, Status> {
         let hello = match timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.next()).await {
@@ -129,7 +154,7 @@ impl PeerService {
             Err(_) => return Err(Status::deadline_exceeded("no hello in time")),
         };
         let (sender, verdicts) = mpsc::channel(2);
-        match self.judge(hello).await? {
+        match self.judge(hello, proof).await? {
             Ok(remote) => {
                 let welcome = Verdict::Welcome(self.shared.local.welcome(remote.protocol));
                 drop(sender.try_send(Ok(PeerVerdict { verdict: Some(welcome) })));
@@ -163,7 +188,12 @@ impl PeerService {
         }
     }
 
-    async fn judge(&self, hello: Hello) -> Result<Result<Remote, Refusal>, Status> {
+    async fn judge(&self, hello: Hello, proof: PeerProof) -> Result<Result<Remote, Refusal>, Status> {
+        if let Some(why) = proof.against(NodeId(hello.from_node)) {
+            let message =
+                format!("node {} refuses node {}: {why}", self.shared.local.identity.node(), hello.from_node);
+            return Ok(Err(Refusal { reason: RefusalReason::Certificate.into(), message }));
+        }
         let shared = Arc::clone(&self.shared);
         // The first meeting is written to the disk.
         let judged = tokio::task::spawn_blocking(move || shared.local.judge(&hello)).await;

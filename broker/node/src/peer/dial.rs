@@ -2,6 +2,8 @@
 
 mod line;
 
+pub(crate) use line::chain;
+
 use super::handshake::Remote;
 use super::known::KnownPeer;
 use super::outbox::{ConnectionClass, PeerQueue};
@@ -114,7 +116,7 @@ impl Dialler {
 
     /// Until the peer is none any more.
     pub(super) async fn run(mut self, known: Arc<KnownPeer>) {
-        if known.gone.run_until_cancelled(self.keep_connected(&known)).await.is_none() {
+        if known.gone.run_until_cancelled(Box::pin(self.keep_connected(&known))).await.is_none() {
             self.tell(ReportedLink::ProcessGone);
         }
     }
@@ -196,7 +198,8 @@ impl Dialler {
 
     /// The connection for control and that for bulk, both welcomed.
     async fn links(&self, transport: Transport) -> Result<(Link, Link), Ended> {
-        let connect = |class| Socket::connect(transport, &self.address, class);
+        let connect =
+            |class| Socket::connect(&self.shared.connector, transport, (self.peer, &self.address), class);
         let (bulk, control) =
             tokio::try_join!(connect(ConnectionClass::Bulk), connect(ConnectionClass::Control))?;
         tokio::try_join!(

@@ -5,6 +5,7 @@ use super::{coordinate, group_requests};
 use crate::engine::coordinator::Refused;
 use crate::engine::readmission::ReplicaTerms;
 use crate::limits;
+use crate::security::PeerConnector;
 use raftline_machines::consumer_groups::types::{
     Answer, GroupError, GroupListing, GroupRequest, GroupType, ListGroups,
 };
@@ -100,12 +101,13 @@ impl OtherBroker {
     ///
     /// # Errors
     /// Nobody answers at the address, or it is none.
-    pub(crate) async fn connect(
+    pub(super) async fn connect(
+        connector: &PeerConnector,
         address: &str,
         cluster_name: String,
     ) -> Result<Self, tonic::transport::Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?;
-        let channel = endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect().await?;
+        let channel = connector.channel(endpoint.connect_timeout(CONNECT_TIMEOUT), None).await?;
         Ok(Self { channel, cluster_name })
     }
 
@@ -135,6 +137,12 @@ impl OtherBroker {
         let coordinator = reply.coordinator.map(NodeId);
         let answer = group_requests::answer(reply).ok_or_else(unknown)?;
         Ok(GroupAnswer { answer, coordinator })
+    }
+
+    /// Has it append a batch to the audit topic, which it seems to lead.
+    pub(crate) async fn append_audit(self, batch: bytes::Bytes) -> Result<(), Status> {
+        let request = pb::AppendAuditRequest { cluster_name: self.cluster_name, batch };
+        client(self.channel).append_audit(timed(request)).await.map(drop)
     }
 
     /// Asks it which groups it coordinates.

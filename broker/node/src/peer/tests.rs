@@ -111,7 +111,11 @@ async fn sort(
         let (service, for_grpc, mut first) = (service.clone(), for_grpc.clone(), [0]);
         connections.spawn(async move {
             if stream.peek(&mut first).await.is_ok() && first == [FIRST_BYTE] && version == Version::Present {
-                drop(service.serve_frames(stream, Some(address), |_| true).await);
+                drop(
+                    service
+                        .serve_frames(stream, (Some(address), super::PeerProof::NotNeeded), |_| true)
+                        .await,
+                );
             } else {
                 drop(for_grpc.send(Ok(stream)).await);
             }

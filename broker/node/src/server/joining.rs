@@ -38,7 +38,7 @@ pub(super) async fn learn_members(
             return Ok(peers.states().is_empty());
         }
         _ if is_part => None,
-        true => find_former_cluster(config, identity).await?,
+        true => find_former_cluster(config, identity, peers).await?,
         false => Some(ask(config, identity, peers).await?),
     };
     match known {
@@ -57,13 +57,15 @@ pub(super) async fn learn_members(
 
 /// Whether the cluster that this broker is configured to begin with others knows it already, by a disk that is lost. Whoever does not answer
 /// within a moment has not begun either, as far as this goes: it refuses this one later.
-async fn find_former_cluster(config: &Config, identity: &Identity) -> Result<Option<Members>, ServeError> {
+async fn find_former_cluster(
+    config: &Config,
+    identity: &Identity,
+    peers: &Peers,
+) -> Result<Option<Members>, ServeError> {
     let mut asking = JoinSet::new();
     for (_, address) in config.peers.iter().filter(|(node, _)| **node != config.node) {
-        let (address, cluster_name, node) = (address.clone(), config.cluster_name.clone(), config.node);
-        let members = async move {
-            OtherBroker::connect(&address, cluster_name).await.ok()?.describe_members(node).await.ok()
-        };
+        let (address, peers, node) = (address.clone(), peers.clone(), config.node);
+        let members = async move { peers.connect(&address).await.ok()?.describe_members(node).await.ok() };
         asking.spawn(tokio::time::timeout(FORMER_WAIT, members));
     }
     while let Some(asked) = asking.join_next().await {
@@ -139,7 +141,7 @@ impl Arrival<'_> {
             let others = others.filter(|(_, state)| may_ask(state)).map(|(address, _)| address);
             // They may be elsewhere, too.
             for address in others.chain(&config.join) {
-                let Ok(broker) = OtherBroker::connect(address, identity.cluster_name()).await else {
+                let Ok(broker) = peers.connect(address).await else {
                     continue;
                 };
                 match broker.clone().coordinate(CoordinatorCommand::RegisterBroker(record.clone())).await {
@@ -191,9 +193,9 @@ async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Memb
     let mut told = BTreeMap::new();
     loop {
         for address in &config.join {
-            let asked = match OtherBroker::connect(address, config.cluster_name.clone()).await {
+            let asked = match peers.connect(address).await {
                 Ok(broker) => broker.describe_members(config.node).await,
-                Err(error) => Err(Status::unavailable(error.to_string())),
+                Err(error) => Err(Status::unavailable(crate::peer::chain(&error))),
             };
             let why = match asked {
                 Ok(members) => {

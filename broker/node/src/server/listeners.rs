@@ -8,6 +8,7 @@ use tokio::net::TcpListener;
 use super::{Ready, ServeError, io};
 use crate::config::{Config, KafkaListener};
 use crate::doors::kafka;
+use crate::security::{AclMode, ListenerSecurity};
 
 /// The listeners' sockets.
 pub(super) struct Listeners {
@@ -29,6 +30,41 @@ impl Listeners {
     }
 }
 
+/// Refuses to let strangers in beyond loopback, unless that is asked for. Says in one line how things stand.
+pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
+    let security = &config.security;
+    let kafka = config.kafka.iter().map(|listener| ("kafka", &listener.bind, listener.security));
+    let http = config.http.iter().map(|bind| ("http", bind, security.http));
+    let is_guarded = |listener: ListenerSecurity| {
+        listener.authenticates() || (listener.needs_tls() && security.acls == AclMode::Enforce)
+    };
+    let (mut local, mut exposed) = (Vec::new(), Vec::new());
+    for (key, address, _) in [("grpc", &config.grpc, security.grpc)]
+        .into_iter()
+        .chain(kafka)
+        .chain(http)
+        .filter(|(.., listener)| !is_guarded(*listener))
+    {
+        // A name that has no address is refused when it is bound.
+        let mut found = tokio::net::lookup_host(address).await.into_iter().flatten();
+        match found.all(|found| found.ip().to_canonical().is_loopback()) {
+            true => local.push(key),
+            false if security.insecure_listen => exposed.push(address.as_str()),
+            false => return Err(ServeError::Exposed { key, address: address.clone() }),
+        }
+    }
+    local.dedup();
+    if !exposed.is_empty() {
+        tracing::warn!("--insecure-listen: whoever reaches {} is let in without a login", exposed.join(", "));
+    } else if !local.is_empty() {
+        tracing::info!(
+            "no login is needed for {}, which is why they listen on loopback only (see --insecure-listen)",
+            local.join(", ")
+        );
+    }
+    Ok(())
+}
+
 /// Binds them all.
 pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
     let grpc = TcpListener::bind(&config.grpc)
@@ -48,7 +84,7 @@ async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)
     let bound = socket.local_addr().map_err(|error| io("ask the HTTP listener for its address", error))?;
     let advertised = config.advertise_http.clone().unwrap_or_else(|| with_port(bind, bound));
     write_address(&config.data_dir.join(HTTP_ADDRESS_FILE), bound)?;
-    tracing::info!(http = %bound, advertised, "listening for HTTP");
+    tracing::info!(http = %bound, advertised, security = %config.security.http, "listening for HTTP");
     Ok(Some((socket, advertised)))
 }
 
@@ -63,7 +99,7 @@ fn with_port(bind: &str, bound: SocketAddr) -> String {
 /// Binds the Kafka listeners.
 async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, ServeError> {
     let mut listeners = Vec::new();
-    for KafkaListener { name, bind, advertise } in &config.kafka {
+    for KafkaListener { name, bind, advertise, security } in &config.kafka {
         let socket = TcpListener::bind(bind)
             .await
             .map_err(|error| ServeError::ListenForKafka { address: bind.clone(), error })?;
@@ -73,8 +109,8 @@ async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, Serve
         for file in kafka_address_files(config, name) {
             write_address(&file, bound)?;
         }
-        tracing::info!(listener = name, kafka = %bound, advertised, "listening for Kafka clients");
-        listeners.push(kafka::Listener { name: name.clone(), socket, advertised });
+        tracing::info!(listener = name, kafka = %bound, advertised, %security, "listening for Kafka clients");
+        listeners.push(kafka::Listener { name: name.clone(), socket, advertised, security: *security });
     }
     Ok(listeners)
 }

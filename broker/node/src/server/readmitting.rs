@@ -16,7 +16,6 @@ use crate::engine::readmission::{
 use crate::engine::view::NodeView;
 use crate::identity::{Copies, Identity};
 use crate::peer::Peers;
-use crate::peer::forwarding::OtherBroker;
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
@@ -195,7 +194,8 @@ async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (M
         others.chain(own.map(|own| (identity.node(), own.clone()))).collect();
     loop {
         for (node, address) in brokers.clone() {
-            let Ok(Some((image, is_confirmed))) = timeout(ANSWER_WAIT, metadata(identity, &address)).await
+            let Ok(Some((image, is_confirmed))) =
+                timeout(ANSWER_WAIT, metadata(identity, peers, &address)).await
             else {
                 continue;
             };
@@ -203,7 +203,7 @@ async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (M
             for other in image.brokers.values().filter(|broker| broker.node != identity.node()) {
                 brokers.entry(other.node).or_insert_with(|| other.grpc_address.clone());
             }
-            if is_confirmed && let Some(survey) = survey(identity, &brokers, &image, node).await {
+            if is_confirmed && let Some(survey) = survey(peers, &brokers, &image, node).await {
                 return (image, survey);
             }
         }
@@ -212,8 +212,8 @@ async fn ask_all(identity: &Identity, peers: &Peers, own: Option<&String>) -> (M
 }
 
 /// The metadata of the broker there, if it is of this cluster, and whether a majority confirms that it leads the coordinator group.
-async fn metadata(identity: &Identity, address: &str) -> Option<(MetadataImage, bool)> {
-    let broker = OtherBroker::connect(address, identity.cluster_name()).await.ok()?;
+async fn metadata(identity: &Identity, peers: &Peers, address: &str) -> Option<(MetadataImage, bool)> {
+    let broker = peers.connect(address).await.ok()?;
     let is_confirmed = broker.clone().coordinate(CoordinatorCommand::ConfirmMetadata).await.ok()?.is_ok();
     let (applied, parts) = broker.read_metadata().await.ok()?;
     let image = MetadataImage { applied, ..snapshots::restored(&MetadataImage::default(), &parts).ok()? };
@@ -222,14 +222,14 @@ async fn metadata(identity: &Identity, address: &str) -> Option<(MetadataImage, 
 
 /// What those tell who answer in time; `None` if the coordinator's leader is not among them.
 async fn survey(
-    identity: &Identity,
+    peers: &Peers,
     brokers: &BTreeMap<NodeId, String>,
     image: &MetadataImage,
     leader: NodeId,
 ) -> Option<Survey> {
     let mut asked = JoinSet::new();
     for (&node, address) in brokers.iter().filter(|(node, _)| image.brokers.contains_key(node)) {
-        let terms = read_terms(address.clone(), identity.cluster_name(), image.applied);
+        let terms = read_terms(address.clone(), peers.clone(), image.applied);
         asked.spawn(async move { Some((node, timeout(ANSWER_WAIT, terms).await.ok()??)) });
     }
     let (mut survey, mut has_leader) = (Survey::default(), false);
@@ -240,8 +240,8 @@ async fn survey(
     has_leader.then_some(survey)
 }
 
-async fn read_terms(address: String, cluster_name: String, applied: Index) -> Option<ReplicaTerms> {
-    OtherBroker::connect(&address, cluster_name).await.ok()?.read_terms(applied).await.ok()
+async fn read_terms(address: String, peers: Peers, applied: Index) -> Option<ReplicaTerms> {
+    peers.connect(&address).await.ok()?.read_terms(applied).await.ok()
 }
 
 /// For one broker, which may hang.

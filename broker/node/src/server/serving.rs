@@ -7,7 +7,7 @@ use crate::clock::Clock;
 use crate::config::Config;
 use crate::doors::brokers::ForwardingService;
 use crate::doors::frames::ForGrpc;
-use crate::doors::grpc::{BrokerService, HealthService, gated::Gated};
+use crate::doors::grpc::{BrokerService, HealthService, LoginService, gated::Gated};
 use crate::doors::incoming::Incoming;
 use crate::doors::wrong_door::Signposts;
 use crate::doors::{http, kafka};
@@ -16,7 +16,8 @@ use crate::engine::leader_news;
 use crate::limits;
 use crate::peer::Peers;
 use crate::services::broker::Broker;
-use crate::services::{reporting, second_hand};
+use crate::services::{audit, reporting, second_hand};
+use raftline_proto::api::authentication_server::AuthenticationServer;
 use raftline_proto::api::broker_server::BrokerServer;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use raftline_proto::peer::forwarding_server::ForwardingServer;
@@ -127,6 +128,7 @@ pub(super) fn start(
     let mut tasks = JoinSet::new();
     tasks.spawn(broker.groups.follow_leaderships());
     tasks.spawn(leader_news::tell(Arc::clone(view), node, peers.outbox()));
+    tasks.spawn(audit::writer::write_all(Arc::clone(broker)));
     tasks.spawn(second_hand::keep_metadata(Arc::clone(broker)));
     tasks.spawn(Arc::clone(broker).catch_up());
     tasks.spawn(reporting::deliver_all(Arc::clone(&broker.cluster)));
@@ -155,7 +157,10 @@ fn grpc(
     let service = BrokerServer::new(BrokerService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
-    let health = HealthServer::new(HealthService(Arc::clone(broker)));
+    let of_strangers = limits::security::LOGIN_MESSAGE_BYTES_MAX as usize;
+    let health = HealthServer::new(HealthService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
+    let logins =
+        AuthenticationServer::new(LoginService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
     let forwarding = ForwardingServer::new(ForwardingService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -177,6 +182,7 @@ fn grpc(
         .http2_keepalive_timeout(Some(limits::SERVER_PING_TIMEOUT))
         .add_service(Gated::for_clients(service, Arc::clone(broker)))
         .add_service(Gated::for_clients(health, Arc::clone(broker)))
+        .add_service(Gated::for_clients(logins, Arc::clone(broker)))
         .add_service(Gated::for_brokers(peers, Arc::clone(broker)))
         .add_service(Gated::for_brokers(forwarding, Arc::clone(broker)))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned())

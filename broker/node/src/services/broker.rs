@@ -1,5 +1,7 @@
 //! What all doors work with.
 
+use super::access::AccessState;
+use super::audit::AuditLog;
 use super::cluster::Cluster;
 use super::connection_slots::ConnectionSlots;
 use super::forward::Forwarder;
@@ -17,6 +19,7 @@ use crate::engine::view::NodeView;
 use crate::identity::Identity;
 use crate::limits;
 use crate::peer::Peers;
+use crate::security::Security;
 use raftline_proto::time::Timestamp;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -55,6 +58,9 @@ pub struct Broker {
     pub places: [Arc<ConnectionSlots>; 3],
     /// Who has a say in every request.
     pub gatehouse: Arc<Gatehouse>,
+    pub(crate) security: Arc<Security>,
+    pub(crate) access: AccessState,
+    pub(crate) audit: Arc<AuditLog>,
     /// What the process itself knows of how it is.
     pub process: ProcessState,
     /// What requests count on their way.

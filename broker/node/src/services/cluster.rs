@@ -1,6 +1,7 @@
 //! What the cluster decides: topics made, changed, grown and deleted, and ids for producers. Any broker answers: it asks its
 //! own replica if that leads the coordinator group, and else the broker that does.
 
+use super::audit::{self, changes};
 use super::broker::Broker;
 use super::forward::{Forwarder, LeaderRoute};
 use super::gate::{Denied, RequestContext, Work};
@@ -73,6 +74,7 @@ impl Broker {
         // What was let in so far only asks.
         let creation = RequestContext { work: Work::Alter, ..request.clone() };
         self.authorize(&creation).map_err(|Denied| NoTopic::Denied)?;
+        self.demand_creation(request, name).map_err(|_| NoTopic::Denied)?;
         self.cluster.make_default_topic(name).await
     }
 }
@@ -132,6 +134,19 @@ impl Cluster {
     /// # Errors
     /// As the coordinator refuses it, or it has no leader for long.
     pub(crate) async fn execute(
+        &self,
+        command: CoordinatorCommand,
+        deadline: Option<Monotonic>,
+    ) -> Result<CoordinatorReply, Refused> {
+        audit::recorded(
+            || changes::of_command(&command),
+            Box::pin(self.decide(command.clone(), deadline)),
+            changes::decided,
+        )
+        .await
+    }
+
+    async fn decide(
         &self,
         command: CoordinatorCommand,
         deadline: Option<Monotonic>,
@@ -318,8 +333,9 @@ impl Cluster {
     /// It cannot be made before somebody changes the cluster.
     pub(crate) async fn make_internal_topic(&self, topic: &InternalTopic) -> Result<(), Refused> {
         let numbers = (topic.partitions, 0);
-        let creation = self.creation(topic.name.to_owned(), numbers, topic.configs(), Vec::new());
-        if let Err(refused) = self.execute(creation, None).await {
+        let creation = self.creation(topic.name.to_owned(), numbers, topic.first_configs(), Vec::new());
+        // The brokers' doing, whichever client gave the occasion.
+        if let Err(refused) = self.decide(creation, None).await {
             let is_final = matches!(refused.reason, Reason::LimitExceeded | Reason::InvalidRequest);
             if is_final && self.internal_topic_lines.admit(self.clock.monotonic()).is_some() {
                 tracing::warn!(

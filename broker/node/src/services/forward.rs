@@ -69,7 +69,7 @@ impl Forwarder {
         {
             return Ok(broker.clone());
         }
-        let connected = OtherBroker::connect(&address, self.identity.cluster_name()).await;
+        let connected = self.peers.connect(&address).await;
         let broker = connected.map_err(|_| Refused {
             reason: Reason::NotLeader,
             text: format!(

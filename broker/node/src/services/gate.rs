@@ -1,18 +1,20 @@
 //! What every request passes on its way in, whichever door it comes by: the one place each where it is said who may ask for
-//! what, how much of it, and where that is written down and counted. Nothing is forbidden yet.
+//! what, how much of it, and where that is written down and counted. Users, ACLs and quotas are in
+//! `access`; a [`Gate`] is for programs that embed a broker and want a say of their own.
 
 use super::broker::Broker;
 use super::metrics::Metrics;
 use crate::clock::Clock;
+use raftline_proto::access::QuotaKind;
 use raftline_proto::time::Monotonic;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Who asks for what, as far as that is known before the rest of a request is looked at.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
-    /// As Kafka writes it, `TYPE:NAME`. Nobody proves who they are yet: all are [`ANONYMOUS`].
+    /// As Kafka writes it, `TYPE:NAME`. `User:NAME` for clients, [`ANONYMOUS`] among them; `Node:ID` for a broker with a certificate.
     pub principal: Arc<str>,
     /// What the client calls itself: of its choice, up to 32,767 bytes.
     pub client_id: Arc<str>,
@@ -30,9 +32,36 @@ pub struct RequestContext {
     pub deadline: Option<Monotonic>,
     /// How far the client is over its quota, once the gate has said so.
     pub throttled: Duration,
+    /// When the login ends, and with it a stream.
+    pub expires: Option<Monotonic>,
 }
 
 impl RequestContext {
+    /// Of somebody who has connected and said nothing yet.
+    pub(crate) fn of_stranger(listener: Arc<str>, address: Option<SocketAddr>) -> Self {
+        Self {
+            principal: ANONYMOUS.into(),
+            client_id: Arc::default(),
+            address,
+            listener,
+            api: "",
+            version: 1,
+            work: Work::Describe,
+            deadline: None,
+            throttled: Duration::ZERO,
+            expires: None,
+        }
+    }
+
+    /// An IPv4 client of an IPv6 socket has its IPv4 address.
+    pub(crate) fn ip(&self) -> Option<IpAddr> {
+        self.address.map(|address| address.ip().to_canonical())
+    }
+
+    pub(crate) fn has_expired(&self, clock: &Clock) -> bool {
+        self.expires.is_some_and(|end| clock.monotonic() >= end)
+    }
+
     /// Where it comes from, as Kafka shows it: a slash and the address.
     pub(crate) fn host(&self) -> String {
         self.address.map_or_else(String::new, |address| format!("/{}", address.ip()))
@@ -94,7 +123,7 @@ pub trait Gate: Send + Sync {
     fn measure(&self, _request: &RequestContext, _took: Duration) {}
 }
 
-/// Lets everybody do everything.
+/// Has no say of its own.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OpenGate;
 
@@ -150,9 +179,7 @@ impl Broker {
     /// [`Denied`]: nothing is to be done.
     pub(crate) async fn admit_in_time(&self, request: &mut Arc<RequestContext>) -> Result<Admitted, Denied> {
         self.judge(request)?;
-        if !request.throttled.is_zero() {
-            tokio::time::sleep(request.throttled).await;
-        }
+        self.hold_up(request.throttled).await;
         Ok(self.admitted(request, self.clock.monotonic()))
     }
 
@@ -170,9 +197,19 @@ impl Broker {
         Ok(self.admitted(request, now))
     }
 
+    /// Does what a request that was let in asks for: in its client's time, and in its name.
+    pub(crate) async fn serve<T>(
+        &self,
+        request: &Arc<RequestContext>,
+        work: impl Future<Output = T> + Unpin,
+    ) -> T {
+        self.audit.on_behalf(request, self.metered(request, work)).await
+    }
+
     fn judge(&self, request: &mut Arc<RequestContext>) -> Result<(), Denied> {
         self.authorize(request)?;
-        let throttled = self.gatehouse.gate.throttle(request);
+        let throttled =
+            self.gatehouse.gate.throttle(request).max(self.charge(request, QuotaKind::RequestTime, 0));
         if throttled != request.throttled {
             Arc::make_mut(request).throttled = throttled;
         }

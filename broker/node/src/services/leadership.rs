@@ -1,5 +1,6 @@
 //! Handing the leadership of a partition over.
 
+use super::audit::{self, changes};
 use super::broker::Broker;
 use super::forward::LeaderRoute;
 use crate::engine::payload::OutReply;
@@ -7,6 +8,7 @@ use crate::limits;
 use crate::peer::forwarding::HandOver;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_shard::types::{Event, Reply};
+use serde_json::json;
 use tokio::time::timeout;
 
 /// Why a leadership stays where it is.
@@ -36,6 +38,17 @@ impl Broker {
         group: GroupId,
         to: Option<NodeId>,
     ) -> Result<(), NotHandedOver> {
+        let change = || {
+            changes::one(
+                "transfer-leadership",
+                format!("partition:{}", self.view.place_of(group)),
+                json!({ "to": to.map(|node| node.0) }),
+            )
+        };
+        audit::recorded(change, Box::pin(self.ask_leader_to_hand_over(group, to)), changes::outcome).await
+    }
+
+    async fn ask_leader_to_hand_over(&self, group: GroupId, to: Option<NodeId>) -> Result<(), NotHandedOver> {
         if let Some(to) = to {
             self.check_replica(group, to)?;
         }

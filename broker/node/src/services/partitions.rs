@@ -1,5 +1,6 @@
 //! The partitions that have a replica here: written, read, asked and cut, whatever the client speaks.
 
+use super::audit::{self, Outcome, changes};
 use super::batches::{stamp, validate};
 use super::metrics::traffic::Traffic;
 use crate::clock::Clock;
@@ -18,6 +19,7 @@ use raftline_shard::types::{
     Assurance, DeleteError, DeleteUpTo, Durability, Event, FetchError, FetchRequest, OffsetQuery,
     ProduceError, ProduceRequest, Produced, Reply, RequestId, ServedBy,
 };
+use serde_json::json;
 
 /// The way to the partitions.
 pub(crate) struct Partitions {
@@ -35,6 +37,11 @@ impl<'a> Writable<'a> {
     /// `None` if only brokers write it.
     pub(crate) fn of(topic: &'a TopicImage) -> Option<Self> {
         (!is_internal(&topic.name)).then_some(Self(topic))
+    }
+
+    /// For what no client has sent.
+    pub(super) const fn by_brokers(topic: &'a TopicImage) -> Self {
+        Self(topic)
     }
 
     pub(super) const fn topic(self) -> &'a TopicImage {
@@ -271,13 +278,29 @@ impl Partitions {
     /// As [`Partitions::offset`].
     pub(crate) async fn delete_records(
         &self,
-        _: Writable<'_>,
+        Writable(topic): Writable<'_>,
         group: GroupId,
         up_to: DeleteUpTo,
         deadline: Monotonic,
     ) -> Result<Result<Offset, DeleteError>, Busy> {
         let event = |request| Event::DeleteRecords { request, group, up_to, deadline };
-        Ok(match self.shards.ask(event).await? {
+        let change = || {
+            let partition = topic.partitions.iter().position(|partition| partition.group == group);
+            let below = if let DeleteUpTo::Offset(offset) = up_to { Some(offset.0) } else { None };
+            changes::one(
+                "delete-records",
+                format!("topic:{}", topic.name),
+                json!({ "partition": partition, "below": below }),
+            )
+        };
+        let outcome = |reply: &_| match reply {
+            Ok(OutReply::Shard(Reply::RecordsDeleted(Ok(_)))) => Outcome::Done,
+            Ok(OutReply::Shard(Reply::RecordsDeleted(Err(
+                DeleteError::TimedOut | DeleteError::LeadershipLost { .. },
+            )))) => Outcome::Unknown,
+            _ => Outcome::Failed,
+        };
+        Ok(match audit::recorded(change, self.shards.ask(event), outcome).await? {
             OutReply::Shard(Reply::RecordsDeleted(deleted)) => deleted,
             other => {
                 unexpected(&other);

@@ -18,6 +18,9 @@ pub struct InternalTopic {
     pub name: &'static str,
     /// How many it is made with, and has for ever.
     pub partitions: u32,
+    cleanup_policy: &'static str,
+    /// What it is made with beside what it needs, and operators may change.
+    suggested: &'static [(&'static str, &'static str)],
     /// What is in it, as people are told.
     keeps: &'static str,
     /// Why it is not deleted, and what to do instead.
@@ -30,13 +33,26 @@ pub struct InternalTopic {
 pub const GROUPS: InternalTopic = InternalTopic {
     name: "__consumer_offsets",
     partitions: GROUP_PARTITIONS,
+    cleanup_policy: "compact",
+    suggested: &[],
     keeps: "the offsets of consumer groups",
     undeletable: "all committed offsets are in it: delete groups, or offsets of a group, instead",
     made: "the brokers make it themselves, when a client first asks for a group",
 };
 
+/// Who changed what, and who was refused: kept for 90 days.
+pub const AUDIT: InternalTopic = InternalTopic {
+    name: "__audit",
+    partitions: 1,
+    cleanup_policy: "delete",
+    suggested: &[("retention.ms", "7776000000")],
+    keeps: "the audit log",
+    undeletable: "the audit log is in it: set its retention.ms instead",
+    made: "the brokers make it themselves, when one is started with --audit true",
+};
+
 /// All of them.
-pub const INTERNAL_TOPICS: [&InternalTopic; 1] = [&GROUPS];
+pub const INTERNAL_TOPICS: [&InternalTopic; 2] = [&GROUPS, &AUDIT];
 
 impl InternalTopic {
     /// The topic of this name, if brokers keep it for themselves.
@@ -45,14 +61,24 @@ impl InternalTopic {
         INTERNAL_TOPICS.into_iter().find(|topic| topic.name == name)
     }
 
-    /// What it needs: time takes nothing away, and nothing is too large to be written.
+    /// What it needs: its kind of cleanup, and that nothing is too large to be written.
     #[must_use]
     pub fn configs(&self) -> BTreeMap<String, String> {
         let configs = [
-            (CLEANUP_POLICY.name, "compact".to_owned()),
+            (CLEANUP_POLICY.name, self.cleanup_policy.to_owned()),
             (MAX_MESSAGE_BYTES.name, BATCH_BYTES_MAX.to_string()),
         ];
         configs.map(|(name, value)| (name.to_owned(), value)).into()
+    }
+
+    /// Those that it is made with.
+    #[must_use]
+    pub fn first_configs(&self) -> BTreeMap<String, String> {
+        self.suggested
+            .iter()
+            .map(|(name, value)| ((*name).to_owned(), (*value).to_owned()))
+            .chain(self.configs())
+            .collect()
     }
 
     /// The first config that is not as it needs it, and how it should be.

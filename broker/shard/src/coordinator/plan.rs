@@ -254,8 +254,8 @@ fn check_total(image: &MetadataImage, more: u32) -> Result<(), CoordinatorError>
     at_most("partitions of the cluster", total, CLUSTER_PARTITIONS_MAX)
 }
 
-/// Whether each broker can hold the replicas that it gets beside those that it has, and those of the internal topics
-/// that are not made yet.
+/// Whether each broker can hold the replicas that it gets beside those that it has, and those of the consumer groups' topic
+/// if that is not made yet.
 pub(super) fn check_held(situation: Situation<'_>, more: &[PartitionRecord]) -> Result<(), CoordinatorError> {
     let Situation { image, conditions, .. } = situation;
     let mut asked: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -269,7 +269,7 @@ pub(super) fn check_held(situation: Situation<'_>, more: &[PartitionRecord]) -> 
     }
     let max_of = |node: NodeId| conditions.get(&node).map_or(0, |condition| condition.replicas_max);
     asked.retain(|node, _| max_of(*node) > 0);
-    let missing = internal::INTERNAL_TOPICS.iter().filter(|topic| image.topics.named(topic.name).is_none());
+    let missing = [&internal::GROUPS].into_iter().filter(|topic| image.topics.named(topic.name).is_none());
     for (node, asked) in asked {
         let (held, max) = (image.topics.replicas_on(node), u64::from(max_of(node)));
         let kept = missing.clone().map(|topic| u64::from(topic.partitions)).sum();

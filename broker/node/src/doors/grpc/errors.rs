@@ -2,6 +2,8 @@
 //! what was asked, what was found and what to do next.
 
 use crate::engine::coordinator::{Reason, Refused};
+use crate::services::access::logins::LoginError;
+use crate::services::access::rights::Denial;
 use crate::services::cluster::NoTopic;
 use crate::services::gate::RequestContext;
 use raftline_proto::api::{self, Error, ErrorCode};
@@ -46,6 +48,33 @@ macro_rules! refusable {
 
 refusable!(AdminReply DescribeConsumerGroupReply ConsumerGroupHeartbeatReply CommitOffsetsReply FetchOffsetsReply DeleteOffsetsReply);
 refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply DeleteSchemaReply DescribeSubjectReply);
+refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply);
+
+impl From<Denial> for Error {
+    fn from(Denial(why): Denial) -> Self {
+        error(ErrorCode::NotAuthorized, why)
+    }
+}
+
+impl From<Denial> for tonic::Status {
+    fn from(Denial(why): Denial) -> Self {
+        Self::permission_denied(why)
+    }
+}
+
+impl From<LoginError> for tonic::Status {
+    fn from(found: LoginError) -> Self {
+        match found {
+            LoginError::Refused(why) => Self::unauthenticated(why),
+            LoginError::Unavailable => Self::unavailable(found.to_string()),
+        }
+    }
+}
+
+/// Ends a stream. Nothing was done for the request, and a client tries again, with a new login.
+pub(super) fn login_expired() -> Error {
+    error(ErrorCode::Busy, "the login that this stream began with has expired: begin a new one")
+}
 
 /// An error without further fields.
 pub(crate) fn error(code: ErrorCode, message: impl Into<String>) -> Error {

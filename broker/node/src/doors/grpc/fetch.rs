@@ -6,8 +6,9 @@ use super::errors::{self, PartitionName};
 use super::fetch_body::ReplyPieces;
 use crate::engine::payload::FetchedBatches;
 use crate::limits;
-use crate::services::gate::RequestContext;
+use crate::services::gate::{Admitted, Denied, RequestContext};
 use crate::services::partitions::{Fetch, FoundOffset};
+use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::fetch_request::From as FetchFrom;
 use raftline_proto::api::list_offset_request::At;
 use raftline_proto::api::{
@@ -32,12 +33,21 @@ struct ResolvedFetch {
     freshness: Consistency,
 }
 
+impl ResolvedFetch {
+    fn within(self, bytes_max: u64) -> Self {
+        Self { bytes_max: self.bytes_max.min(bytes_max), bytes_min: self.bytes_min.min(bytes_max), ..self }
+    }
+}
+
 /// Answers once.
-pub(super) async fn fetch(broker: &Broker, request: FetchRequest) -> ReplyPieces {
+pub(super) async fn fetch(broker: &Broker, context: &RequestContext, request: FetchRequest) -> ReplyPieces {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     match resolve(broker, place, &request).await {
-        Ok(resolved) => match read(broker, place, resolved).await {
-            Ok(batches) => reply(resolved, batches),
+        Ok(resolved) => match read(broker, place, resolved.within(broker.fetch_bytes_max(context))).await {
+            Ok(batches) => {
+                pay(broker, context, &batches).await;
+                reply(resolved, batches)
+            }
             Err(error) => failed(error),
         },
         Err(error) => failed(error),
@@ -54,10 +64,10 @@ pub(super) async fn subscribe(
 ) {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     // The first answer is let in before anything is looked up for it, each that follows once there is one.
-    let Ok(first) = broker.admit_in_time(&mut context).await else {
-        return drop(replies.send(failed(errors::denied(&context))).await);
+    let mut first = match admit(&broker, &mut context, place).await {
+        Ok(first) => Some(first),
+        Err(error) => return drop(replies.send(failed(error)).await),
     };
-    let mut first = Some(first);
     let share = broker.budgets.subscribe();
     let mut resolved = match resolve(&broker, place, &request).await {
         Ok(resolved) => ResolvedFetch { wait: Duration::ZERO, ..resolved },
@@ -65,8 +75,7 @@ pub(super) async fn subscribe(
     };
     // The channel holds one reply: a slow client stops the reading here.
     while let Ok(room) = replies.reserve().await {
-        let bytes_max = resolved.bytes_max.min(share.bytes());
-        let shared = ResolvedFetch { bytes_max, bytes_min: resolved.bytes_min.min(bytes_max), ..resolved };
+        let shared = resolved.within(share.bytes().min(broker.fetch_bytes_max(&context)));
         let found = tokio::select! {
             found = read(&broker, place, shared) => found,
             () = replies.closed() => return,
@@ -84,19 +93,43 @@ pub(super) async fn subscribe(
                 Some(admitted) => admitted,
                 None => {
                     let admitted = tokio::select! {
-                        admitted = broker.admit_in_time(&mut context) => admitted,
+                        admitted = admit(&broker, &mut context, place) => admitted,
                         () = replies.closed() => return,
                     };
-                    let Ok(admitted) = admitted else {
-                        return room.send(failed(errors::denied(&context)));
-                    };
-                    admitted
+                    match admitted {
+                        Ok(admitted) => admitted,
+                        Err(error) => return room.send(failed(error)),
+                    }
                 }
             };
-            room.send(reply(resolved, batches));
+            tokio::select! {
+                () = pay(&broker, &context, &batches) => room.send(reply(resolved, batches)),
+                () = replies.closed() => return,
+            }
         }
         resolved.from = next;
         resolved.wait = limits::SUBSCRIBE_WAIT;
+    }
+}
+
+/// One answer of a subscription: the login may have expired since the last, or the right be gone.
+async fn admit(
+    broker: &Broker,
+    context: &mut Arc<RequestContext>,
+    place: PartitionName<'_>,
+) -> Result<Admitted, Error> {
+    if context.has_expired(&broker.clock) {
+        return Err(errors::login_expired());
+    }
+    broker.demand(context, Operation::Read, Resource::topic(place.topic))?;
+    broker.admit_in_time(context).await.map_err(|Denied| errors::denied(context))
+}
+
+/// Holds records back until the client's quota allows them.
+async fn pay(broker: &Broker, context: &RequestContext, found: &FetchedBatches) {
+    let bytes = found.batches.iter().map(|batch| batch.len()).sum();
+    if bytes > 0 {
+        broker.hold_up(broker.charge(context, QuotaKind::Fetch, bytes)).await;
     }
 }
 

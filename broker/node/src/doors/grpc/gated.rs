@@ -3,8 +3,13 @@
 
 use super::errors;
 use super::fetch_body::with_own_body;
+use crate::doors::visitor::Visitor;
+use crate::services::access::rights::Right::{self, ByName, OnCluster, Public};
 use crate::services::broker::Broker;
-use crate::services::gate::{ANONYMOUS, BROKERS, Denied, GRPC, RequestContext, Work};
+use crate::services::gate::{Admitted, Denied, RequestContext, Work};
+use raftline_proto::CLIENT_ID_HEADER;
+use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
+use raftline_proto::access::Resource;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +18,6 @@ use std::time::Duration;
 use tonic::body::Body;
 use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
-use tonic::transport::server::TcpConnectInfo;
 use tonic::{Request, Status};
 
 /// A service behind the gate.
@@ -21,41 +25,37 @@ use tonic::{Request, Status};
 pub(crate) struct Gated<S> {
     service: S,
     broker: Arc<Broker>,
-    methods: &'static [(&'static str, Work)],
-    principal: Arc<str>,
-    listener: Arc<str>,
+    methods: &'static [(&'static str, Work, Right)],
+    /// Who the visitor is to this service.
+    caller: fn(&Visitor) -> RequestContext,
 }
 
 impl<S> Gated<S> {
     /// Puts a service of the native API behind the gate.
     pub(crate) fn for_clients(service: S, broker: Arc<Broker>) -> Self {
-        Self { service, broker, methods: &METHODS, principal: ANONYMOUS.into(), listener: GRPC.into() }
+        Self { service, broker, methods: &METHODS, caller: |visitor| visitor.client.clone() }
     }
 
     /// Puts one that other brokers call behind it.
     pub(crate) fn for_brokers(service: S, broker: Arc<Broker>) -> Self {
-        let methods = &METHODS_OF_BROKERS;
-        Self { service, broker, methods, principal: ANONYMOUS.into(), listener: BROKERS.into() }
+        Self { service, broker, methods: &METHODS_OF_BROKERS, caller: Visitor::as_broker }
     }
 
-    fn context(&self, request: &http::Request<Body>) -> Option<RequestContext> {
+    fn context(&self, request: &http::Request<Body>) -> Option<(Arc<Visitor>, RequestContext, Right)> {
         let method = request.uri().path().rsplit('/').next()?;
-        let (api, work) = self.methods.iter().copied().find(|(name, _)| *name == method)?;
-        let patience = request.headers().get("grpc-timeout").and_then(|value| patience(value.to_str().ok()?));
-        let agent = request.headers().get(http::header::USER_AGENT);
-        let info = request.extensions().get::<TcpConnectInfo>();
-        Some(RequestContext {
-            principal: Arc::clone(&self.principal),
-            client_id: agent.and_then(|agent| agent.to_str().ok()).unwrap_or_default().into(),
-            address: info.and_then(TcpConnectInfo::remote_addr),
-            listener: Arc::clone(&self.listener),
+        let (api, work, right) = self.methods.iter().copied().find(|(name, ..)| *name == method)?;
+        let header = |name| request.headers().get(name)?.to_str().ok();
+        let patience = header("grpc-timeout").and_then(patience);
+        let visitor = request.extensions().get::<Arc<Visitor>>()?;
+        let context = RequestContext {
+            client_id: header(CLIENT_ID_HEADER).or_else(|| header("user-agent")).unwrap_or_default().into(),
             api,
-            version: 1,
             work,
             // The transport ends the request when the time is over: an answer that says why has to be out before.
             deadline: patience.map(|patience| self.broker.clock.after(patience.mul_f64(0.9))),
-            throttled: Duration::ZERO,
-        })
+            ..(self.caller)(visitor)
+        };
+        Some((Arc::clone(visitor), context, right))
     }
 }
 
@@ -78,26 +78,47 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let Some(context) = self.context(&request) else {
+        let Some((visitor, context, right)) = self.context(&request) else {
             let unknown = Status::unimplemented("this broker has no such method");
             return Box::pin(std::future::ready(Ok(unknown.into_http())));
         };
         // The one that was found ready; the clone has to be asked again.
         let clone = self.service.clone();
         let mut service = std::mem::replace(&mut self.service, clone);
-        let (broker, mut context) = (Arc::clone(&self.broker), Arc::new(context));
-        request.extensions_mut().insert(Arc::clone(&context));
+        let broker = Arc::clone(&self.broker);
+        let authorization = request.headers_mut().remove(http::header::AUTHORIZATION);
         Box::pin(async move {
-            let admitted = match STREAMS.contains(&context.api) {
-                true => broker.authorize(&context).map(|()| None),
-                false => broker.admit_in_time(&mut context).await.map(Some),
+            let (context, _admitted) = match admit(&broker, &visitor, (context, right), authorization).await {
+                Ok(admitted) => admitted,
+                Err(refusal) => return Ok(refusal.into_http()),
             };
-            match admitted {
-                Ok(_admitted) => service.call(request).await.map(with_own_body),
-                Err(Denied) => Ok(Status::permission_denied(errors::denied(&context).message).into_http()),
-            }
+            request.extensions_mut().insert(Arc::clone(&context));
+            request.extensions_mut().insert((context.address, visitor.peer));
+            broker.serve(&context, std::pin::pin!(service.call(request))).await.map(with_own_body)
         })
     }
+}
+
+/// By its headers alone: nothing of the body is decoded for who is refused here.
+async fn admit(
+    broker: &Broker,
+    visitor: &Visitor,
+    (mut context, right): (RequestContext, Right),
+    authorization: Option<http::HeaderValue>,
+) -> Result<(Arc<RequestContext>, Option<Admitted>), Status> {
+    visitor
+        .identify(broker, &mut context, right, authorization.as_ref().map(http::HeaderValue::as_bytes))
+        .await?;
+    let mut context = Arc::new(context);
+    let admitted = match STREAMS.contains(&context.api) {
+        true => broker.authorize(&context).map(|()| None),
+        false => broker.admit_in_time(&mut context).await.map(Some),
+    };
+    let admitted = admitted.map_err(|Denied| Status::permission_denied(errors::denied(&context).message))?;
+    if let OnCluster(operation) = right {
+        broker.demand(&context, operation, Resource::CLUSTER)?;
+    }
+    Ok((context, admitted))
 }
 
 /// The context of a request that was let in.
@@ -123,63 +144,72 @@ fn patience(value: &str) -> Option<Duration> {
 }
 
 /// These are let in to begin. What goes by them then: of the native API each request, or each answer, is let in by itself.
-const STREAMS: [&str; 5] = ["Produce", "Subscribe", "Watch", "Bulk", "Control"];
+const STREAMS: [&str; 6] = ["Authenticate", "Produce", "Subscribe", "Watch", "Bulk", "Control"];
 
-/// The methods of `api.proto` and of gRPC's health service, and what work they make.
-const METHODS: [(&str, Work); 39] = [
-    ("Produce", Work::Produce),
-    ("Fetch", Work::Fetch),
-    ("Subscribe", Work::Fetch),
-    ("ListOffset", Work::Describe),
-    ("Metadata", Work::Describe),
-    ("InitProducer", Work::Produce),
-    ("CreateTopic", Work::Alter),
-    ("DeleteTopic", Work::Alter),
-    ("AlterTopic", Work::Alter),
-    ("AddPartitions", Work::Alter),
-    ("MovePartition", Work::Alter),
-    ("DescribeTopic", Work::Describe),
-    ("NodeStatus", Work::Describe),
-    ("Transfer", Work::Alter),
-    ("TrustClock", Work::Alter),
-    ("FinalizeUpgrade", Work::Alter),
-    ("RemoveBroker", Work::Alter),
-    ("CountVoters", Work::Alter),
-    ("CordonBroker", Work::Alter),
-    ("SnapshotMetadata", Work::Alter),
-    ("RecoverPartition", Work::Alter),
-    ("RecoverMetadata", Work::Alter),
-    ("PrioritizeBroker", Work::Alter),
-    ("ListConsumerGroups", Work::Describe),
-    ("DescribeConsumerGroup", Work::Describe),
-    ("ConsumerGroupHeartbeat", Work::Groups),
-    ("CommitOffsets", Work::Groups),
-    ("FetchOffsets", Work::Groups),
-    ("DeleteOffsets", Work::Alter),
-    ("DeleteConsumerGroup", Work::Alter),
-    ("RegisterSchema", Work::Alter),
-    ("CheckSchema", Work::Describe),
-    ("GetSchema", Work::Describe),
-    ("ListSubjects", Work::Describe),
-    ("DeleteSchema", Work::Alter),
-    ("DescribeSubject", Work::Describe),
-    ("AlterSubject", Work::Alter),
-    ("Check", Work::Describe),
-    ("Watch", Work::Describe),
+/// The methods of `api.proto` and of gRPC's health service, what work they make, and what they need.
+const METHODS: [(&str, Work, Right); 47] = [
+    ("Produce", Work::Produce, ByName),
+    ("Fetch", Work::Fetch, ByName),
+    ("Subscribe", Work::Fetch, ByName),
+    ("ListOffset", Work::Describe, ByName),
+    ("Metadata", Work::Describe, ByName),
+    ("InitProducer", Work::Produce, ByName),
+    ("CreateTopic", Work::Alter, ByName),
+    ("DeleteTopic", Work::Alter, ByName),
+    ("AlterTopic", Work::Alter, ByName),
+    ("AddPartitions", Work::Alter, ByName),
+    ("MovePartition", Work::Alter, OnCluster(Alter)),
+    ("DescribeTopic", Work::Describe, ByName),
+    ("NodeStatus", Work::Describe, OnCluster(Describe)),
+    ("Transfer", Work::Alter, OnCluster(Alter)),
+    ("TrustClock", Work::Alter, OnCluster(Alter)),
+    ("FinalizeUpgrade", Work::Alter, OnCluster(Alter)),
+    ("RemoveBroker", Work::Alter, OnCluster(Alter)),
+    ("CountVoters", Work::Alter, OnCluster(Alter)),
+    ("CordonBroker", Work::Alter, OnCluster(AlterConfigs)),
+    ("SnapshotMetadata", Work::Alter, OnCluster(Alter)),
+    ("RecoverPartition", Work::Alter, OnCluster(Alter)),
+    ("RecoverMetadata", Work::Alter, OnCluster(Alter)),
+    ("PrioritizeBroker", Work::Alter, OnCluster(AlterConfigs)),
+    ("ListConsumerGroups", Work::Describe, ByName),
+    ("DescribeConsumerGroup", Work::Describe, ByName),
+    ("ConsumerGroupHeartbeat", Work::Groups, ByName),
+    ("CommitOffsets", Work::Groups, ByName),
+    ("FetchOffsets", Work::Groups, ByName),
+    ("DeleteOffsets", Work::Alter, ByName),
+    ("DeleteConsumerGroup", Work::Alter, ByName),
+    ("RegisterSchema", Work::Alter, ByName),
+    ("CheckSchema", Work::Describe, ByName),
+    ("GetSchema", Work::Describe, ByName),
+    ("ListSubjects", Work::Describe, ByName),
+    ("DeleteSchema", Work::Alter, ByName),
+    ("DescribeSubject", Work::Describe, ByName),
+    ("AlterSubject", Work::Alter, ByName),
+    ("ListUsers", Work::Describe, OnCluster(Describe)),
+    ("SetUser", Work::Alter, OnCluster(Alter)),
+    ("ListAcls", Work::Describe, OnCluster(Describe)),
+    ("AlterAcls", Work::Alter, OnCluster(Alter)),
+    ("TestAcl", Work::Describe, OnCluster(Describe)),
+    ("ListQuotas", Work::Describe, OnCluster(DescribeConfigs)),
+    ("AlterQuotas", Work::Alter, OnCluster(AlterConfigs)),
+    ("Authenticate", Work::Describe, Public),
+    ("Check", Work::Describe, Public),
+    ("Watch", Work::Describe, Public),
 ];
 
-/// The methods of `peer.proto`.
-const METHODS_OF_BROKERS: [(&str, Work); 10] = [
-    ("Bulk", Work::Alter),
-    ("Control", Work::Alter),
-    ("Coordinate", Work::Alter),
-    ("AskConsumerGroup", Work::Groups),
-    ("ListConsumerGroups", Work::Describe),
-    ("TransferLeadership", Work::Alter),
-    ("ReadMetadata", Work::Describe),
-    ("ReadEnds", Work::Describe),
-    ("ReadTerms", Work::Describe),
-    ("DescribeMembers", Work::Describe),
+/// The methods of `peer.proto`. No ACL gives or takes them: they are for brokers, who may name anything.
+const METHODS_OF_BROKERS: [(&str, Work, Right); 11] = [
+    ("Bulk", Work::Alter, ByName),
+    ("Control", Work::Alter, ByName),
+    ("Coordinate", Work::Alter, ByName),
+    ("AskConsumerGroup", Work::Groups, ByName),
+    ("ListConsumerGroups", Work::Describe, ByName),
+    ("TransferLeadership", Work::Alter, ByName),
+    ("ReadMetadata", Work::Describe, ByName),
+    ("ReadEnds", Work::Describe, ByName),
+    ("ReadTerms", Work::Describe, ByName),
+    ("DescribeMembers", Work::Describe, ByName),
+    ("AppendAudit", Work::Produce, ByName),
 ];
 
 #[cfg(test)]
@@ -195,7 +225,7 @@ mod tests {
         for (text, methods) in [(api, METHODS.as_slice()), (peer, METHODS_OF_BROKERS.as_slice())] {
             let described =
                 text.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
-            let known = methods.iter().map(|(name, _)| *name).filter(|name| !health.contains(name));
+            let known = methods.iter().map(|(name, ..)| *name).filter(|name| !health.contains(name));
             assert!(described.eq(known), "the table and the description differ");
         }
     }

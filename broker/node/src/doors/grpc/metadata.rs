@@ -5,6 +5,7 @@ use super::{Broker, errors};
 use crate::limits;
 use crate::services::gate::RequestContext;
 use crate::services::replicas::replicas;
+use raftline_proto::access::{Operation, Resource};
 use raftline_proto::api::{
     BrokerInfo, ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode, MetadataReply,
     MetadataRequest, PartitionInfo, TopicInfo,
@@ -13,6 +14,7 @@ use raftline_proto::ids::{GroupId, PartitionIndex};
 use raftline_proto::metadata::PLAINTEXT;
 use raftline_shard::coordinator::broker_configs::{is_cordoned, leader_priority};
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
+use raftline_shard::coordinator::names::check_topic_name;
 use raftline_shard::image::TopicImage;
 use tonic::Status;
 
@@ -28,16 +30,28 @@ Status::unavailable("no majority confirms this broker's metadata: ask again, or 
     let applied = broker.view.image().applied.0;
     let mut topics = Vec::new();
     if request.topics.is_empty() {
-        topics.extend(broker.view.image().topics.iter().map(|topic| topic_info(broker, topic)));
+        topics.extend(
+            broker
+                .view
+                .image()
+                .topics
+                .iter()
+                .filter(|topic| broker.shows_topic(context, &topic.name))
+                .map(|topic| topic_info(broker, context, topic)),
+        );
         topics.sort_by(|left, right| left.name.cmp(&right.name));
     }
     let too_many = request.topics.len() > limits::METADATA_TOPICS_MAX;
     for name in request.topics {
         let found = if too_many {
             Err(too_many_topics())
+        } else if check_topic_name(&name).is_ok()
+            && let Err(denial) = broker.demand(context, Operation::Describe, Resource::topic(&name))
+        {
+            Err(denial.into())
         } else {
             let found = broker.find_or_create(context, &name, request.auto_create).await;
-            found.map(|topic| topic_info(broker, &topic)).map_err(|why| errors::no_topic(&name, why))
+            found.map(|topic| topic_info(broker, context, &topic)).map_err(|why| errors::no_topic(&name, why))
         };
         topics.push(found.unwrap_or_else(|error| TopicInfo {
             name,
@@ -82,22 +96,31 @@ Status::unavailable("no majority confirms this broker's metadata: ask again, or 
 }
 
 /// Every config of a topic, with its default and what it means.
-pub(super) fn describe_topic(broker: &Broker, request: &DescribeTopicRequest) -> DescribeTopicReply {
+pub(super) fn describe_topic(
+    broker: &Broker,
+    context: &RequestContext,
+    request: &DescribeTopicRequest,
+) -> DescribeTopicReply {
     let topic = match broker.topic(&request.name) {
         Ok(topic) => topic,
         Err(error) => return DescribeTopicReply { error: Some(error), ..DescribeTopicReply::default() },
     };
-    let configs = CONFIG_KEYS.iter().map(|key| ConfigEntry {
+    let is_shown = shown_configs(broker, context, &topic);
+    let configs = CONFIG_KEYS.iter().filter(|key| is_shown(key.name)).map(|key| ConfigEntry {
         name: key.name.to_owned(),
         value: effective(key, &topic.configs, topic.replication()),
         default_value: key.default_for(&topic.configs, topic.replication()),
         is_default: !topic.configs.contains_key(key.name),
         documentation: key.documentation.to_owned(),
     });
-    DescribeTopicReply { topic: Some(topic_info(broker, &topic)), configs: configs.collect(), error: None }
+    DescribeTopicReply {
+        topic: Some(topic_info(broker, context, &topic)),
+        configs: configs.collect(),
+        error: None,
+    }
 }
 
-fn topic_info(broker: &Broker, topic: &TopicImage) -> TopicInfo {
+fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> TopicInfo {
     let (own, alive) = (broker.identity.node(), broker.view.alive());
     let partitions = topic.partitions.iter().zip(0..).map(|(record, partition)| {
         let known = broker.view.leader(record.group);
@@ -121,13 +144,21 @@ fn topic_info(broker: &Broker, topic: &TopicImage) -> TopicInfo {
             awaited: record.awaited().map(|node| node.0).collect(),
         }
     });
+    let (mut configs, is_shown) = (topic.configs.clone(), shown_configs(broker, context, topic));
+    configs.retain(|name, _| is_shown(name));
     TopicInfo {
         name: topic.name.clone(),
         id: topic.id.to_string(),
         partitions: partitions.collect(),
         error: None,
-        configs: topic.configs.clone(),
+        configs,
     }
+}
+
+/// Without the right to describe configs only the one that every producer goes by.
+fn shown_configs(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> impl Fn(&str) -> bool {
+    let shows_all = broker.may(context, Operation::DescribeConfigs, Resource::topic(&topic.name));
+    move |name| shows_all || name == "max.message.bytes"
 }
 
 fn too_many_topics() -> Error {

@@ -12,6 +12,7 @@ use crate::services::gate::{Admitted, Denied, RequestContext};
 use crate::services::partitions::{Append, Writable, produced};
 use crate::services::schemas::{BatchRefusal, SCHEMAS_UNDECIDED};
 use parking_lot::Mutex;
+use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::produce_reply::Result as ReplyResult;
 use raftline_proto::api::{self, ErrorCode, ProduceReply, ProduceRequest};
 use raftline_shard::coordinator::internal::is_internal;
@@ -32,7 +33,7 @@ pub(super) fn serve(
     requests: Streaming<ProduceRequest>,
 ) -> Replies {
     let (decided, decided_here) = mpsc::unbounded_channel();
-    let (refused, refused_here) = mpsc::unbounded_channel();
+    let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
     let flight = Arc::new(Mutex::new(HashMap::new()));
     let places = Arc::new(Semaphore::new(limits::PRODUCE_IN_FLIGHT_MAX));
     let reader = ProduceReader {
@@ -69,7 +70,7 @@ struct ProduceReader {
     /// That of the stream is that of each request in it.
     context: Arc<RequestContext>,
     decided: mpsc::UnboundedSender<(u64, OutReply)>,
-    refused: mpsc::UnboundedSender<Result<ProduceReply, Status>>,
+    refused: mpsc::Sender<Result<ProduceReply, Status>>,
     flight: InFlightRequests,
     places: Arc<Semaphore>,
     flow: ProduceFlow,
@@ -98,30 +99,44 @@ impl ProduceReader {
                 () = stop.cancelled() => return,
             };
             match request {
-                Some(Ok(request)) => match self.broker.admit_in_time(&mut self.context).await {
-                    Ok(admitted) => self.take(request, (place, admitted)).await,
-                    Err(Denied) => {
-                        let result = Some(ReplyResult::Error(errors::denied(&self.context)));
-                        let correlation_id = request.correlation_id;
-                        drop(self.refused.send(Ok(ProduceReply { correlation_id, result })));
+                Some(Ok(request)) if self.context.has_expired(&self.broker.clock) => {
+                    return self.refuse(request.correlation_id, errors::login_expired()).await;
+                }
+                Some(Ok(request)) => {
+                    let correlation_id = request.correlation_id;
+                    if let Err(error) = self.take(request, place).await {
+                        self.refuse(correlation_id, error).await;
                     }
-                },
+                }
                 None => return,
                 Some(Err(status)) => {
                     // Not of the schema, or over the bound: the stream cannot go on. A lost connection ends here too.
-                    drop(self.refused.send(Err(status)));
+                    drop(self.refused.send(Err(status)).await);
                     return;
                 }
             }
         }
     }
 
-    async fn take(&mut self, request: ProduceRequest, held: Held) {
-        let correlation_id = request.correlation_id;
-        if let Err(error) = self.submit(request, held).await {
-            let result = Some(ReplyResult::Error(error));
-            drop(self.refused.send(Ok(ProduceReply { correlation_id, result })));
-        }
+    async fn take(&mut self, request: ProduceRequest, place: OwnedSemaphorePermit) -> Result<(), api::Error> {
+        let admitted = self
+            .broker
+            .admit_in_time(&mut self.context)
+            .await
+            .map_err(|Denied| errors::denied(&self.context))?;
+        let (broker, context) = (Arc::clone(&self.broker), Arc::clone(&self.context));
+        broker.hold_up(broker.charge(&context, QuotaKind::Produce, request.batch.len())).await;
+        broker.demand(&context, Operation::Write, Resource::topic(&request.topic))?;
+        broker.metered(&context, std::pin::pin!(self.submit(request, (place, admitted)))).await
+    }
+
+    /// Waits while refusals pile up that the client does not read.
+    async fn refuse(&self, correlation_id: u64, error: api::Error) {
+        drop(
+            self.refused
+                .send(Ok(ProduceReply { correlation_id, result: Some(ReplyResult::Error(error)) }))
+                .await,
+        );
     }
 
     async fn submit(&mut self, request: ProduceRequest, held: Held) -> Result<(), api::Error> {
@@ -176,7 +191,7 @@ fn durability(wanted: i32) -> Result<Durability, api::Error> {
 /// The answering half of a stream. Ends when the client has ended its half and everything is answered.
 pub(super) struct Replies {
     decided: mpsc::UnboundedReceiver<(u64, OutReply)>,
-    refused: mpsc::UnboundedReceiver<Result<ProduceReply, Status>>,
+    refused: mpsc::Receiver<Result<ProduceReply, Status>>,
     flight: InFlightRequests,
 }
 
@@ -232,7 +247,7 @@ mod tests {
     use crate::services::cluster::{Cluster, NewTopics};
     use crate::services::connection_slots::ConnectionSlots;
     use crate::services::forward::Forwarder;
-    use crate::services::gate::{ANONYMOUS, GRPC, Gatehouse, OpenGate, Work};
+    use crate::services::gate::{GRPC, Gatehouse, OpenGate, Work};
     use crate::services::groups::GroupCoordinators;
     use crate::services::health::ProcessState;
     use crate::services::machines::Links;
@@ -290,6 +305,9 @@ mod tests {
                 CancellationToken::new(),
             )),
             gatehouse: Gatehouse::new(Arc::new(OpenGate), Arc::clone(&metrics), Clock::start()),
+            security: Arc::default(),
+            access: <_>::default(),
+            audit: crate::services::audit::AuditLog::new(&<_>::default(), NodeId(1), Clock::start()),
             process: ProcessState::new(CancellationToken::new()),
             metrics,
             budgets: Budgets::default(),
@@ -299,15 +317,9 @@ mod tests {
 
     fn context() -> RequestContext {
         RequestContext {
-            principal: ANONYMOUS.into(),
-            client_id: "".into(),
-            address: None,
-            listener: GRPC.into(),
             api: "Produce",
-            version: 1,
             work: Work::Produce,
-            deadline: None,
-            throttled: Duration::ZERO,
+            ..RequestContext::of_stranger(GRPC.into(), None)
         }
     }
 
@@ -318,7 +330,7 @@ mod tests {
         let mut context = Arc::new(context());
         let admitted = broker.admit(&mut context, broker.clock.monotonic()).unwrap();
         let (decided, decided_here) = mpsc::unbounded_channel();
-        let (refused, refused_here) = mpsc::unbounded_channel();
+        let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
         // One request has the stream's only place, and is never answered.
         let places = Arc::new(Semaphore::new(1));
         let in_flight = InFlight {

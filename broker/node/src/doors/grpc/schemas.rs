@@ -1,6 +1,7 @@
 //! Schemas, in the words of the native API.
 
 use super::{Broker, errors};
+use crate::services::gate::RequestContext;
 use crate::services::schemas::{
     Compatibility, Deleted, Deletion, Details, Mode, RegisteredSchema, SchemaDraft, SchemaRefusal, Settings,
     WhichVersion, find, has_prefix, normal_name, settings, subject_name, versions,
@@ -85,9 +86,10 @@ pub(super) async fn check_schema(
 
 pub(super) async fn get_schema(
     broker: &Broker,
+    context: &RequestContext,
     request: pb::GetSchemaRequest,
-    deadline: Deadline,
 ) -> Result<pb::GetSchemaReply, Error> {
+    let deadline = context.deadline;
     let schema = match request.id {
         0 => {
             let image = broker.schemas.current(deadline).await?;
@@ -99,7 +101,8 @@ pub(super) async fn get_schema(
             told(&find(&image.schemas, normal_name(&request.subject), which, deleted)?)
         }
         id => {
-            let (schema, _) = broker.schemas.by_id(None, SchemaId(id), deadline).await?;
+            let (schema, within) = broker.schemas.by_id(None, SchemaId(id), deadline).await?;
+            broker.demand_schema(context, [(&*within, SchemaId(id))])?;
             pb::RegisteredSchema { id, schema: Some(text(&schema)), ..pb::RegisteredSchema::default() }
         }
     };
@@ -108,11 +111,14 @@ pub(super) async fn get_schema(
 
 pub(super) async fn list_subjects(
     broker: &Broker,
+    context: &RequestContext,
     request: pb::ListSubjectsRequest,
-    deadline: Deadline,
 ) -> Result<pb::ListSubjectsReply, Error> {
-    let image = broker.schemas.current(deadline).await?;
-    let subjects = image.schemas.subjects("").filter(|(name, _)| has_prefix(name, &request.prefix));
+    let image = broker.schemas.current(context.deadline).await?;
+    let subjects = image
+        .schemas
+        .subjects("")
+        .filter(|(name, _)| has_prefix(name, &request.prefix) && broker.shows_subject(context, name));
     let subjects = subjects.filter_map(|(name, _)| {
         let versions = versions(&image.schemas, name, deleted(request.deleted)).ok()?;
         Some(pb::SubjectInfo { name: name.to_string(), versions: versions.into_keys().collect() })

@@ -82,6 +82,7 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         health: Some(NodeHealth {
             not_live: broker.not_live(),
             not_ready: broker.not_ready(),
+            warnings: broker.warnings(),
             not_safe_to_stop,
         }),
         spent: Some(Spent {

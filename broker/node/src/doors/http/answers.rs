@@ -2,6 +2,7 @@
 
 use crate::engine::coordinator::Reason;
 use crate::limits;
+use crate::services::access::rights::Denial;
 use crate::services::schemas::SchemaRefusal;
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
@@ -226,4 +227,10 @@ pub(super) async fn no_such_path(uri: Uri) -> HttpRefusal {
 pub(super) async fn no_such_method(method: Method, uri: Uri) -> HttpRefusal {
     let text = format!("HTTP 405 Method Not Allowed: {} does not take {method}", uri.path());
     HttpRefusal::new(StatusCode::METHOD_NOT_ALLOWED, 405, text)
+}
+
+impl From<Denial> for HttpRefusal {
+    fn from(Denial(why): Denial) -> Self {
+        Self::new(StatusCode::FORBIDDEN, 40301, why)
+    }
 }

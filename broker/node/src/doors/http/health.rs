@@ -1,34 +1,54 @@
 //! Health, for whoever starts and stops the process: 200, or 503 and the reasons.
 
 use super::Paths;
+use crate::services::access::rights::Right;
 use crate::services::broker::Broker;
 use crate::services::gate::Work::Describe;
+use crate::services::gate::{ANONYMOUS, RequestContext};
+use axum::Extension;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::get;
+use raftline_proto::access::{Operation, Resource};
 use serde::Serialize;
 use std::sync::Arc;
 
 pub(super) fn paths(paths: Paths) -> Paths {
     let at = |judge: fn(&Broker) -> Vec<String>| {
-        get(async move |State(broker): State<Arc<Broker>>| told(judge(&broker)))
+        get(async move |State(broker): State<Arc<Broker>>, client: Asking| {
+            told(&broker, &client, judge(&broker))
+        })
     };
-    let safe_to_stop = get(async |State(broker): State<Arc<Broker>>| told(broker.not_safe_to_stop().await));
+    let safe_to_stop = get(async |State(broker): State<Arc<Broker>>, client: Asking| {
+        told(&broker, &client, broker.not_safe_to_stop().await)
+    });
     paths
-        .serve("/health/live", ("DescribeHealth", Describe), at(Broker::not_live))
-        .serve("/health/ready", ("DescribeHealth", Describe), at(Broker::not_ready))
-        .serve("/health/safe-to-stop", ("DescribeHealth", Describe), safe_to_stop)
+        .serve("/health/live", ("DescribeHealth", Describe, Right::Public), at(Broker::not_live))
+        .serve("/health/ready", ("DescribeHealth", Describe, Right::Public), at(Broker::not_ready))
+        .serve(
+            "/health/safe-to-stop",
+            ("DescribeHealth", Describe, Right::OnCluster(Operation::Describe)),
+            safe_to_stop,
+        )
 }
 
-fn told(reasons: Vec<String>) -> impl IntoResponse {
+type Asking = Extension<Arc<RequestContext>>;
+
+/// A probe without a login is told yes or no, and not why.
+fn told(broker: &Broker, client: &RequestContext, reasons: Vec<String>) -> impl IntoResponse + use<> {
     #[derive(Serialize)]
     struct HealthBody {
         ok: bool,
         reasons: Vec<String>,
+        #[serde(skip_serializing_if = "Vec::is_empty")]
+        warnings: Vec<String>,
     }
     let ok = reasons.is_empty();
     let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    (status, Json(HealthBody { ok, reasons }))
+    let is_stranger = broker.security.config.http.authenticates() && &*client.principal == ANONYMOUS;
+    let is_told = !is_stranger && broker.may(client, Operation::Describe, Resource::CLUSTER);
+    let (reasons, warnings) = if is_told { (reasons, broker.warnings()) } else { Default::default() };
+    (status, Json(HealthBody { ok, reasons, warnings }))
 }

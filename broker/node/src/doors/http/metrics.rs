@@ -2,6 +2,7 @@
 
 use super::Paths;
 use super::answers::HttpRefusal;
+use crate::services::access::rights::Right;
 use crate::services::broker::Broker;
 use crate::services::gate::Work::Describe;
 use crate::services::metrics::table::{MetricKey, MetricKind};
@@ -14,11 +15,16 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
+use raftline_proto::access::Operation;
 use std::fmt;
 use std::sync::Arc;
 
 pub(super) fn paths(paths: Paths) -> Paths {
-    paths.serve("/metrics", ("DescribeMetrics", Describe), get(metrics))
+    paths.serve(
+        "/metrics",
+        ("DescribeMetrics", Describe, Right::OnCluster(Operation::Describe)),
+        get(metrics),
+    )
 }
 
 const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";

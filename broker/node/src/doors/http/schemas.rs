@@ -9,6 +9,7 @@ mod subjects;
 
 use super::Paths;
 use super::answers::{Answer, HttpRefusal};
+use crate::services::access::rights::Right::{self, ByName};
 use crate::services::broker::Broker;
 use crate::services::gate::RequestContext;
 use crate::services::gate::Work::{Alter, Describe};
@@ -16,6 +17,7 @@ use crate::services::schemas::WhichVersion;
 use axum::Extension;
 use axum::extract::State;
 use axum::routing::{delete, get, post, put};
+use raftline_proto::access::Operation;
 use raftline_schemas::Language;
 use serde_json::json;
 use std::sync::Arc;
@@ -25,46 +27,60 @@ pub(super) fn paths(mut paths: Paths) -> Paths {
     const VERSIONS: &str = "/subjects/{subject}/versions";
     const VERSION: &str = "/subjects/{subject}/versions/{version}";
     paths = paths
-        .serve("/", ("DescribeRegistry", Describe), get(async || Answer(json!({}))))
-        .serve("/schemas/types", ("ListSchemaTypes", Describe), get(types))
-        .serve("/schemas", ("ListSchemas", Describe), get(subjects::schemas))
-        .serve("/schemas/ids/{id}", ("GetSchema", Describe), get(ids::schema))
-        .serve("/schemas/ids/{id}/schema", ("GetSchema", Describe), get(ids::text))
-        .serve("/schemas/ids/{id}/subjects", ("ListSchemaSubjects", Describe), get(ids::subjects))
-        .serve("/schemas/ids/{id}/versions", ("ListSchemaVersions", Describe), get(ids::versions))
-        .serve("/schemas/guids/{guid}", ("GetSchema", Describe), get(ids::by_guid))
-        .serve("/schemas/guids/{guid}/ids", ("ListSchemaIds", Describe), get(ids::of_guid))
-        .serve("/contexts", ("ListContexts", Describe), get(subjects::contexts))
-        .serve("/subjects", ("ListSubjects", Describe), get(subjects::list))
-        .serve(SUBJECT, ("LookUpSchema", Describe), post(subjects::look_up))
-        .serve(SUBJECT, ("DeleteSubject", Alter), delete(subjects::delete))
-        .serve(&format!("{SUBJECT}/metadata"), ("GetVersion", Describe), get(subjects::with_metadata))
-        .serve(VERSIONS, ("ListVersions", Describe), get(subjects::versions))
-        .serve(VERSIONS, ("RegisterSchema", Alter), post(subjects::register))
-        .serve(VERSION, ("GetVersion", Describe), get(subjects::version))
-        .serve(VERSION, ("DeleteVersion", Alter), delete(subjects::delete_version))
-        .serve(&format!("{VERSION}/schema"), ("GetVersion", Describe), get(subjects::text))
-        .serve(&format!("{VERSION}/referencedby"), ("ListReferrers", Describe), get(subjects::referrers))
+        .serve("/", ("DescribeRegistry", Describe, ByName), get(async || Answer(json!({}))))
+        .serve("/schemas/types", ("ListSchemaTypes", Describe, ByName), get(types))
+        .serve("/schemas", ("ListSchemas", Describe, ByName), get(subjects::schemas))
+        .serve("/schemas/ids/{id}", ("GetSchema", Describe, ByName), get(ids::schema))
+        .serve("/schemas/ids/{id}/schema", ("GetSchema", Describe, ByName), get(ids::text))
+        .serve("/schemas/ids/{id}/subjects", ("ListSchemaSubjects", Describe, ByName), get(ids::subjects))
+        .serve("/schemas/ids/{id}/versions", ("ListSchemaVersions", Describe, ByName), get(ids::versions))
+        .serve("/schemas/guids/{guid}", ("GetSchema", Describe, ByName), get(ids::by_guid))
+        .serve("/schemas/guids/{guid}/ids", ("ListSchemaIds", Describe, ByName), get(ids::of_guid))
+        .serve("/contexts", ("ListContexts", Describe, ByName), get(subjects::contexts))
+        .serve("/subjects", ("ListSubjects", Describe, ByName), get(subjects::list))
+        .serve(SUBJECT, ("LookUpSchema", Describe, READS), post(subjects::look_up))
+        .serve(SUBJECT, ("DeleteSubject", Alter, DELETES), delete(subjects::delete))
+        .serve(&format!("{SUBJECT}/metadata"), ("GetVersion", Describe, READS), get(subjects::with_metadata))
+        .serve(VERSIONS, ("ListVersions", Describe, READS), get(subjects::versions))
+        .serve(VERSIONS, ("RegisterSchema", Alter, WRITES), post(subjects::register))
+        .serve(VERSION, ("GetVersion", Describe, READS), get(subjects::version))
+        .serve(VERSION, ("DeleteVersion", Alter, DELETES), delete(subjects::delete_version))
+        .serve(&format!("{VERSION}/schema"), ("GetVersion", Describe, READS), get(subjects::text))
+        .serve(
+            &format!("{VERSION}/referencedby"),
+            ("ListReferrers", Describe, READS),
+            get(subjects::referrers),
+        )
         .serve(
             &format!("/compatibility{VERSIONS}"),
-            ("CheckCompatibility", Describe),
+            ("CheckCompatibility", Describe, READS),
             post(subjects::check_all),
         )
-        .serve(&format!("/compatibility{VERSION}"), ("CheckCompatibility", Describe), post(subjects::check));
+        .serve(
+            &format!("/compatibility{VERSION}"),
+            ("CheckCompatibility", Describe, READS),
+            post(subjects::check),
+        );
     for path in ["/config", "/config/{subject}"] {
         paths = paths
-            .serve(path, ("GetCompatibility", Describe), get(settings::config))
-            .serve(path, ("SetCompatibility", Alter), put(settings::set_config))
-            .serve(path, ("ResetCompatibility", Alter), delete(settings::reset_config));
+            .serve(path, ("GetCompatibility", Describe, READS_CONFIGS), get(settings::config))
+            .serve(path, ("SetCompatibility", Alter, CONFIGURES), put(settings::set_config))
+            .serve(path, ("ResetCompatibility", Alter, CONFIGURES), delete(settings::reset_config));
     }
     for path in ["/mode", "/mode/{subject}"] {
         paths = paths
-            .serve(path, ("GetMode", Describe), get(settings::mode))
-            .serve(path, ("SetMode", Alter), put(settings::set_mode))
-            .serve(path, ("ResetMode", Alter), delete(settings::reset_mode));
+            .serve(path, ("GetMode", Describe, READS_CONFIGS), get(settings::mode))
+            .serve(path, ("SetMode", Alter, CONFIGURES), put(settings::set_mode))
+            .serve(path, ("ResetMode", Alter, CONFIGURES), delete(settings::reset_mode));
     }
     paths
 }
+
+const READS: Right = Right::OnSubject(Operation::Describe);
+const WRITES: Right = Right::OnSubject(Operation::Write);
+const DELETES: Right = Right::OnSubject(Operation::Delete);
+const READS_CONFIGS: Right = Right::OnSubject(Operation::DescribeConfigs);
+const CONFIGURES: Right = Right::OnSubject(Operation::AlterConfigs);
 
 type BrokerState = State<Arc<Broker>>;
 type Context = Extension<Arc<RequestContext>>;

@@ -40,6 +40,13 @@ impl Call {
     pub(super) fn throttle_ms(&self) -> i32 {
         i32::try_from(self.context.throttled.as_millis()).unwrap_or(i32::MAX)
     }
+
+    /// Holds the client up for at least so long after this request.
+    pub(super) fn throttle(&mut self, time: std::time::Duration) {
+        if time > self.context.throttled {
+            Arc::make_mut(&mut self.context).throttled = time;
+        }
+    }
 }
 
 /// What goes out: the pieces of one or no frame, sizes included.
@@ -86,6 +93,8 @@ pub(super) enum Close {
     Refused(String),
     /// It does not speak Kafka's protocol, and that much was said.
     WrongDoor,
+    /// It has not proved who it is, and that is written down.
+    TurnedAway,
     /// A produce without acknowledgement failed: this is how its client hears of it.
     Unacknowledged(String),
     /// The process is stopping.

@@ -2,8 +2,9 @@
 
 use super::call::Call;
 use super::errors::OK;
-use super::groups::{owned, unexpected};
+use super::groups::{ask_audited, owned, unexpected};
 use super::listener::{ListenerState, text};
+use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
@@ -22,16 +23,18 @@ use raftline_machines::consumer_groups::types::{
     CommitOffset, FetchedOffset, GroupError, GroupRequest, GroupResponse, OffsetCommit, OffsetDelete,
     OffsetFetch, TopicPartition,
 };
-use std::collections::VecDeque;
+use raftline_proto::access::Operation;
+use std::collections::{BTreeSet, VecDeque};
 
 /// Answers OffsetCommit, once the offsets are committed as any record.
 pub(super) async fn commit(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let group = request.group_id.to_string();
-    let offsets = request.topics.iter().flat_map(|topic| {
+    let denied = denied(listener, call, request.topics.iter().map(|topic| &topic.name));
+    let offsets = request.topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(|topic| {
         topic.partitions.iter().map(|partition| CommitOffset {
             topic_partition: place(&topic.name, partition.partition_index),
             offset: partition.committed_offset,
@@ -55,9 +58,13 @@ pub(super) async fn commit(
         let known = known.map_or(0, |topic| topic.partitions.len());
         let partitions = topic.partitions.iter().map(|partition| {
             let is_there = usize::try_from(partition.partition_index).is_ok_and(|at| at < known);
-            let code = codes.next();
-            let code =
-                if is_refused && !is_there { GroupError::UnknownTopicOrPartition.code() } else { code };
+            let code = if denied.contains(&topic.name) {
+                DENIED
+            } else if is_refused && !is_there {
+                GroupError::UnknownTopicOrPartition.code()
+            } else {
+                codes.next()
+            };
             OffsetCommitResponsePartition::default()
                 .with_partition_index(partition.partition_index)
                 .with_error_code(code)
@@ -72,15 +79,16 @@ pub(super) async fn commit(
 /// Answers OffsetDelete.
 pub(super) async fn delete(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
     let group = request.group_id.to_string();
-    let partitions = request.topics.iter().flat_map(|topic| {
+    let denied = denied(listener, call, request.topics.iter().map(|topic| &topic.name));
+    let partitions = request.topics.iter().filter(|topic| !denied.contains(&topic.name)).flat_map(|topic| {
         topic.partitions.iter().map(|partition| place(&topic.name, partition.partition_index))
     });
     let asked = OffsetDelete { group: group.clone(), partitions: partitions.collect() };
-    let answer = listener.groups.ask(GroupRequest::OffsetDelete(asked)).await;
+    let answer = ask_audited(listener, GroupRequest::OffsetDelete(asked)).await;
     if let Err(error) = &answer {
         return OffsetDeleteResponse::default().with_error_code(error.code());
     }
@@ -89,13 +97,22 @@ pub(super) async fn delete(
         let partitions = topic.partitions.iter().map(|partition| {
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(partition.partition_index)
-                .with_error_code(codes.next())
+                .with_error_code(if denied.contains(&topic.name) { DENIED } else { codes.next() })
         });
         let partitions = partitions.collect();
         OffsetDeleteResponseTopic::default().with_name(topic.name).with_partitions(partitions)
     });
     let topics = topics.collect();
     OffsetDeleteResponse::default().with_topics(topics)
+}
+
+/// Those of the topics whose offsets the client may not touch.
+fn denied<'a>(
+    listener: &ListenerState,
+    call: &Call,
+    topics: impl Iterator<Item = &'a TopicName>,
+) -> BTreeSet<TopicName> {
+    topics.filter(|name| listener.demand_topic(call, Operation::Read, name).is_err()).cloned().collect()
 }
 
 fn place(topic: &TopicName, partition: i32) -> TopicPartition {
@@ -147,11 +164,12 @@ pub(super) async fn fetch(
                 partitions: partitions.map(|topics| places(&topics)),
             };
             let response = OffsetFetchResponseGroup::default().with_group_id(group.group_id);
-            groups.push(match found(listener, asked).await {
+            groups.push(match found(listener, call, asked).await {
                 Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
-                    let partitions = partitions.into_iter().map(|found| {
+                    let partitions = partitions.into_iter().map(|(found, code)| {
                         OffsetFetchResponsePartitions::default()
                             .with_partition_index(found.topic_partition.partition)
+                            .with_error_code(code)
                             .with_committed_offset(found.offset)
                             .with_committed_leader_epoch(found.leader_epoch)
                             .with_metadata(Some(text(found.metadata)))
@@ -173,12 +191,13 @@ pub(super) async fn fetch(
         partitions: topics.as_ref().map(|topics| places(topics)),
     };
     let response = OffsetFetchResponse::default();
-    match found(listener, asked).await {
+    match found(listener, call, asked).await {
         Ok(offsets) => response.with_topics(by_topic(offsets, |name, partitions| {
-            let partitions = partitions.into_iter().map(|found| {
+            let partitions = partitions.into_iter().map(|(found, code)| {
                 let epoch = if version >= EPOCHS_FROM { found.leader_epoch } else { -1 };
                 OffsetFetchResponsePartition::default()
                     .with_partition_index(found.topic_partition.partition)
+                    .with_error_code(code)
                     .with_committed_offset(found.offset)
                     .with_committed_leader_epoch(epoch)
                     .with_metadata(Some(text(found.metadata)))
@@ -210,26 +229,49 @@ fn places(topics: &[(TopicName, Vec<i32>)]) -> Vec<TopicPartition> {
     all.collect()
 }
 
-async fn found(listener: &ListenerState, asked: OffsetFetch) -> Result<Vec<FetchedOffset>, i16> {
+/// Each with its code. A topic that may not be described is refused where it is named, and else left out.
+async fn found(
+    listener: &ListenerState,
+    call: &Call,
+    asked: OffsetFetch,
+) -> Result<Vec<(FetchedOffset, i16)>, i16> {
+    listener.demand_group(call, Operation::Describe, &asked.group)?;
+    let is_of_all = asked.partitions.is_none();
+    let judge = |found: FetchedOffset| {
+        let topic = &found.topic_partition.topic;
+        if is_of_all {
+            return listener.broker.shows_topic(&call.context, topic).then_some((found, OK));
+        }
+        Some(match listener.demand_topic(call, Operation::Describe, topic) {
+            Ok(()) => (found, OK),
+            Err(_) => {
+                (FetchedOffset { offset: -1, leader_epoch: -1, metadata: String::new(), ..found }, DENIED)
+            }
+        })
+    };
     match listener.groups.ask(GroupRequest::OffsetFetch(asked)).await {
-        Ok(GroupResponse::Offsets(offsets)) => Ok(offsets),
+        Ok(GroupResponse::Offsets(offsets)) => Ok(offsets.into_iter().filter_map(judge).collect()),
         Ok(other) => Err(unexpected(&other)),
         Err(error) => Err(error.code()),
     }
 }
 
 /// Puts the partitions of a topic, which stand side by side, together.
-fn by_topic<T>(offsets: Vec<FetchedOffset>, make: impl Fn(TopicName, Vec<FetchedOffset>) -> T) -> Vec<T> {
-    let mut topics: Vec<(String, Vec<FetchedOffset>)> = Vec::new();
+fn by_topic<T>(
+    offsets: Vec<(FetchedOffset, i16)>,
+    make: impl Fn(TopicName, Vec<(FetchedOffset, i16)>) -> T,
+) -> Vec<T> {
+    let mut topics: Vec<(String, Vec<(FetchedOffset, i16)>)> = Vec::new();
     for offset in offsets {
         match topics.last_mut() {
-            Some((topic, partitions)) if *topic == offset.topic_partition.topic => partitions.push(offset),
-            _ => topics.push((offset.topic_partition.topic.clone(), vec![offset])),
+            Some((topic, partitions)) if *topic == offset.0.topic_partition.topic => partitions.push(offset),
+            _ => topics.push((offset.0.topic_partition.topic.clone(), vec![offset])),
         }
     }
     topics.into_iter().map(|(topic, partitions)| make(TopicName(text(topic)), partitions)).collect()
 }
 
+const DENIED: i16 = ErrorCode::TopicAuthorizationFailed.code();
 const ERROR_FROM: i16 = 2;
 const EPOCHS_FROM: i16 = 5;
 const GROUPS_FROM: i16 = 8;

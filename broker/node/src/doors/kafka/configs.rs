@@ -2,7 +2,7 @@
 
 use super::broker_configs::{self, BrokerConfig};
 use super::call::Call;
-use super::errors::{self, OK, Refusal};
+use super::errors::{self, OK, Refusal, outcome};
 use super::listener::{ListenerState, text};
 use super::metadata;
 use crate::services::configs::{ConfigChange, ConfigOwner};
@@ -16,7 +16,7 @@ use raftline_kafka::kafka_protocol::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse, alter_configs_response,
     incremental_alter_configs_response,
 };
-use raftline_kafka::kafka_protocol::protocol::StrBytes;
+use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::NodeId;
 use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
@@ -25,7 +25,7 @@ use std::collections::BTreeMap;
 /// Answers DescribeConfigs.
 pub(super) async fn describe(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     let (synonyms, documentation) = (request.include_synonyms, request.include_documentation);
@@ -33,7 +33,12 @@ pub(super) async fn describe(
         let result = DescribeConfigsResult::default()
             .with_resource_type(resource.resource_type)
             .with_resource_name(resource.resource_name.clone());
-        match described(listener, &resource, synonyms, documentation) {
+        let allowed = listener.demand(
+            call,
+            Operation::DescribeConfigs,
+            guarded_as(resource.resource_type, &resource.resource_name),
+        );
+        match allowed.and_then(|()| described(listener, &resource, synonyms, documentation)) {
             Ok(configs) => result.with_error_code(OK).with_error_message(None).with_configs(configs),
             Err((error, why)) => result.with_error_code(error.code()).with_error_message(Some(text(why))),
         }
@@ -149,7 +154,7 @@ pub(super) const fn config_type(kind: ConfigKind) -> i8 {
 /// Answers AlterConfigs: what is not named goes back to its default.
 pub(super) async fn alter(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
@@ -158,6 +163,11 @@ pub(super) async fn alter(
         let wanted =
             configs.map(|config| (config.name.to_string(), config.value.map(|value| value.to_string())));
         let done = async {
+            listener.demand(
+                call,
+                Operation::AlterConfigs,
+                guarded_as(resource.resource_type, &resource.resource_name),
+            )?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
             let wanted = wanted.filter(|(name, value)| value.is_some() || is_known(owner, name)).collect();
             let cluster = &listener.broker.cluster;
@@ -179,7 +189,7 @@ pub(super) async fn alter(
 /// Answers IncrementalAlterConfigs: what is not named stays.
 pub(super) async fn alter_some(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
     let mut responses = Vec::with_capacity(request.resources.len());
@@ -204,6 +214,11 @@ pub(super) async fn alter_some(
         });
         let changes: Result<Vec<_>, Refusal> = changes.collect();
         let done = async {
+            listener.demand(
+                call,
+                Operation::AlterConfigs,
+                guarded_as(resource.resource_type, &resource.resource_name),
+            )?;
             let mut changes = changes?;
             let owner = owner(resource.resource_type, &resource.resource_name)?;
             changes.retain(|(name, change)| *change != ConfigChange::Reset || is_known(owner, name));
@@ -240,11 +255,9 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, Refusal> {
     owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))
 }
 
-fn outcome(done: Result<(), Refusal>) -> (i16, Option<StrBytes>) {
-    match done {
-        Ok(()) => (OK, None),
-        Err((error, why)) => (error.code(), Some(text(why))),
-    }
+/// The configs of brokers are the cluster's.
+const fn guarded_as(resource_type: i8, name: &str) -> Resource<'_> {
+    if resource_type == TOPIC { Resource::topic(name) } else { Resource::CLUSTER }
 }
 
 // Kinds of resources.

@@ -9,41 +9,53 @@ use super::call::{Call, Close, Later, ResponseFrames};
 use super::dispatch::{Needs, Overlap};
 use super::gaps::OwnGaps;
 use super::listener::ListenerState;
+use super::sasl::SaslSession;
 use super::sessions::ConnectionId;
-use super::{dispatch, metadata};
+use super::{dispatch, metadata, rights};
+use crate::doors::incoming::Connection;
+use crate::doors::securing::{SecuredConnection, secure};
 use crate::doors::wrong_door::{Caller, go_away};
 use crate::eager::eagerly;
 use crate::engine::seat::calling_once;
 use crate::engine::window::ProduceFlow;
 use crate::limits;
-use crate::services::gate::{ANONYMOUS, Denied, RequestContext};
+use crate::services::gate::{Admitted, Denied, RequestContext};
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
+use raftline_kafka::api::Api;
 use raftline_kafka::api_versions;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::frame::Splitter;
-use raftline_kafka::limits::{FRAME_BYTES_MAX, FRAME_RESERVE_BYTES_MIN};
+use raftline_kafka::limits::FRAME_RESERVE_BYTES_MIN;
 use raftline_kafka::messages::Body;
 use raftline_kafka::refusals;
 use raftline_kafka::request::{self, Header, HeaderError};
+use raftline_proto::access::QuotaKind;
 use raftline_storage::pages_lost;
 use std::future::{pending, ready};
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::timeout;
-use tonic::transport::server::Connected;
-
-use crate::doors::incoming::Connection;
 
 /// Serves a connection until it ends.
 pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) {
     let number = ConnectionId(listener.connections.fetch_add(1, Ordering::Relaxed));
-    let address = connection.connect_info().remote_addr();
+    let address = connection.peer();
+    let Some(connection) =
+        secure(&listener.broker, Arc::clone(&listener.name), listener.security, connection).await
+    else {
+        return;
+    };
+    let visitor = Arc::clone(&connection.visitor);
+    if let Some(why) = visitor.refusal {
+        return listener.broker.turn_away(&visitor.client, why);
+    }
     let (reader, writer) = tokio::io::split(connection);
     let (answers, queue) = mpsc::channel(limits::KAFKA_PIPELINE_MAX);
     let inbound = ConnectionReader {
@@ -51,7 +63,8 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         number,
         address,
         client_id: Arc::default(),
-        principal: ANONYMOUS.into(),
+        session: SaslSession::new(Arc::clone(&listener.broker), visitor),
+        has_waited: false,
         reader,
         received: BytesMut::new(),
         answers,
@@ -70,7 +83,7 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         Ok(Ok(())) | Err(_) => ended,
     };
     match ended {
-        Ok(()) | Err(Close::Stopping | Close::WrongDoor) => {}
+        Ok(()) | Err(Close::Stopping | Close::WrongDoor | Close::TurnedAway) => {}
         Err(Close::Gone(error)) => {
             tracing::debug!(peer = address.map(tracing::field::display), %error, "Kafka connection lost")
         }
@@ -97,8 +110,10 @@ struct ConnectionReader {
     address: Option<SocketAddr>,
     /// What the client called itself last: always the same, as a rule.
     client_id: Arc<str>,
-    principal: Arc<str>,
-    reader: ReadHalf<Connection>,
+    session: SaslSession,
+    /// For what its client owed when the connection began: else a new one would be a way round the quotas.
+    has_waited: bool,
+    reader: ReadHalf<SecuredConnection>,
     received: BytesMut,
     answers: mpsc::Sender<QueuedAnswer>,
     /// A permit for each answer that is not decided yet.
@@ -119,16 +134,17 @@ struct QueuedAnswer {
 impl ConnectionReader {
     async fn run(mut self) -> Result<(), Close> {
         metadata::registered(&self.listener).await;
-        let splitter = Splitter::new(FRAME_BYTES_MAX);
+
         let answers = self.answers.clone();
         loop {
             let muted = std::mem::take(&mut self.muted);
             if !muted.is_zero() {
                 tokio::select! {
-                    () = tokio::time::sleep(muted) => {}
+                    () = self.listener.broker.hold_up(muted) => {}
                     () = answers.closed() => return Ok(()),
                 }
             }
+            let splitter = Splitter::new(self.session.bytes_max());
             let frame = tokio::select! {
                 frame = self.frame(splitter) => frame?,
                 // The writing half has ended: what is asked from here on would not be answered.
@@ -207,6 +223,10 @@ impl ConnectionReader {
 
     /// Takes one request.
     async fn take(&mut self, frame: &Bytes, memory: Option<OwnedSemaphorePermit>) -> Result<(), Close> {
+        if self.session.is_bare()? {
+            let answer = Box::pin(self.session.take_bare(frame)).await?;
+            return self.answer_now(answer).await;
+        }
         let request = match request::open(frame, dispatch::SERVED) {
             Ok(request) => request,
             Err(HeaderError::ApiVersions { correlation_id, .. }) => {
@@ -215,11 +235,20 @@ impl ConnectionReader {
             }
             Err(error) => return Err(Close::refused(error)),
         };
+        if self.session.wants(request.header.api)? {
+            let (answer, goes_on) = Box::pin(self.session.take(&request)).await?;
+            return self.answer_now(answer).await.and(goes_on);
+        }
         let body = Body::decode(&request).map_err(Close::refused)?;
         let lost_before = pages_lost();
         let needs = dispatch::needs(request.header.api);
         let mut call = self.call(&request.header, needs, body.patience());
-        let admitted = match self.listener.broker.admit(&mut call.context, call.arrived) {
+        if !self.has_waited && matches!(request.header.api, Api::Produce | Api::Fetch) {
+            self.has_waited = true;
+            let kind = if request.header.api == Api::Fetch { QuotaKind::Fetch } else { QuotaKind::Produce };
+            Box::pin(self.listener.broker.hold_up(self.listener.broker.charge(&call.context, kind, 0))).await;
+        }
+        let admitted = match self.admit(&mut call, &body, frame.len()) {
             Ok(admitted) => admitted,
             Err(Denied) => {
                 let refusal = refusals::refuse(body, call.version(), call.correlation_id, dispatch::SERVED);
@@ -230,7 +259,7 @@ impl ConnectionReader {
                 return self.answer_now(refusal).await;
             }
         };
-        self.muted = call.context.throttled;
+
         if needs.overlap == Overlap::Overlaps {
             let place = Arc::clone(&self.undecided).acquire_owned().await.map_err(|_| Close::Stopping)?;
             let share = self.flow.take(call.arrived, frame.len() as u64).await;
@@ -239,7 +268,11 @@ impl ConnectionReader {
             let bytes = Arc::clone(&self.listener.broker.budgets.produce).acquire_many_owned(kibibytes).await;
             let bytes = bytes.map_err(|_| Close::Stopping)?;
             call.permits = Some(Arc::new((share, bytes, memory)));
-            let decided = dispatch::handle(&self.listener, &call, body).await?;
+            let decided = self
+                .listener
+                .broker
+                .metered(&call.context, pin!(dispatch::handle(&self.listener, &call, body)))
+                .await?;
             drop(call);
             let later = async move {
                 let answer = decided.await;
@@ -251,9 +284,28 @@ impl ConnectionReader {
         // All earlier ones are decided once every permit is back.
         let all = u32::try_from(limits::KAFKA_PIPELINE_MAX).unwrap_or(u32::MAX);
         drop(self.undecided.acquire_many(all).await.map_err(|_| Close::Stopping)?);
+        let context = Arc::clone(&call.context);
         let later = self.serve(needs.overlap, call, body).await?;
+        if request.header.api == Api::Fetch {
+            // Its handler has counted the answer, and told the client.
+            self.muted = self.muted.max(self.listener.broker.charge(&context, QuotaKind::Fetch, 0));
+        }
         drop((memory, admitted));
         self.queue(QueuedAnswer { later, lost_before }).await
+    }
+
+    /// Passes the gate, pays for a produce, and needs what the request needs as a whole.
+    fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
+        let broker = &self.listener.broker;
+        let admitted = broker.admit(&mut call.context, call.arrived)?;
+        if let Body::Produce(_) = body {
+            call.throttle(broker.charge(&call.context, QuotaKind::Produce, frame_bytes));
+        }
+        self.muted = call.context.throttled;
+        if let Some((operation, resource)) = rights::of_whole(body) {
+            broker.demand(&call.context, operation, resource).or(Err(Denied))?;
+        }
+        Ok(admitted)
     }
 
     /// A request that was let in by its header.
@@ -264,7 +316,8 @@ impl ConnectionReader {
         }
         let arrived = self.listener.broker.clock.monotonic();
         let context = RequestContext {
-            principal: Arc::clone(&self.principal),
+            principal: Arc::clone(&self.session.client.principal),
+            expires: self.session.client.expires,
             client_id: Arc::clone(&self.client_id),
             address: self.address,
             listener: Arc::clone(&self.listener.name),
@@ -290,7 +343,9 @@ impl ConnectionReader {
     /// Decides a request that has the connection for itself.
     async fn serve(&mut self, overlap: Overlap, call: Call, body: Body) -> Result<Later, Close> {
         let listener = Arc::clone(&self.listener);
-        let deciding = async move { dispatch::handle(&listener, &call, body).await };
+        let deciding = async move {
+            listener.broker.serve(&call.context, pin!(dispatch::handle(&listener, &call, body))).await
+        };
         if overlap == Overlap::RunsOut {
             return deciding.await;
         }
@@ -318,7 +373,7 @@ fn announced(received: &BytesMut) -> usize {
 }
 
 /// Reads ahead, a little, to see whether the client is still there. Returns when it is not.
-async fn watch(reader: &mut ReadHalf<Connection>, received: &mut BytesMut) -> io::Error {
+async fn watch(reader: &mut ReadHalf<SecuredConnection>, received: &mut BytesMut) -> io::Error {
     while received.len() < FRAME_RESERVE_BYTES_MIN {
         received.reserve(FRAME_RESERVE_BYTES_MIN - received.len());
         match reader.read_buf(received).await {
@@ -332,7 +387,7 @@ async fn watch(reader: &mut ReadHalf<Connection>, received: &mut BytesMut) -> io
 
 /// The writing half: waits for each answer in turn. Ends when the reading half has, and all is out.
 async fn write_answers(
-    mut writer: WriteHalf<Connection>,
+    mut writer: WriteHalf<SecuredConnection>,
     mut queue: mpsc::Receiver<QueuedAnswer>,
 ) -> Result<(), Close> {
     while let Some(QueuedAnswer { later, lost_before }) = queue.recv().await {
@@ -358,7 +413,7 @@ async fn write_answers(
 }
 
 /// Writes all pieces, many at a time, without copying them.
-async fn write_all(writer: &mut WriteHalf<Connection>, mut pieces: ResponseFrames) -> io::Result<()> {
+async fn write_all(writer: &mut WriteHalf<SecuredConnection>, mut pieces: ResponseFrames) -> io::Result<()> {
     let (mut first, mut skip) = (0, 0);
     pieces.retain(|piece| !piece.is_empty());
     while first < pieces.len() {

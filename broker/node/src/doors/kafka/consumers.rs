@@ -15,6 +15,7 @@ use raftline_machines::consumer_groups::record::Assignment;
 use raftline_machines::consumer_groups::types::{
     ConsumerDescription, ConsumerHeartbeat, ConsumerHeartbeatAnswer, GroupError, GroupRequest, GroupResponse,
 };
+use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::TopicId;
 
 /// Answers ConsumerGroupHeartbeat, once what it says about the group is committed.
@@ -24,6 +25,15 @@ pub(super) async fn heartbeat(
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let group = request.group_id.to_string();
+    let response = ConsumerGroupHeartbeatResponse::default();
+    if let Err((error, why)) = request
+        .subscribed_topic_names
+        .iter()
+        .flatten()
+        .try_for_each(|name| listener.demand(call, Operation::Describe, Resource::topic(name)))
+    {
+        return response.with_error_code(error.code()).with_error_message(Some(text(why)));
+    }
     let names = |names: Vec<TopicName>| names.iter().map(|name| name.to_string()).collect();
     let asked = ConsumerHeartbeat {
         group: group.clone(),
@@ -40,9 +50,8 @@ pub(super) async fn heartbeat(
         client_host: call.context.host(),
         fresh_id: rand::random(),
     };
-    let response = ConsumerGroupHeartbeatResponse::default();
     match listener.groups.ask(GroupRequest::ConsumerHeartbeat(asked)).await {
-        Ok(GroupResponse::ConsumerHeartbeat(answer)) => accepted(listener, response, answer),
+        Ok(GroupResponse::ConsumerHeartbeat(answer)) => accepted(listener, call, response, answer),
         Ok(other) => response.with_error_code(unexpected(&other)),
         Err(error) => response.with_error_code(error.code()).with_error_message(Some(text(error.message()))),
     }
@@ -50,10 +59,13 @@ pub(super) async fn heartbeat(
 
 fn accepted(
     listener: &ListenerState,
+    call: &Call,
     response: ConsumerGroupHeartbeatResponse,
     answer: ConsumerHeartbeatAnswer,
 ) -> ConsumerGroupHeartbeatResponse {
-    let assignment = answer.assignment.map(|assignment| {
+    let assignment = answer.assignment.map(|mut assignment| {
+        // The coordinator matches an expression against all topics.
+        assignment.retain(|topic, _| listener.broker.shows_topic(&call.context, topic));
         let topics = by_id(listener, &assignment).map(|(_, id, partitions)| {
             told::TopicPartitions::default().with_topic_id(metadata::uuid(id)).with_partitions(partitions)
         });
@@ -100,11 +112,22 @@ pub(super) async fn describe(
     for group in request.group_ids {
         let asked = GroupRequest::ConsumerDescribe { group: group.to_string() };
         let mut response = described::DescribedGroup::default().with_group_id(group.clone());
+        if let Err(code) = listener.demand_group(call, Operation::Describe, &group) {
+            groups.push(response.with_error_code(code));
+            continue;
+        }
         if request.include_authorized_operations {
-            response.authorized_operations = metadata::GROUP_OPERATIONS;
+            response.authorized_operations =
+                listener.broker.operations(&call.context, Resource::group(&group));
         }
         groups.push(match listener.groups.ask(asked).await {
-            Ok(GroupResponse::ConsumerDescribed(found)) => {
+            Ok(GroupResponse::ConsumerDescribed(mut found)) => {
+                let is_shown = |topic: &String| listener.broker.shows_topic(&call.context, topic);
+                for member in &mut found.members {
+                    member.subscribed_topics.retain(is_shown);
+                    member.assignment.retain(|topic, _| is_shown(topic));
+                    member.target.retain(|topic, _| is_shown(topic));
+                }
                 described_group(listener, call.version(), response, found)
             }
             Ok(other) => response.with_error_code(unexpected(&other)),

@@ -11,6 +11,7 @@ use raftline_kafka::kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use raftline_kafka::kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use raftline_proto::access::Operation;
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::internal::is_internal;
@@ -21,7 +22,7 @@ use std::time::Duration;
 /// Answers DeleteRecords, once a majority of each partition's replicas knows.
 pub(super) async fn delete(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: DeleteRecordsRequest,
 ) -> DeleteRecordsResponse {
     let millis = u64::try_from(request.timeout_ms).unwrap_or(0);
@@ -30,12 +31,16 @@ pub(super) async fn delete(
     let deadline = listener.broker.clock.after(wait);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let image = metadata::topic(listener, &topic.name);
+        let image = listener
+            .demand_topic(call, Operation::Delete, &topic.name)
+            .map(|()| metadata::topic(listener, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
             let result = DeleteRecordsPartitionResult::default().with_partition_index(wanted.partition_index);
             let place: (&str, i32) = (&topic.name, wanted.partition_index);
-            partitions.push(match one(listener, image.as_deref(), place, wanted.offset, deadline).await {
+            let deleted =
+                async { one(listener, image.clone()?.as_deref(), place, wanted.offset, deadline).await };
+            partitions.push(match deleted.await {
                 Ok(low) => {
                     let low = i64::try_from(low.0).unwrap_or(i64::MAX);
                     result.with_error_code(OK).with_low_watermark(low)

@@ -4,7 +4,7 @@ use super::call::{Call, Close, Decision, Later, Written};
 use super::listener::ListenerState;
 use super::{
     acls, commits, configs, consumers, deletion, elections, fetch, groups, log_dirs, metadata, offsets,
-    produce, reassignments, registrations, topic_pages, topics,
+    produce, quotas, reassignments, registrations, sasl, topic_pages, topics, users,
 };
 use crate::services::gate::Work;
 use raftline_kafka::api::{Api, Served};
@@ -71,6 +71,7 @@ apis! {
     SyncGroup: groups::sync, Groups, EndsWithClient;
     DescribeGroups: groups::describe, Describe, EndsWithClient;
     ListGroups: groups::list, Describe, EndsWithClient;
+    SaslHandshake: sasl::handshake_out_of_turn, Describe, EndsWithClient;
     ApiVersions: versions, Describe, EndsWithClient;
     CreateTopics: topics::create, Alter, RunsOut;
     DeleteTopics: topics::delete, Alter, RunsOut;
@@ -83,6 +84,7 @@ apis! {
     DescribeConfigs: configs::describe, Describe, EndsWithClient;
     AlterConfigs: configs::alter, Alter, RunsOut;
     DescribeLogDirs: log_dirs::describe, Describe, EndsWithClient;
+    SaslAuthenticate: sasl::authenticate_out_of_turn, Describe, EndsWithClient;
     CreatePartitions: topics::add_partitions, Alter, RunsOut;
     DeleteGroups: groups::delete, Alter, RunsOut;
     ElectLeaders: elections::elect, Alter, RunsOut;
@@ -90,6 +92,10 @@ apis! {
     AlterPartitionReassignments: reassignments::alter, Alter, RunsOut;
     ListPartitionReassignments: reassignments::list, Describe, EndsWithClient;
     OffsetDelete: commits::delete, Alter, RunsOut;
+    DescribeClientQuotas: quotas::describe, Describe, EndsWithClient;
+    AlterClientQuotas: quotas::alter, Alter, RunsOut;
+    DescribeUserScramCredentials: users::describe, Describe, EndsWithClient;
+    AlterUserScramCredentials: users::alter, Alter, RunsOut;
     DescribeCluster: metadata::describe_cluster, Describe, EndsWithClient;
     UnregisterBroker: registrations::unregister, Alter, RunsOut;
     ConsumerGroupHeartbeat: consumers::heartbeat, Groups, EndsWithClient;

@@ -28,7 +28,7 @@ const AT_ONCE: usize = 32;
 /// Answers ElectLeaders, once the leaders lead. Of a request for all partitions, those that needed nothing are left out.
 pub(super) async fn elect(
     listener: &Arc<ListenerState>,
-    _: &Call,
+    call: &Call,
     request: ElectLeadersRequest,
 ) -> ElectLeadersResponse {
     if !matches!(request.election_type, PREFERRED | UNCLEAN) {
@@ -62,11 +62,11 @@ pub(super) async fn elect(
         {
             note(done);
         }
-        let listener = Arc::clone(listener);
-        under_way.spawn(async move {
+        let (audit, listener) = (&listener.broker.audit, Arc::clone(listener));
+        under_way.spawn(audit.on_behalf(&call.context, async move {
             let elected = elect_one(&listener, &topic, index, is_unclean).await;
             (topic, index, elected)
-        });
+        }));
     }
     while let Some(done) = under_way.join_next().await {
         done.into_iter().for_each(&mut note);

@@ -4,6 +4,7 @@ use crate::engine::coordinator::{Reason, Refused};
 use crate::engine::handle::Busy;
 use crate::services::cluster::NoTopic;
 use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_shard::types::{DeleteError, FetchError, ProduceError};
 
 /// The code of no error.
@@ -88,6 +89,18 @@ pub(super) const fn undecided(found: Reason) -> ErrorCode {
 /// The same with its text.
 pub(super) fn refused(found: Refused) -> Refusal {
     (undecided(found.reason), found.text)
+}
+
+/// The code and the message of a result.
+pub(super) fn outcome(done: Result<(), Refusal>) -> (i16, Option<StrBytes>) {
+    match done {
+        Ok(()) => (OK, None),
+        Err((error, why)) => (error.code(), Some(StrBytes::from_string(why))),
+    }
+}
+
+pub(super) fn invalid(why: impl Into<String>) -> Refusal {
+    (ErrorCode::InvalidRequest, why.into())
 }
 
 /// The same of partitions whose replicas a client has places for: what is wrong with them has a code of its own.

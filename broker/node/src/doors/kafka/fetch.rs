@@ -13,12 +13,12 @@ use raftline_kafka::fetch::{
 };
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::uuid::Uuid;
+use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::ids::TopicId;
 use raftline_proto::metadata::PartitionRecord;
-use raftline_shard::image::TopicImage;
+use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::FetchError;
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// Answers Fetch.
@@ -43,8 +43,10 @@ async fn decide(
     let FetchRequest { wait_ms_max, bytes_min, bytes_max, isolation, rack_id, .. } = request;
     let bytes = |bytes: i32| u64::try_from(bytes).unwrap_or(0);
     let wait = Duration::from_millis(bytes(wait_ms_max)).min(limits::FETCH_WAIT_MAX);
-    let bytes_max = bytes(bytes_max).min(limits::KAFKA_FETCH_BYTES_MAX);
-    let (topics, mut reads) = reads(listener, version, partitions, bytes_max, &rack_id);
+    let bytes_max = bytes(bytes_max)
+        .min(limits::KAFKA_FETCH_BYTES_MAX)
+        .min(listener.broker.fetch_bytes_max(&call.context));
+    let (topics, mut reads) = reads(listener, call, partitions, bytes_max, &rack_id);
     // Whoever is refused a partition is to hear of it at once.
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
     let deadline = waits.then(|| listener.broker.clock.after(wait));
@@ -68,33 +70,54 @@ async fn decide(
 /// Whom to ask about each partition, and under which name its topic was asked for.
 fn reads(
     listener: &ListenerState,
-    version: i16,
+    call: &Call,
     partitions: Vec<sessions::Wanted>,
     bytes_max: u64,
     rack: &str,
 ) -> (Vec<TopicKey>, Vec<PartitionRead>) {
     let image = listener.broker.view.image();
-    let mut last: Option<(TopicKey, Option<Arc<TopicImage>>)> = None;
+    let mut last: Option<(TopicKey, Result<&TopicImage, ErrorCode>)> = None;
     let reads = partitions.into_iter().map(|sessions::Wanted { topic, partition }| {
         let known = match &last {
-            Some((same, known)) if *same == topic => known.clone(),
+            Some((same, known)) if *same == topic => *known,
             _ => {
-                let known = match &topic {
-                    TopicKey::Name(name) => image.topics.named(name).cloned(),
-                    TopicKey::Id(id) => image.topics.get(TopicId(id.as_u128())).cloned(),
-                };
-                last = Some((topic.clone(), known.clone()));
+                let known = readable(listener, call, &image, &topic);
+                last = Some((topic.clone(), known));
                 known
             }
         };
-        (topic, PartitionRead::new(listener, version, (partition, bytes_max, rack), known.as_deref()))
+        (topic, PartitionRead::new(listener, (partition, bytes_max, rack), known))
     });
     reads.unzip()
+}
+
+/// Asked at each fetch, also of a session: a right may have been taken away since.
+fn readable<'a>(
+    listener: &ListenerState,
+    call: &Call,
+    image: &'a MetadataImage,
+    topic: &TopicKey,
+) -> Result<&'a TopicImage, ErrorCode> {
+    let (name, found) = match topic {
+        TopicKey::Name(name) => (name.as_str(), image.topics.named(name)),
+        TopicKey::Id(id) => {
+            let found = image.topics.get(TopicId(id.as_u128())).ok_or(ErrorCode::UnknownTopicId)?;
+            (found.name.as_str(), Some(found))
+        }
+    };
+    listener.demand_topic(call, Operation::Read, name)?;
+    Ok(found.ok_or(ErrorCode::UnknownTopicOrPartition)?)
 }
 
 /// The whole answer, its partitions by topic.
 fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> ResponseFrames {
     let SessionAnswer { error, session_id, partitions } = told;
+    let (mut call, records) = (call.clone(), partitions.iter().flat_map(|found| &found.answer.records));
+    call.throttle(listener.broker.charge(
+        &call.context,
+        QuotaKind::Fetch,
+        records.map(|batch| batch.len()).sum(),
+    ));
     let leaders: Vec<i32> =
         partitions.iter().filter_map(|found| Some(found.answer.current_leader?.id)).collect();
     let node_endpoints = if leaders.is_empty() {
@@ -130,14 +153,12 @@ struct PartitionRead {
 impl PartitionRead {
     fn new(
         listener: &ListenerState,
-        version: i16,
         (wanted, bytes_max, rack): (FetchPartition, u64, &str),
-        topic: Option<&TopicImage>,
+        topic: Result<&TopicImage, ErrorCode>,
     ) -> Self {
-        let Some(topic) = topic else {
-            let by_id = version >= TOPIC_IDS_FROM;
-            let error = if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition };
-            return Self { wanted, record: None, fetch: Err(error) };
+        let topic = match topic {
+            Ok(topic) => topic,
+            Err(error) => return Self { wanted, record: None, fetch: Err(error) },
         };
         let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
             Ok(record) => (Some(record), Self::begin(listener, record, (wanted, bytes_max, rack))),
@@ -193,5 +214,3 @@ impl PartitionRead {
         }
     }
 }
-
-const TOPIC_IDS_FROM: i16 = 13;

@@ -4,6 +4,7 @@ use super::call::Call;
 use super::errors::{NO_TRANSACTIONS, OK};
 use super::listener::{ListenerState, text};
 use super::metadata;
+use crate::services::audit::{self, changes};
 use bytes::Bytes;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_groups_response::{
@@ -25,6 +26,7 @@ use raftline_machines::consumer_groups::types::{
     ClassicDescription, ClassicMemberDescription, GroupError, GroupProtocol, GroupRequest, GroupResponse,
     GroupType, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, ListGroups, MemberIdRule, SyncGroup,
 };
+use raftline_proto::access::{Operation, Resource};
 use raftline_shard::coordinator::internal;
 
 /// Tells the operator which client wants what there is not: the client itself may say no more than a number.
@@ -46,11 +48,13 @@ pub(super) async fn find(
     let mut coordinators = Vec::with_capacity(keys.len());
     for key in keys {
         let found = match request.key_type {
-            GROUPS => group_coordinator(listener, &key).await,
+            GROUPS => group_coordinator(listener, call, &key).await,
             // Not served yet. The code is final for every client, as that of InitProducerId, and says nothing of rights.
             TRANSACTIONS => {
                 warn_of_transactions(listener, call);
-                Err((ErrorCode::InvalidRequest, NO_TRANSACTIONS.to_owned()))
+                listener
+                    .demand(call, Operation::Describe, Resource::transactional_id(&key))
+                    .and(Err((ErrorCode::InvalidRequest, NO_TRANSACTIONS.to_owned())))
             }
             _ => Err((ErrorCode::InvalidRequest, "only groups have coordinators here".to_owned())),
         };
@@ -88,8 +92,10 @@ pub(super) async fn find(
 
 async fn group_coordinator(
     listener: &ListenerState,
+    call: &Call,
     group: &str,
 ) -> Result<NodeEndpoint, (ErrorCode, String)> {
+    listener.demand(call, Operation::Describe, Resource::group(group))?;
     if group.is_empty() {
         return Err((ErrorCode::InvalidGroupId, "the group id is empty".into()));
     }
@@ -261,8 +267,13 @@ pub(super) async fn describe(
     for group in request.groups {
         let asked = GroupRequest::Describe { group: group.to_string() };
         let mut described = DescribedGroup::default().with_group_id(group.clone());
+        if let Err(code) = listener.demand_group(call, Operation::Describe, &group) {
+            groups.push(described.with_error_code(code));
+            continue;
+        }
         if request.include_authorized_operations {
-            described.authorized_operations = metadata::GROUP_OPERATIONS;
+            described.authorized_operations =
+                listener.broker.operations(&call.context, Resource::group(&group));
         }
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
@@ -312,7 +323,9 @@ pub(super) async fn list(
     if let Some(error) = refused {
         return ListGroupsResponse::default().with_error_code(error.code());
     }
-    let groups = found.groups.into_iter().map(|found| {
+    let shown =
+        found.groups.into_iter().filter(|found| listener.broker.shows_group(&call.context, &found.group));
+    let groups = shown.map(|found| {
         let listed = ListedGroup::default()
             .with_group_id(GroupId(text(found.group)))
             .with_protocol_type(text(found.protocol_type));
@@ -331,16 +344,27 @@ pub(super) async fn list(
 /// Answers DeleteGroups.
 pub(super) async fn delete(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: DeleteGroupsRequest,
 ) -> DeleteGroupsResponse {
     let mut results = Vec::with_capacity(request.groups_names.len());
     for group in request.groups_names {
         let asked = GroupRequest::DeleteGroup { group: group.to_string() };
-        let error = done(listener.groups.ask(asked).await);
+        let error = match listener.demand_group(call, Operation::Delete, &group) {
+            Ok(()) => done(ask_audited(listener, asked).await),
+            Err(code) => code,
+        };
         results.push(DeletableGroupResult::default().with_group_id(group).with_error_code(error));
     }
     DeleteGroupsResponse::default().with_results(results)
+}
+
+pub(super) async fn ask_audited(
+    listener: &ListenerState,
+    asked: GroupRequest,
+) -> Result<GroupResponse, GroupError> {
+    let change = changes::of_group(&asked);
+    audit::recorded(|| change, listener.groups.ask(asked), changes::outcome).await
 }
 
 /// The code of an answer that says nothing more.

@@ -3,6 +3,7 @@
 use super::sessions::Sessions;
 use crate::doors::wrong_door::Signposts;
 use crate::log_limit::{LogLimit, OnceEach};
+use crate::security::ListenerSecurity;
 use crate::services::broker::Broker;
 use crate::services::groups::GroupCoordinators;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
@@ -15,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) struct ListenerState {
     /// The listener's name: clients are told of the brokers' addresses of the same name.
     pub(super) name: Arc<str>,
+    pub(super) security: ListenerSecurity,
     /// Where the broker's listeners are bound, as Kafka writes it: `NAME://HOST:PORT,…`.
     pub(super) bound: Arc<str>,
     /// Whether the cluster knows this broker's listener since it was started, and it the cluster.

@@ -18,6 +18,7 @@ use raftline_kafka::kafka_protocol::messages::{
 };
 use raftline_kafka::leader::{Leader, NodeEndpoint};
 use raftline_kafka::uuid::Uuid;
+use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{GroupId, NodeId, Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::coordinator::internal::is_internal;
@@ -65,6 +66,7 @@ pub(super) async fn metadata(
         }
         _ => {
             let mut all: Vec<_> = broker.view.image().topics.iter().cloned().collect();
+            all.retain(|topic| broker.shows_topic(&call.context, &topic.name));
             all.sort_by(|left, right| left.name.cmp(&right.name));
             broker.view.first_leaders(&all).await;
             all.iter().map(|topic| describe(listener, version, topic)).collect()
@@ -80,12 +82,13 @@ pub(super) async fn metadata(
     if of_topics {
         // Of missing ones, too, as Kafka does: kafka-python 2 cannot read "not known" there.
         for topic in &mut topics {
-            topic.topic_authorized_operations = TOPIC_OPERATIONS;
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            topic.topic_authorized_operations = broker.operations(&call.context, Resource::topic(name));
         }
     }
     let mut answer = MetadataResponse::default();
     if of_cluster {
-        answer.cluster_authorized_operations = CLUSTER_OPERATIONS;
+        answer.cluster_authorized_operations = cluster_operations(listener, call);
     }
     answer
         .with_brokers(brokers.collect())
@@ -97,7 +100,7 @@ pub(super) async fn metadata(
 /// Answers DescribeCluster.
 pub(super) async fn describe_cluster(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let answer = DescribeClusterResponse::default().with_endpoint_type(request.endpoint_type);
@@ -119,13 +122,23 @@ pub(super) async fn describe_cluster(
         (!is_fenced || request.include_fenced_brokers).then_some(broker)
     });
     let answer = match request.include_cluster_authorized_operations {
-        true => answer.with_cluster_authorized_operations(CLUSTER_OPERATIONS),
+        true => answer.with_cluster_authorized_operations(cluster_operations(listener, call)),
         false => answer,
     };
     answer
         .with_cluster_id(text(cluster_id(listener)))
         .with_controller_id(BrokerId(controller(listener)))
         .with_brokers(brokers.collect())
+}
+
+/// None is told to who may not describe the cluster, as by Kafka.
+fn cluster_operations(listener: &ListenerState, call: &Call) -> i32 {
+    let (broker, client) = (&listener.broker, &call.context);
+    if broker.may(client, Operation::Describe, Resource::CLUSTER) {
+        broker.operations(client, Resource::CLUSTER)
+    } else {
+        0
+    }
 }
 
 async fn one(
@@ -142,12 +155,18 @@ async fn one(
         }
         let id = TopicId(wanted.topic_id.as_u128());
         return match listener.broker.view.image().topics.get(id) {
-            Some(topic) => describe(listener, version, topic),
+            Some(topic) => match listener.demand_topic(call, Operation::Describe, &topic.name) {
+                Ok(()) => describe(listener, version, topic),
+                Err(error) => refused(None, error).with_topic_id(wanted.topic_id),
+            },
             None => refused(None, ErrorCode::UnknownTopicId).with_topic_id(wanted.topic_id),
         };
     };
     if check_topic_name(&name).is_err() {
         return refused(Some(name), ErrorCode::InvalidTopicException);
+    }
+    if let Err(error) = listener.demand_topic(call, Operation::Describe, &name) {
+        return refused(Some(name), error);
     }
     match listener.broker.find_or_create(&call.context, &name, is_creation_wanted).await {
         Ok(topic) => describe(listener, version, &topic),
@@ -332,21 +351,3 @@ const LISTENER_NOT_FOUND_FROM: i16 = 6;
 
 /// The first version in which a topic may be asked for by its id alone.
 const LOOKUP_BY_ID_FROM: i16 = 12;
-
-// What a client may do, a bit for each of Kafka's operations: all that there is to do, for nothing is forbidden.
-const READ: i32 = 1 << 3;
-const WRITE: i32 = 1 << 4;
-const CREATE: i32 = 1 << 5;
-const DELETE: i32 = 1 << 6;
-const ALTER: i32 = 1 << 7;
-const DESCRIBE: i32 = 1 << 8;
-const CLUSTER_ACTION: i32 = 1 << 9;
-const DESCRIBE_CONFIGS: i32 = 1 << 10;
-const ALTER_CONFIGS: i32 = 1 << 11;
-const IDEMPOTENT_WRITE: i32 = 1 << 12;
-
-pub(super) const TOPIC_OPERATIONS: i32 =
-    READ | WRITE | CREATE | DELETE | ALTER | DESCRIBE | DESCRIBE_CONFIGS | ALTER_CONFIGS;
-const CLUSTER_OPERATIONS: i32 =
-    CREATE | ALTER | DESCRIBE | CLUSTER_ACTION | DESCRIBE_CONFIGS | ALTER_CONFIGS | IDEMPOTENT_WRITE;
-pub(super) const GROUP_OPERATIONS: i32 = READ | DELETE | DESCRIBE;

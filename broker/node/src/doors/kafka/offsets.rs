@@ -18,6 +18,7 @@ use raftline_kafka::kafka_protocol::messages::offset_for_leader_epoch_response::
 use raftline_kafka::kafka_protocol::messages::{
     ListOffsetsRequest, ListOffsetsResponse, OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse,
 };
+use raftline_proto::access::Operation;
 use raftline_proto::ids::{Offset, Term};
 use raftline_proto::time::Timestamp;
 use raftline_shard::image::TopicImage;
@@ -32,11 +33,14 @@ pub(super) async fn list(
     let version = call.version();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let image = metadata::topic(listener, &topic.name);
+        let image = listener
+            .demand_topic(call, Operation::Describe, &topic.name)
+            .map(|()| metadata::topic(listener, &topic.name));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
             let answer = ListOffsetsPartitionResponse::default().with_partition_index(wanted.partition_index);
-            partitions.push(match one(listener, version, image.as_deref(), &wanted).await {
+            let found = async { one(listener, version, image.clone()?.as_deref(), &wanted).await };
+            partitions.push(match found.await {
                 Ok(found) => answer
                     .with_error_code(OK)
                     .with_offset(found.offset.map_or(-1, wire))
@@ -56,16 +60,19 @@ pub(super) async fn list(
 /// notices records that are gone (KIP-320).
 pub(super) async fn of_leader_epochs(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        let image = metadata::topic(listener, &topic.topic);
+        let image = listener
+            .demand_topic(call, Operation::Describe, &topic.topic)
+            .map(|()| metadata::topic(listener, &topic.topic));
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for wanted in topic.partitions {
             let answer = EpochEndOffset::default().with_partition(wanted.partition);
-            partitions.push(match end_of_epoch(listener, image.as_deref(), &wanted).await {
+            let found = async { end_of_epoch(listener, image.clone()?.as_deref(), &wanted).await };
+            partitions.push(match found.await {
                 Ok(Some((epoch, offset))) => answer.with_leader_epoch(epoch).with_end_offset(wire(offset)),
                 Ok(None) => answer.with_leader_epoch(-1).with_end_offset(-1),
                 Err(error) => answer.with_error_code(error.code()).with_leader_epoch(-1).with_end_offset(-1),

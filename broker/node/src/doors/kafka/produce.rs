@@ -20,6 +20,7 @@ use raftline_kafka::produce::{
     Acks, ProduceAnswer, ProducePartition, ProducePartitionAnswer, ProduceRequest, ProduceTopicAnswer,
     RecordError,
 };
+use raftline_proto::access::{Operation, Resource};
 use raftline_proto::batch::{BatchError, BatchHeader};
 use raftline_proto::ids::TopicId;
 use raftline_proto::metadata::PartitionRecord;
@@ -50,12 +51,27 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
         deadline: listener.broker.clock.after(wait),
         permits: call.permits.clone(),
     };
+    let of_transaction = request.transactional_id.as_deref().map(Resource::transactional_id);
+    let denied =
+        of_transaction.and_then(|id| listener.demand(call, Operation::Write, id).err()).map(|(code, _)| code);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = find(listener, version, &topic.name, TopicId(topic.id.as_u128()));
+        // A name is judged whether or not there is such a topic; an unknown id tells of none.
+        let name = image
+            .as_ref()
+            .map(|image| image.name.as_str())
+            .or((version < TOPIC_IDS_FROM).then_some(&topic.name));
+        let denied = denied.or_else(|| listener.demand_topic(call, Operation::Write, name?).err());
         let mut waiting = Vec::with_capacity(topic.partitions.len());
         for partition in topic.partitions {
-            waiting.push(begin(listener, &terms, image.as_deref(), partition).await);
+            waiting.push(match denied {
+                Some(error) => PendingPartition::Decided(Box::new(ProducePartitionAnswer::of_error(
+                    partition.index,
+                    error,
+                ))),
+                None => begin(listener, &terms, image.as_deref(), partition).await,
+            });
         }
         // A copy: the name as it came would keep the whole request in memory until the client reads its answer.
         topics.push((text(topic.name.to_string()), topic.id, image.map(|image| image.id), waiting));

@@ -13,6 +13,7 @@ use raftline_kafka::kafka_protocol::messages::describe_topic_partitions_response
 use raftline_kafka::kafka_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
+use raftline_proto::access::{Operation, Resource};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::coordinator::internal::is_internal;
 use raftline_shard::coordinator::names::check_topic_name;
@@ -21,13 +22,18 @@ use std::collections::BTreeSet;
 /// Answers with the topics in the order of their names, from the cursor on; with all, if none is named. None is made.
 pub(super) async fn describe(
     listener: &ListenerState,
-    _: &Call,
+    call: &Call,
     request: DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     let (view, mut answer) = (&listener.broker.view, DescribeTopicPartitionsResponse::default());
     let image = view.image();
     let names: BTreeSet<&str> = match request.topics.is_empty() {
-        true => image.topics.iter().map(|topic| topic.name.as_str()).collect(),
+        true => image
+            .topics
+            .iter()
+            .map(|topic| topic.name.as_str())
+            .filter(|name| listener.broker.shows_topic(&call.context, name))
+            .collect(),
         false => request.topics.iter().map(|topic| topic.name.as_str()).collect(),
     };
     let (from, index) =
@@ -42,6 +48,12 @@ pub(super) async fn describe(
         .clamp(1, limits::PARTITIONS_A_PAGE_MAX);
     let mut page = Vec::new();
     for &name in names.range(from..) {
+        if !request.topics.is_empty()
+            && let Err(error) = listener.demand_topic(call, Operation::Describe, name)
+        {
+            answer.topics.push(refused(name, error));
+            continue;
+        }
         let Some(topic) = image.topics.named(name) else {
             let is_valid = check_topic_name(name).is_ok();
             let error =
@@ -70,7 +82,9 @@ pub(super) async fn describe(
             .with_name(Some(TopicName(text(topic.name.as_str()))))
             .with_topic_id(metadata::uuid(topic.id))
             .with_is_internal(is_internal(&topic.name))
-            .with_topic_authorized_operations(metadata::TOPIC_OPERATIONS)
+            .with_topic_authorized_operations(
+                listener.broker.operations(&call.context, Resource::topic(&topic.name)),
+            )
             .with_partitions(
                 partitions.map(|(index, record)| partition(listener, &outlook, record, index)).collect(),
             )

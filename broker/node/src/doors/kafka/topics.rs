@@ -6,6 +6,7 @@ use super::groups::warn_of_transactions;
 use super::listener::{ListenerState, text};
 use super::metadata;
 use crate::engine::coordinator::Reason;
+use crate::services::access::rights::Denial;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use raftline_kafka::kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -19,6 +20,7 @@ use raftline_kafka::kafka_protocol::messages::{
     DeleteTopicsRequest, DeleteTopicsResponse, InitProducerIdRequest, InitProducerIdResponse, ProducerId,
     TopicName,
 };
+use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
@@ -40,9 +42,14 @@ pub(super) async fn create(
         let name = topic.name.clone();
         let created = if named[&name] > 1 {
             Err(refused(ErrorCode::InvalidRequest, "the topic stands in the request more than once"))
+        } else if let Err(Denial(why)) = listener.broker.demand_creation(&call.context, &name) {
+            Err(refused(ErrorCode::TopicAuthorizationFailed, why))
         } else {
             create_one(listener, topic, request.validate_only, call.context.deadline).await
         };
+        let is_told = call.version() < 5
+            || listener.broker.may(&call.context, Operation::DescribeConfigs, Resource::topic(&name));
+        let created = created.map(|result| if is_told { result } else { without_configs(result) });
         let result = created.unwrap_or_else(|(error, why)| {
             CreatableTopicResult::default()
                 .with_error_code(error.code())
@@ -53,6 +60,13 @@ pub(super) async fn create(
         results.push(result.with_name(name));
     }
     CreateTopicsResponse::default().with_topics(results)
+}
+
+/// For who may make a topic and not read its configs (KIP-525).
+fn without_configs(result: CreatableTopicResult) -> CreatableTopicResult {
+    result
+        .with_configs(Some(Vec::new()))
+        .with_topic_config_error_code(ErrorCode::TopicAuthorizationFailed.code())
 }
 
 fn refused(error: ErrorCode, why: impl Into<String>) -> Refusal {
@@ -182,6 +196,18 @@ pub(super) async fn delete(
                 (image.topics.get(id).cloned(), Some(id), ErrorCode::UnknownTopicId)
             }
         };
+        let named =
+            found.as_ref().map(|found| found.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
+        if let Some(Err(error)) = named.map(|name| listener.demand_topic(call, Operation::Delete, name)) {
+            // Neither the name of an id nor the id of a name.
+            results.push(
+                DeletableTopicResult::default()
+                    .with_name(topic.name)
+                    .with_topic_id(topic.topic_id)
+                    .with_error_code(error.code()),
+            );
+            continue;
+        }
         let result = DeletableTopicResult::default()
             .with_name(None)
             .with_error_message(None)
@@ -223,7 +249,10 @@ pub(super) async fn add_partitions(
     for topic in request.topics {
         let there = metadata::topic(listener, &topic.name).map(|image| image.partitions.len());
         let count = u32::try_from(topic.count).unwrap_or(0);
-        let done = if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
+        let done = if let Err(denied) = listener.demand(call, Operation::Alter, Resource::topic(&topic.name))
+        {
+            Err(denied)
+        } else if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
             let there = there.unwrap_or_default();
             let why = format!("the topic has {there} partitions, {} would not be more", topic.count);
             Err(refused(ErrorCode::InvalidPartitions, why))
@@ -255,9 +284,15 @@ pub(super) async fn init_producer(
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
     let answer = InitProducerIdResponse::default().with_producer_id(ProducerId(-1)).with_producer_epoch(-1);
-    if request.transactional_id.is_some() {
+    if let Some(id) = &request.transactional_id {
+        if let Err((error, _)) = listener.demand(call, Operation::Write, Resource::transactional_id(id)) {
+            return answer.with_error_code(error.code());
+        }
         warn_of_transactions(listener, call);
         return answer.with_error_code(ErrorCode::InvalidRequest.code());
+    }
+    if listener.broker.demand_producer_id(&call.context).is_err() {
+        return answer.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
     }
     match listener.broker.cluster.producer_id().await {
         Ok(id) => answer

@@ -1,16 +1,18 @@
-//! What carries one connection to a peer: frames on plain TCP, or a stream of gRPC for a broker that knows no frames.
+//! What carries one connection to a peer: frames on TCP or TLS, or a stream of gRPC for a broker that knows no frames.
 
 use super::{Ended, Found, Frames};
 use crate::limits;
 use crate::peer::outbox::ConnectionClass;
 use crate::peer::outflow::Outflow;
 use crate::peer::wire::{FrameReader, Outgoing, Watch};
+use crate::security::{PeerConnector, PeerProtocol};
+use raftline_proto::ids::NodeId;
 use raftline_proto::peer::PeerVerdict;
 use raftline_proto::peer::peer_client::PeerClient;
+use raftline_security::tls::Duplex;
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Status, Streaming};
@@ -23,24 +25,25 @@ pub(super) enum Transport {
 
 /// A connection on which nothing is said yet.
 pub(super) enum Socket {
-    Frames(TcpStream),
+    Frames(Box<dyn Duplex>),
     Grpc(Channel),
 }
 
 impl Socket {
     pub(super) async fn connect(
+        connector: &PeerConnector,
         transport: Transport,
-        address: &str,
+        (node, address): (NodeId, &str),
         class: ConnectionClass,
     ) -> Result<Self, Ended> {
         let connecting = async {
             Ok::<_, Box<dyn Error + Send + Sync>>(match transport {
                 Transport::Frames => {
-                    let stream = TcpStream::connect(address).await?;
-                    stream.set_nodelay(true)?;
-                    Self::Frames(stream)
+                    Self::Frames(connector.connect(address, Some(node), PeerProtocol::Frames).await?)
                 }
-                Transport::Grpc => Self::Grpc(endpoint(address, class)?.connect().await?),
+                Transport::Grpc => {
+                    Self::Grpc(connector.channel(endpoint(address, class)?, Some(node)).await?)
+                }
             })
         };
         match timeout(limits::PEER_HANDSHAKE_TIMEOUT, connecting).await {
@@ -53,7 +56,6 @@ impl Socket {
 
 fn endpoint(address: &str, class: ConnectionClass) -> Result<Endpoint, tonic::transport::Error> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?
-        .tcp_nodelay(true)
         .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW_BYTES)
         .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW_BYTES)
         .max_frame_size(limits::HTTP2_FRAME_BYTES)
@@ -78,7 +80,7 @@ impl Line {
         let not_reached = |error, found| Ended::NotReached { error, found };
         let mut line = match socket {
             Socket::Frames(stream) => {
-                let (from, to) = stream.into_split();
+                let (from, to) = tokio::io::split(stream);
                 let outflow = Outflow::new(Arc::clone(&frames.queue), frames, Outgoing::beginning(class), to);
                 let mut reader = FrameReader::new(from);
                 let answered = tokio::select! {
@@ -139,7 +141,7 @@ fn words(status: &Status) -> String {
 }
 
 /// The message with everything that caused it.
-fn chain(error: &(dyn Error + 'static)) -> String {
+pub(crate) fn chain(error: &(dyn Error + 'static)) -> String {
     caused(error.to_string(), error.source())
 }
 

@@ -52,6 +52,7 @@ impl Broker {
         self.gather_cluster(&mut found);
         self.gather_partitions(&mut found).await;
         self.gather_requests(&mut found);
+        self.gather_security(&mut found);
         self.gather_engine(&mut found);
         // Metrics are needed most when a shard hangs.
         let _ = tokio::time::timeout(crate::limits::ENDS_WAIT, self.gather_followers(&mut found)).await;
@@ -149,6 +150,22 @@ impl Broker {
                 );
             }
         }
+    }
+
+    fn gather_security(&self, found: &mut Gathered) {
+        for (file, at) in self.security.certificates.iter().flat_map(|certificates| certificates.expiries()) {
+            found.by("raftline_certificate_expiry_timestamp_seconds", file, at.0.unsigned_abs() / 1000);
+        }
+        let (logins, quotas) = (&self.access.logins, &self.access.quotas);
+        found.by("raftline_logins", "accepted", logins.accepted.get());
+        found.by("raftline_logins", "failed", logins.failed.get());
+        found.set("raftline_passwords_hashed", logins.passwords_hashed.get());
+        let seconds = |micros: u64| SampleValue::Fraction(micros as f64 / 1e6);
+        found.put("raftline_quota_throttled_seconds", &[], seconds(quotas.throttled.get()));
+        found.put("raftline_quota_request_seconds", &[], seconds(quotas.request_time.get()));
+        found.set("raftline_quota_connections_closed", self.access.connections.refused.get());
+        found.count("raftline_audit_events_waiting", self.audit.waiting());
+        found.set("raftline_audit_events_dropped", self.audit.dropped.get());
     }
 
     fn gather_requests(&self, found: &mut Gathered) {

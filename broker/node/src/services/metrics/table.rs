@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// In the order in which they are told.
-pub(crate) const METRICS: [MetricKey; 63] = [
+pub(crate) const METRICS: [MetricKey; 71] = [
     key("raftline_build_info", Gauge, &["version"], "1, with the version of the broker."),
     key(
         "raftline_brokers",
@@ -46,6 +46,44 @@ pub(crate) const METRICS: [MetricKey; 63] = [
         "1 on the broker that leads the coordinator group, else 0: their sum is 1 in a cluster that is well.",
     ),
     key("raftline_ready", Gauge, &[], "1 if /health/ready says so, else 0."),
+    key(
+        "raftline_certificate_expiry_timestamp_seconds",
+        Gauge,
+        &["file"],
+        "When the first certificate in a file expires (server, peer, ca, client-ca), in seconds since 1970.",
+    ),
+    key(
+        "raftline_logins",
+        Counter,
+        &["outcome"],
+        "Logins that were accepted, and those that failed, TLS handshakes among them.",
+    ),
+    key(
+        "raftline_passwords_hashed",
+        Counter,
+        &[],
+        "Runs of PBKDF2: for PLAIN and HTTP Basic, where the password is not known to be right.",
+    ),
+    key("raftline_quota_throttled_seconds", Counter, &[], "How long clients were held up by quotas."),
+    key(
+        "raftline_quota_request_seconds",
+        Counter,
+        &[],
+        "Time of requests that was counted against a request_percentage.",
+    ),
+    key(
+        "raftline_quota_connections_closed",
+        Counter,
+        &[],
+        "Connections that were closed for a limit on their count or rate.",
+    ),
+    key("raftline_audit_events_waiting", Gauge, &[], "Events that wait for the audit topic."),
+    key(
+        "raftline_audit_events_dropped",
+        Counter,
+        &[],
+        "Events that are in the broker's log alone, because too many waited.",
+    ),
     key("raftline_feature_level", Gauge, &[], "What the cluster may write."),
     key("raftline_topics", Gauge, &[], "Topics of the cluster."),
     key("raftline_partitions", Gauge, &[], "Partitions of the cluster."),

@@ -21,7 +21,11 @@ pub(in crate::doors::grpc) async fn list(
         true => broker.list_groups_here(&asked).await,
         false => broker.list_groups(&asked, context.deadline).await,
     };
-    let groups = found.groups.into_values().map(|(group, coordinator)| info(group, coordinator));
+    let groups = found
+        .groups
+        .into_values()
+        .filter(|(found, _)| broker.shows_group(context, &found.group))
+        .map(|(group, coordinator)| info(group, coordinator));
     ListConsumerGroupsReply {
         groups: groups.collect(),
         partitions: found.partitions.into_iter().collect(),

@@ -3,6 +3,7 @@
 use super::listing::info;
 use super::refusals::{not_empty, other_protocol, refusal};
 use crate::doors::grpc::errors;
+use crate::services::audit::{self, changes};
 use crate::services::broker::Broker;
 use crate::services::gate::RequestContext;
 use crate::services::groups::Coordinated;
@@ -29,7 +30,12 @@ async fn ask(broker: &Broker, context: &RequestContext, request: GroupRequest) -
         let text = format!("a group's name has 1 to {NAME_BYTES_MAX} bytes, this one has {size}");
         return Err(errors::error(ErrorCode::InvalidRequest, text));
     }
-    broker.ask_group_coordinator(request, context.deadline).await.map_err(Error::from)
+    let change = changes::of_group(&request);
+    let outcome = |asked: &Result<Coordinated, _>| {
+        asked.as_ref().map_or(changes::decided(asked), |it| changes::outcome(&it.answer))
+    };
+    Ok(audit::recorded(|| change, Box::pin(broker.ask_group_coordinator(request, context.deadline)), outcome)
+        .await?)
 }
 
 pub(in crate::doors::grpc) async fn describe_consumer_group(
@@ -37,18 +43,27 @@ pub(in crate::doors::grpc) async fn describe_consumer_group(
     context: &RequestContext,
     request: DescribeConsumerGroupRequest,
 ) -> Result<DescribeConsumerGroupReply, Error> {
+    let shown = |mut reply: DescribeConsumerGroupReply| {
+        for member in &mut reply.members {
+            member.subscribed_topics.retain(|topic| broker.shows_topic(context, topic));
+            for topics in [&mut member.assignment, &mut member.target] {
+                topics.retain(|it| broker.shows_topic(context, &it.topic));
+            }
+        }
+        reply
+    };
     let group = request.group;
     let Coordinated { answer, coordinator } =
         ask(broker, context, GroupRequest::ConsumerDescribe { group: group.clone() }).await?;
     match answer {
-        Ok(GroupResponse::ConsumerDescribed(found)) => return Ok(consumer(coordinator, group, found)),
+        Ok(GroupResponse::ConsumerDescribed(found)) => return Ok(shown(consumer(coordinator, group, found))),
         Err(GroupError::GroupIdNotFound) => {}
         other => return Err(failed(&group, other)),
     }
     let Coordinated { answer, coordinator } =
         ask(broker, context, GroupRequest::Describe { group: group.clone() }).await?;
     match answer {
-        Ok(GroupResponse::Described(found)) => Ok(classic(coordinator, group, found)),
+        Ok(GroupResponse::Described(found)) => Ok(shown(classic(coordinator, group, found))),
         other => Err(failed(&group, other)),
     }
 }
@@ -194,7 +209,8 @@ pub(in crate::doors::grpc) async fn fetch_offsets(
     let partitions = if request.partitions.is_empty() { None } else { Some(each(request.partitions)?) };
     let fetch = OffsetFetch { group: group.clone(), member_id: None, member_epoch: NOT_A_MEMBER, partitions };
     match ask(broker, context, GroupRequest::OffsetFetch(fetch)).await?.answer {
-        Ok(GroupResponse::Offsets(offsets)) => {
+        Ok(GroupResponse::Offsets(mut offsets)) => {
+            offsets.retain(|found| broker.shows_topic(context, &found.topic_partition.topic));
             let offset = |found: FetchedOffset| CommittedOffset {
                 partition: number(found.topic_partition.partition),
                 topic: found.topic_partition.topic,

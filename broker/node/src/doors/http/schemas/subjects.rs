@@ -5,9 +5,10 @@ use super::{BrokerState, Context, Told, context_name, which_version};
 use crate::doors::http::answers::{
     Answer, HttpRefusal, JsonBody, Params, Place, SchemaText, flag, written_one_by_one,
 };
+use crate::services::broker::Broker;
 use crate::services::schemas::{
-    Deleted, Deletion, Details, Guid, RegisteredSchema, SchemaRefusal, WhichVersion, find, find_anywhere,
-    normal_name, subject_name, versions as versions_of,
+    Deleted, Deletion, Details, Guid, RegisteredSchema, SchemaDraft, SchemaRefusal, WhichVersion, find,
+    find_anywhere, normal_name, subject_name, versions as versions_of,
 };
 use axum::extract::State;
 use axum::response::Response;
@@ -53,7 +54,10 @@ pub(super) async fn list(
         Deleted::Only => !subject.versions.is_empty() && subject.versions.values().all(|v| v.is_deleted),
         _ => subject.versions.values().any(|version| deleted.admits(version)),
     };
-    let subjects = image.schemas.subjects("").filter(|(name, _)| listing.names(name));
+    let subjects = image
+        .schemas
+        .subjects("")
+        .filter(|(name, _)| listing.names(name) && broker.shows_subject(&context, name));
     let names = subjects.filter(|(_, subject)| is_told(subject)).map(|(name, _)| name.to_string());
     Ok(Answer(listing.page(names)))
 }
@@ -81,7 +85,8 @@ pub(super) async fn schemas(
 ) -> Result<Response, HttpRefusal> {
     let image = broker.schemas.current(context.deadline).await?;
     let schemas = &image.schemas;
-    let subjects = schemas.subjects("").filter(|(name, _)| listing.names(name));
+    let subjects =
+        schemas.subjects("").filter(|(name, _)| listing.names(name) && broker.shows_subject(&context, name));
     let all = subjects.flat_map(|(name, _)| {
         let versions = versions_of(schemas, name, listing.deleted()).unwrap_or_default();
         let before = if listing.latest_only { versions.len().saturating_sub(1) } else { 0 };
@@ -180,10 +185,18 @@ pub(super) async fn referrers(
         let version = schemas.subject(name).and_then(|subject| subject.versions.get(&number));
         version.is_some_and(|version| listing.deleted().admits(version))
     };
-    let referrers = schemas.referrers(&found.subject, found.version).filter(|(context, id)| {
-        schemas.versions_of(context, *id).any(|(name, number)| is_told(name, number))
+    let referrers = schemas.referrers(&found.subject, found.version).filter(|(within, id)| {
+        schemas
+            .versions_of(within, *id)
+            .any(|(name, number)| is_told(name, number) && broker.shows_subject(&context, name))
     });
     Ok(Answer(listing.page(referrers.map(|(_, id)| id.0))))
+}
+
+fn draft(broker: &Broker, context: &Context, sent: SentSchema) -> Result<SchemaDraft, HttpRefusal> {
+    let draft = SchemaDraft::try_from(sent)?;
+    broker.demand_references(context, &draft.references)?;
+    Ok(draft)
 }
 
 pub(super) async fn register(
@@ -194,8 +207,10 @@ pub(super) async fn register(
     JsonBody(sent): JsonBody<SentSchema>,
 ) -> Told<Value> {
     let subject = subject_name(&subject)?;
-    let registered =
-        broker.schemas.register(subject, sent.try_into()?, options.normalize, context.deadline).await?;
+    let registered = broker
+        .schemas
+        .register(subject, draft(&broker, &context, sent)?, options.normalize, context.deadline)
+        .await?;
     let guid = Guid::from(&*registered.schema).to_string();
     Ok(Answer(json!({ "id": registered.id.0, "version": registered.version, "guid": guid })))
 }
@@ -208,8 +223,10 @@ pub(super) async fn look_up(
     JsonBody(sent): JsonBody<SentSchema>,
 ) -> Told<ToldSchema> {
     let subject = normal_name(&subject);
-    let found =
-        broker.schemas.look_up(subject, sent.try_into()?, options.deleted(), context.deadline).await?;
+    let found = broker
+        .schemas
+        .look_up(subject, draft(&broker, &context, sent)?, options.deleted(), context.deadline)
+        .await?;
     let text =
         broker.schemas.text(context_of(&found.subject), &found.schema, options.format.as_deref()).await?;
     Ok(Answer(ToldSchema::of(&found, text)))
@@ -265,11 +282,12 @@ async fn compare(
     sent: SentSchema,
 ) -> Told<Value> {
     let subject = normal_name(subject);
-    let found = match broker.schemas.check(subject, sent.try_into()?, which, context.deadline).await {
-        // Whoever wants to know why is told that it is none.
-        Err(SchemaRefusal::InvalidSchema(why)) if options.verbose => vec![why],
-        found => found?,
-    };
+    let found =
+        match broker.schemas.check(subject, draft(&broker, &context, sent)?, which, context.deadline).await {
+            // Whoever wants to know why is told that it is none.
+            Err(SchemaRefusal::InvalidSchema(why)) if options.verbose => vec![why],
+            found => found?,
+        };
     let mut answer = json!({ "is_compatible": found.is_empty() });
     if options.verbose {
         answer["messages"] = found.into();

@@ -1,0 +1,150 @@
+//! Users, ACLs and quotas: listed, changed and tried out.
+
+use super::{Broker, errors};
+use crate::security::AclMode;
+use crate::services::access::credential;
+use crate::services::access::rights::Ground;
+use crate::services::gate::RequestContext;
+use raftline_proto::access::{
+    AccessRecord, Acl, Operation, QuotaEntity, QuotaRate, Resource, ResourceType, ScramMechanism,
+};
+use raftline_proto::api::{self as pb, AdminReply, Error, ErrorCode};
+use std::collections::BTreeMap;
+
+pub(super) async fn list_users(
+    broker: &Broker,
+    context: &RequestContext,
+    _: pb::ListUsersRequest,
+) -> Result<pb::ListUsersReply, Error> {
+    let mut users: BTreeMap<String, BTreeMap<String, u32>> = BTreeMap::new();
+    for ((user, mechanism), credential) in &broker.confirmed_access(context).await?.credentials {
+        users.entry(user.to_string()).or_default().insert(mechanism.to_string(), credential.iterations);
+    }
+    Ok(pb::ListUsersReply {
+        users: users.into_iter().map(|(name, iterations)| pb::UserInfo { name, iterations }).collect(),
+        error: None,
+    })
+}
+
+pub(super) async fn set_user(
+    broker: &Broker,
+    context: &RequestContext,
+    mut request: pb::SetUserRequest,
+) -> Result<AdminReply, Error> {
+    let changes = ScramMechanism::ALL.iter().map(|&mechanism| {
+        let made = request
+            .credentials
+            .remove(mechanism.name())
+            .map(|it| credential(mechanism, &it.salted_password, &it.salt, it.iterations));
+        Ok(AccessRecord::Credential {
+            user: request.name.as_str().into(),
+            mechanism,
+            credential: made.transpose()?,
+        })
+    });
+    let changes = changes.collect();
+    if !request.credentials.is_empty() {
+        return Err(invalid("the mechanisms are SCRAM-SHA-256 and SCRAM-SHA-512"));
+    }
+    change(broker, context, changes).await
+}
+
+pub(super) async fn list_acls(
+    broker: &Broker,
+    context: &RequestContext,
+    _: pb::ListAclsRequest,
+) -> Result<pb::ListAclsReply, Error> {
+    let acls = broker.confirmed_access(context).await?.acls.iter().map(pb::Acl::from).collect();
+    Ok(pb::ListAclsReply { acls, enforced: broker.security.config.acls == AclMode::Enforce, error: None })
+}
+
+pub(super) async fn alter_acls(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::AlterAclsRequest,
+) -> Result<AdminReply, Error> {
+    let created = request.create.iter().map(|acl| Acl::try_from(acl).map(AccessRecord::AclCreated));
+    let deleted = request.delete.iter().map(|acl| Acl::try_from(acl).map(AccessRecord::AclDeleted));
+    let changes = deleted.chain(created).collect();
+    change(broker, context, changes).await
+}
+
+pub(super) async fn test_acl(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::TestAclRequest,
+) -> Result<pb::TestAclReply, Error> {
+    let operation = Operation::from_code(request.operation).filter(|operation| *operation != Operation::All);
+    let (operation, resource_type) = operation
+        .zip(ResourceType::from_code(request.resource_type))
+        .ok_or_else(|| invalid("name one operation, and one type of resource"))?;
+    let address = (!request.host.is_empty())
+        .then(|| request.host.parse())
+        .transpose()
+        .map_err(|_| invalid("the host is an IP address"))?;
+    let access = broker.confirmed_access(context).await?;
+    let ground = broker.ground(
+        &access.acls,
+        (&request.principal, address),
+        operation,
+        Resource { resource_type, name: &request.resource_name },
+    );
+    let (reason, acl) = match ground {
+        Ground::SuperUser => ("the principal is among the super-users".to_owned(), None),
+        Ground::Acl(acl) => (format!("by the ACL `{acl}`"), Some(acl.into())),
+        Ground::Uncovered => {
+            ("no ACL covers the resource, and allow-everyone-if-no-acl-found is set".to_owned(), None)
+        }
+        Ground::NothingAllows => ("no ACL allows it".to_owned(), None),
+    };
+    Ok(pb::TestAclReply {
+        allowed: ground.allows(),
+        reason,
+        acl,
+        enforced: broker.security.config.acls == AclMode::Enforce,
+        error: None,
+    })
+}
+
+pub(super) async fn list_quotas(
+    broker: &Broker,
+    context: &RequestContext,
+    _: pb::ListQuotasRequest,
+) -> Result<pb::ListQuotasReply, Error> {
+    let access = broker.confirmed_access(context).await?;
+    let quotas = access.quotas.iter().map(|((entity, kind), rate)| pb::Quota {
+        entity: entity.to_message(),
+        key: kind.to_string(),
+        rate: Some(rate.get()),
+    });
+    Ok(pb::ListQuotasReply { quotas: quotas.collect(), error: None })
+}
+
+pub(super) async fn alter_quotas(
+    broker: &Broker,
+    context: &RequestContext,
+    request: pb::AlterQuotasRequest,
+) -> Result<AdminReply, Error> {
+    let changes = request.quotas.iter().map(|quota| {
+        Ok(AccessRecord::Quota {
+            entity: QuotaEntity::from_message(&quota.entity)?,
+            kind: quota.key.parse()?,
+            rate: quota.rate.map(QuotaRate::new).transpose()?,
+        })
+    });
+    let changes = changes.collect();
+    change(broker, context, changes).await
+}
+
+async fn change(
+    broker: &Broker,
+    context: &RequestContext,
+    changes: Result<Vec<AccessRecord>, String>,
+) -> Result<AdminReply, Error> {
+    broker.change_access(context, &changes.map_err(invalid)?).await?;
+    Ok(AdminReply { error: None })
+}
+
+fn invalid(why: impl Into<String>) -> Error {
+    errors::error(ErrorCode::InvalidRequest, why)
+}

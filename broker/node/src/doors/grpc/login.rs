@@ -1,0 +1,76 @@
+//! The service `Authentication`: an exchange of SCRAM, for a ticket.
+
+use super::gated::context;
+use super::{Broker, ReplyStream};
+use crate::services::access::logins::{LoginError, SaslExchange};
+use crate::services::gate::RequestContext;
+use raftline_proto::api::authentication_server::Authentication;
+use raftline_proto::api::{AuthenticateReply, AuthenticateRequest};
+use raftline_security::sasl::Mechanism;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{Request, Response, Status, Streaming};
+
+#[derive(Clone)]
+pub(crate) struct LoginService(pub(crate) Arc<Broker>);
+
+#[tonic::async_trait]
+impl Authentication for LoginService {
+    type AuthenticateStream = ReplyStream<AuthenticateReply>;
+
+    async fn authenticate(
+        &self,
+        request: Request<Streaming<AuthenticateRequest>>,
+    ) -> Result<Response<Self::AuthenticateStream>, Status> {
+        let (broker, context) = (Arc::clone(&self.0), context(&request)?);
+        if !broker.security.config.grpc.sasl {
+            return Err(Status::unauthenticated("this listener has no SASL: connect without a user"));
+        }
+        let (sender, replies) = mpsc::channel(2);
+        tokio::spawn(async move {
+            let exchanging = timeout(
+                broker.security.config.login_timeout,
+                exchange(&broker, &context, request.into_inner(), &sender),
+            );
+            tokio::select! {
+                last = exchanging => drop(sender.try_send(last.unwrap_or(Err(LoginError::Unavailable.into())))),
+                () = sender.closed() => {}
+            }
+        });
+        Ok(Response::new(Box::pin(ReceiverStream::new(replies))))
+    }
+}
+
+/// Sends the challenge, and gives the last reply.
+async fn exchange(
+    broker: &Broker,
+    context: &RequestContext,
+    mut requests: Streaming<AuthenticateRequest>,
+    replies: &mpsc::Sender<Result<AuthenticateReply, Status>>,
+) -> Result<AuthenticateReply, Status> {
+    let early = || Status::unauthenticated("an exchange of SCRAM has two messages");
+    let first = requests.message().await?.ok_or_else(early)?;
+    let offered = first
+        .mechanism
+        .parse()
+        .map(Mechanism::Scram)
+        .ok()
+        .filter(|it| broker.security.config.mechanisms.contains(it));
+    let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
+        Status::unauthenticated("that is no mechanism of SCRAM among this broker's sasl-mechanisms")
+    })?);
+    let (challenge, _) = broker.sasl_step(context, &mut exchange, &first.message).await?;
+    drop(
+        replies.try_send(Ok(AuthenticateReply { message: challenge.into(), ..AuthenticateReply::default() })),
+    );
+    let second = requests.message().await?.ok_or_else(early)?;
+    let (proof, login) = broker.sasl_step(context, &mut exchange, &second.message).await?;
+    let (ticket, lifetime) = login.and_then(|login| broker.ticket(&login)).ok_or_else(early)?;
+    Ok(AuthenticateReply {
+        message: proof.into(),
+        ticket: ticket.expose().to_owned(),
+        lifetime_ms: lifetime.as_millis().try_into().unwrap_or(u64::MAX),
+    })
+}

@@ -1,0 +1,73 @@
+//! The rights that requests need by what they name: those of Kafka's API for the same. What needs a right on the cluster stands in
+//! the table of `gated`. A request is refused as a whole, but for Metadata, Produce and Subscribe, which ask as they go.
+
+use super::Broker;
+use crate::services::access::rights::Denial;
+use crate::services::access::subjects::of_subject;
+use crate::services::gate::RequestContext;
+use raftline_proto::access::Operation::{
+    Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
+};
+use raftline_proto::access::Resource;
+use raftline_proto::api as pb;
+
+pub(super) trait NeedsRights {
+    fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial>;
+}
+
+/// A row for each request: operations, each with the resources that it is needed on.
+macro_rules! needs {
+    ($($type:ident($request:ident): $($operation:ident $resources:expr),+;)+) => {
+        $(impl NeedsRights for pb::$type {
+            fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
+                let $request = self;
+                $($resources.into_iter().try_for_each(|resource| broker.demand(context, $operation, resource))?;)+
+                Ok(())
+            }
+        })+
+    };
+}
+
+needs! {
+    FetchRequest(it): Read [Resource::topic(&it.topic)];
+    ListOffsetRequest(it): Describe [Resource::topic(&it.topic)];
+    DeleteTopicRequest(it): Delete [Resource::topic(&it.name)];
+    AlterTopicRequest(it): AlterConfigs [Resource::topic(&it.name)];
+    AddPartitionsRequest(it): Alter [Resource::topic(&it.name)];
+    DescribeTopicRequest(it): Describe [Resource::topic(&it.name)];
+    DescribeConsumerGroupRequest(it): Describe [Resource::group(&it.group)];
+    ConsumerGroupHeartbeatRequest(it):
+        Read [Resource::group(&it.group)], Describe it.subscribed_topics.iter().map(|name| Resource::topic(name));
+    CommitOffsetsRequest(it):
+        Read [Resource::group(&it.group)], Read it.offsets.iter().map(|offset| Resource::topic(&offset.topic));
+    FetchOffsetsRequest(it): Describe [Resource::group(&it.group)], Describe topics(&it.partitions);
+    DeleteOffsetsRequest(it): Delete [Resource::group(&it.group)], Read topics(&it.partitions);
+    DeleteConsumerGroupRequest(it): Delete [Resource::group(&it.group)];
+    RegisterSchemaRequest(it): Write [of_subject(&it.subject)], Describe references(it.schema.as_ref());
+    CheckSchemaRequest(it): Describe [of_subject(&it.subject)], Describe references(it.schema.as_ref());
+    // By its id it is judged once it is found.
+    GetSchemaRequest(it): Describe (it.id == 0).then(|| of_subject(&it.subject));
+    DeleteSchemaRequest(it): Delete [of_subject(&it.subject)];
+    DescribeSubjectRequest(it): DescribeConfigs [of_subject(&it.subject)];
+    AlterSubjectRequest(it): AlterConfigs [of_subject(&it.subject)];
+}
+
+impl NeedsRights for pb::CreateTopicRequest {
+    fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
+        broker.demand_creation(context, &self.name)
+    }
+}
+
+impl NeedsRights for pb::InitProducerRequest {
+    fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
+        broker.demand_producer_id(context)
+    }
+}
+
+fn topics(named: &[pb::TopicPartitions]) -> impl Iterator<Item = Resource<'_>> {
+    named.iter().map(|partitions| Resource::topic(&partitions.topic))
+}
+
+fn references(schema: Option<&pb::SchemaText>) -> impl Iterator<Item = Resource<'_>> {
+    schema.into_iter().flat_map(|schema| &schema.references).map(|named| of_subject(&named.subject))
+}

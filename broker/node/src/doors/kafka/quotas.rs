@@ -1,0 +1,117 @@
+//! DescribeClientQuotas and AlterClientQuotas (KIP-546).
+
+use super::call::Call;
+use super::errors::{self, Refusal, invalid, outcome};
+use super::listener::{ListenerState, text};
+use raftline_kafka::kafka_protocol::messages::describe_client_quotas_request::ComponentData;
+use raftline_kafka::kafka_protocol::messages::describe_client_quotas_response::{
+    EntityData, EntryData, ValueData,
+};
+use raftline_kafka::kafka_protocol::messages::{
+    AlterClientQuotasRequest, AlterClientQuotasResponse, DescribeClientQuotasRequest,
+    DescribeClientQuotasResponse, alter_client_quotas_request,
+};
+use raftline_kafka::refusals::quota_result;
+use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaRate};
+use raftline_shard::coordinator::access::check;
+use std::collections::BTreeMap;
+
+/// Answers with the entities that have all parts of the filter; if it is strict, no others.
+pub(super) async fn describe(
+    listener: &ListenerState,
+    call: &Call,
+    request: DescribeClientQuotasRequest,
+) -> DescribeClientQuotasResponse {
+    let mut answer = DescribeClientQuotasResponse::default();
+    let found = entries(listener, call, &request).await.map(|entries| answer.entries = Some(entries));
+    let (error, why) = outcome(found);
+    answer.with_error_code(error).with_error_message(why)
+}
+
+async fn entries(
+    listener: &ListenerState,
+    call: &Call,
+    request: &DescribeClientQuotasRequest,
+) -> Result<Vec<EntryData>, Refusal> {
+    let parts = &request.components;
+    if !parts
+        .iter()
+        .all(|part| matches!((part.match_type, &part._match), (EXACT, Some(_)) | (DEFAULT | ANY, _)))
+    {
+        return Err(invalid("a part of a filter matches a name that it gives, the default, or any"));
+    }
+    let named = parts
+        .iter()
+        .map(|part| (&*part.entity_type, part._match.as_deref().filter(|_| part.match_type == EXACT)));
+    let wanted = QuotaEntity::from_parts(named).map_err(invalid)?;
+    let access = listener.broker.confirmed_access(&call.context).await.map_err(errors::refused)?;
+    let mut found: BTreeMap<&QuotaEntity, Vec<ValueData>> = BTreeMap::new();
+    for ((entity, kind), rate) in &access.quotas {
+        let has = |part: &ComponentData| {
+            entity.parts().any(|own| {
+                own.0 == &*part.entity_type && (part.match_type == ANY || wanted.parts().any(|it| it == own))
+            })
+        };
+        if parts.iter().all(has) && (!request.strict || entity.parts().count() == parts.len()) {
+            found
+                .entry(entity)
+                .or_default()
+                .push(ValueData::default().with_key(text(kind.name())).with_value(rate.get()));
+        }
+    }
+    let entries = found.into_iter().map(|(entity, values)| {
+        let parts = entity.parts().map(|(of, name)| {
+            EntityData::default().with_entity_type(text(of)).with_entity_name(name.name().map(text))
+        });
+        EntryData::default().with_entity(parts.collect()).with_values(values)
+    });
+    Ok(entries.collect())
+}
+
+/// Answers with a result for each entity, whose changes are made together or not at all.
+pub(super) async fn alter(
+    listener: &ListenerState,
+    call: &Call,
+    request: AlterClientQuotasRequest,
+) -> AlterClientQuotasResponse {
+    let mut results = Vec::with_capacity(request.entries.len());
+    for entry in request.entries {
+        let (error, why) = outcome(match changes(&entry) {
+            Err(why) => Err(invalid(why)),
+            Ok(_) if request.validate_only => Ok(()),
+            Ok(changes) => {
+                listener.broker.change_access(&call.context, &changes).await.map_err(errors::refused)
+            }
+        });
+        results.push(quota_result(entry).with_error_code(error).with_error_message(why));
+    }
+    AlterClientQuotasResponse::default().with_entries(results)
+}
+
+fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessRecord>, String> {
+    let entity = QuotaEntity::from_parts(
+        entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref())),
+    )?;
+    let mut changes = BTreeMap::new();
+    for asked in &entry.ops {
+        let kind = asked
+            .key
+            .parse()
+            .map_err(|expected| format!("there is no quota `{:.64}`: {expected}", &*asked.key))?;
+        let change = AccessRecord::Quota {
+            entity: entity.clone(),
+            kind,
+            rate: (!asked.remove).then(|| QuotaRate::new(asked.value)).transpose()?,
+        };
+        check(&change)?;
+        if changes.insert(kind, change).is_some() {
+            return Err(format!("{kind} stands in the request more than once"));
+        }
+    }
+    Ok(changes.into_values().collect())
+}
+
+// How a part of a filter matches.
+const EXACT: i8 = 0;
+const DEFAULT: i8 = 1;
+const ANY: i8 = 2;

@@ -1,0 +1,94 @@
+//! Which right each API needs, and Kafka's codes for lacking it.
+
+use super::call::Call;
+use super::errors::Refusal;
+use super::listener::ListenerState;
+use crate::services::access::rights::Denial;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::messages::Body;
+use raftline_proto::access::Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
+use raftline_proto::access::{Operation, Resource, ResourceType};
+
+/// What a request needs as a whole, before its handler sees it.
+pub(super) fn of_whole(body: &Body) -> Option<(Operation, Resource<'_>)> {
+    Some(match body {
+        Body::DescribeAcls(_)
+        | Body::DescribeLogDirs(_)
+        | Body::DescribeUserScramCredentials(_)
+        | Body::ListPartitionReassignments(_) => (Describe, Resource::CLUSTER),
+        Body::CreateAcls(_)
+        | Body::DeleteAcls(_)
+        | Body::AlterUserScramCredentials(_)
+        | Body::AlterPartitionReassignments(_)
+        | Body::ElectLeaders(_)
+        | Body::UnregisterBroker(_) => (Alter, Resource::CLUSTER),
+        Body::DescribeClientQuotas(_) => (DescribeConfigs, Resource::CLUSTER),
+        Body::AlterClientQuotas(_) => (AlterConfigs, Resource::CLUSTER),
+        Body::JoinGroup(request) => (Read, Resource::group(&request.group_id)),
+        Body::SyncGroup(request) => (Read, Resource::group(&request.group_id)),
+        Body::Heartbeat(request) => (Read, Resource::group(&request.group_id)),
+        Body::LeaveGroup(request) => (Read, Resource::group(&request.group_id)),
+        // The handlers of these three ask about the topics besides.
+        Body::ConsumerGroupHeartbeat(request) => (Read, Resource::group(&request.group_id)),
+        Body::OffsetCommit(request) => (Read, Resource::group(&request.group_id)),
+        Body::OffsetDelete(request) => (Delete, Resource::group(&request.group_id)),
+        // Each thing that they name is answered by itself, so their handlers ask.
+        Body::Produce(_)
+        | Body::InitProducerId(_)
+        | Body::Fetch(_)
+        | Body::ListOffsets(_)
+        | Body::OffsetForLeaderEpoch(_)
+        | Body::DeleteRecords(_)
+        | Body::Metadata(_)
+        | Body::DescribeTopicPartitions(_)
+        | Body::CreateTopics(_)
+        | Body::DeleteTopics(_)
+        | Body::CreatePartitions(_)
+        | Body::DescribeConfigs(_)
+        | Body::AlterConfigs(_)
+        | Body::IncrementalAlterConfigs(_)
+        | Body::FindCoordinator(_)
+        | Body::OffsetFetch(_)
+        | Body::DescribeGroups(_)
+        | Body::ConsumerGroupDescribe(_)
+        | Body::ListGroups(_)
+        | Body::DeleteGroups(_) => return None,
+        // Every client needs them. The last tells no more than Metadata does.
+        Body::ApiVersions(_)
+        | Body::SaslHandshake(_)
+        | Body::SaslAuthenticate(_)
+        | Body::DescribeCluster(_) => return None,
+    })
+}
+
+impl ListenerState {
+    pub(super) fn demand(
+        &self,
+        call: &Call,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Refusal> {
+        let code = match resource.resource_type {
+            ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+            ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+            ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
+            ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        };
+        self.broker.demand(&call.context, operation, resource).map_err(|Denial(why)| (code, why))
+    }
+
+    /// For answers that have no place for words.
+    pub(super) fn demand_topic(
+        &self,
+        call: &Call,
+        operation: Operation,
+        name: &str,
+    ) -> Result<(), ErrorCode> {
+        self.demand(call, operation, Resource::topic(name)).map_err(|(code, _)| code)
+    }
+
+    /// With the code as a number, as coordinators give theirs.
+    pub(super) fn demand_group(&self, call: &Call, operation: Operation, name: &str) -> Result<(), i16> {
+        self.demand(call, operation, Resource::group(name)).map_err(|(code, _)| code.code())
+    }
+}

@@ -1,0 +1,218 @@
+//! A connection's login (KIP-43, KIP-152), and the next one before that expires (KIP-368).
+//!
+//! Every frame is shown to the [`SaslSession`] first. Until the client is logged in, no body is decoded but those of ApiVersions
+//! and of the login itself. Whatever goes wrong ends the connection.
+
+use super::call::{Call, Close, ResponseFrames};
+use super::listener::{ListenerState, text};
+use crate::doors::visitor::Visitor;
+use crate::limits::security::{LOGIN_MESSAGE_BYTES_MAX, LOGIN_REQUESTS_MAX};
+use crate::services::access::logins::{LoginError, SaslExchange};
+use crate::services::broker::Broker;
+use crate::services::gate::RequestContext;
+use bytes::Bytes;
+use raftline_kafka::api::Api;
+use raftline_kafka::error::ErrorCode;
+use raftline_kafka::kafka_protocol::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use raftline_kafka::limits::FRAME_BYTES_MAX;
+use raftline_kafka::messages::{Body, encode};
+use raftline_kafka::request::Request;
+use raftline_security::sasl::Mechanism;
+use std::sync::Arc;
+
+pub(super) struct SaslSession {
+    broker: Arc<Broker>,
+    visitor: Arc<Visitor>,
+    /// Who the client is, as far as it has proved that, and until when.
+    pub(super) client: RequestContext,
+    state: SaslState,
+    /// That of the first login. Later ones keep it, and the principal.
+    logged_in_by: Option<Mechanism>,
+    /// Frames since the connection, or the last login, began.
+    frames: u32,
+}
+
+enum SaslState {
+    /// Nothing but ApiVersions has come.
+    Fresh,
+    /// After a handshake of version 0 the messages come bare, as frames without a header.
+    Exchanging {
+        mechanism: Mechanism,
+        exchange: SaslExchange,
+        is_bare: bool,
+    },
+    Serving,
+}
+
+/// What the session answers itself, and whether the connection goes on after that.
+pub(super) type SaslAnswer = (ResponseFrames, Result<(), Close>);
+
+impl SaslSession {
+    pub(super) fn new(broker: Arc<Broker>, visitor: Arc<Visitor>) -> Self {
+        let state = if visitor.policy.sasl { SaslState::Fresh } else { SaslState::Serving };
+        Self { broker, client: visitor.client.clone(), visitor, state, logged_in_by: None, frames: 0 }
+    }
+
+    /// Of the next frame.
+    pub(super) fn bytes_max(&self) -> u32 {
+        if self.serves() { FRAME_BYTES_MAX } else { LOGIN_MESSAGE_BYTES_MAX }
+    }
+
+    /// Counts a frame; says whether it is for [`SaslSession::take_bare`].
+    pub(super) fn is_bare(&mut self) -> Result<bool, Close> {
+        self.frames = if self.serves() { 0 } else { self.frames + 1 };
+        if self.frames > LOGIN_REQUESTS_MAX {
+            return Err(self.turn_away("too many requests without a login"));
+        }
+        Ok(matches!(self.state, SaslState::Exchanging { is_bare: true, .. }))
+    }
+
+    /// Whether the request is for [`SaslSession::take`]. If it is not, it may go to its handler.
+    pub(super) fn wants(&mut self, api: Api) -> Result<bool, Close> {
+        match (&self.state, api) {
+            (SaslState::Fresh, Api::ApiVersions) => Ok(false),
+            (SaslState::Fresh, Api::SaslHandshake)
+            | (SaslState::Exchanging { .. }, Api::SaslAuthenticate) => Ok(true),
+            (SaslState::Serving, Api::SaslHandshake) => Ok(self.client.expires.is_some()),
+            _ if !self.serves() => {
+                Err(self.turn_away(&format!("{api} before the login is complete: this listener needs SASL")))
+            }
+            _ if self.client.has_expired(&self.broker.clock) => Err(Close::refused("its login has expired")),
+            _ => {
+                self.state = SaslState::Serving;
+                Ok(false)
+            }
+        }
+    }
+
+    pub(super) async fn take(&mut self, request: &Request) -> Result<SaslAnswer, Close> {
+        let (version, correlation_id) = (request.header.version, request.header.correlation_id);
+        self.client.client_id = request.header.client_id.as_deref().unwrap_or_default().into();
+        let (frame, goes_on) = match Body::decode(request).map_err(Close::refused)? {
+            Body::SaslHandshake(asked) => {
+                let offered = self
+                    .broker
+                    .security
+                    .config
+                    .mechanisms
+                    .iter()
+                    .map(|mechanism| text(mechanism.name()))
+                    .collect();
+                let begun = self.begin(&asked.mechanism, version);
+                let code = begun.err().map_or(ErrorCode::None, |(code, _)| code);
+                let answer =
+                    SaslHandshakeResponse::default().with_mechanisms(offered).with_error_code(code.code());
+                (encode(version, correlation_id, &answer), begun.map_err(|(_, why)| self.turn_away(why)))
+            }
+            Body::SaslAuthenticate(asked) => {
+                let (answer, goes_on) = match self.step(&asked.auth_bytes).await {
+                    Ok(message) => (self.welcome(message), Ok(())),
+                    Err(LoginError::Refused(why)) => (
+                        refusal(
+                            ErrorCode::SaslAuthenticationFailed,
+                            &format!("Authentication failed: {why}"),
+                        ),
+                        Err(Close::TurnedAway),
+                    ),
+                    // Any code would be final for the client; after a closed connection it tries again.
+                    Err(unavailable) => return Err(Close::refused(unavailable)),
+                };
+                (encode(version, correlation_id, &answer), goes_on)
+            }
+            _ => return Err(Close::refused("no message of a login")),
+        };
+        Ok((vec![frame.map_err(Close::refused)?], goes_on))
+    }
+
+    pub(super) async fn take_bare(&mut self, message: &[u8]) -> Result<ResponseFrames, Close> {
+        let answer = self.step(message).await.or(Err(Close::TurnedAway))?;
+        let size = u32::try_from(answer.len()).map_err(Close::refused)?;
+        Ok(vec![Bytes::copy_from_slice(&size.to_be_bytes()), answer.into()])
+    }
+
+    fn serves(&self) -> bool {
+        match self.state {
+            SaslState::Fresh => !self.visitor.needs_login(),
+            SaslState::Exchanging { .. } => false,
+            SaslState::Serving => true,
+        }
+    }
+
+    fn begin(&mut self, name: &str, version: i16) -> Result<(), (ErrorCode, &'static str)> {
+        let offered = Mechanism::named(name)
+            .filter(|mechanism| self.broker.security.config.mechanisms.contains(mechanism));
+        let mechanism = offered
+            .ok_or((ErrorCode::UnsupportedSaslMechanism, "its mechanism is not among sasl-mechanisms"))?;
+        if self.logged_in_by.is_some_and(|first| first != mechanism || version == 0) {
+            return Err((ErrorCode::IllegalSaslState, "it logs in again in another way"));
+        }
+        self.state = SaslState::Exchanging {
+            mechanism,
+            exchange: SaslExchange::Begun(mechanism),
+            is_bare: version == 0,
+        };
+        Ok(())
+    }
+
+    async fn step(&mut self, message: &[u8]) -> Result<String, LoginError> {
+        let SaslState::Exchanging { mechanism, exchange, .. } = &mut self.state else {
+            return Err(LoginError::Unavailable);
+        };
+        let request = RequestContext { api: "SaslAuthenticate", ..self.client.clone() };
+        let (answer, login) = self.broker.sasl_step(&request, exchange, message).await?;
+        if let Some(login) = login {
+            if self.logged_in_by.replace(*mechanism).is_some() && login.principal != self.client.principal {
+                let why = "a connection cannot change its user";
+                self.broker.turn_away(&request, why);
+                return Err(LoginError::Refused(why.to_owned()));
+            }
+            (self.client.principal, self.client.expires, self.state) =
+                (login.principal, login.expires, SaslState::Serving);
+            self.visitor.trusted.cancel();
+        }
+        Ok(answer)
+    }
+
+    /// The last message says how long the login holds; 0 is for ever.
+    fn welcome(&self, message: String) -> SaslAuthenticateResponse {
+        let left = self
+            .client
+            .expires
+            .filter(|_| self.serves())
+            .map(|end| end.since(self.broker.clock.monotonic()).as_millis().max(1));
+        let lifetime = i64::try_from(left.unwrap_or(0)).unwrap_or(i64::MAX);
+        SaslAuthenticateResponse::default()
+            .with_error_message(None)
+            .with_auth_bytes(message.into())
+            .with_session_lifetime_ms(lifetime)
+    }
+
+    fn turn_away(&self, why: &str) -> Close {
+        self.broker.turn_away(&self.client, why);
+        Close::TurnedAway
+    }
+}
+
+/// Answers where the listener has no SASL, or the connection is beyond it. Its principal stays.
+pub(super) async fn handshake_out_of_turn(
+    _: &ListenerState,
+    _: &Call,
+    _: SaslHandshakeRequest,
+) -> SaslHandshakeResponse {
+    SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
+}
+
+/// As [`handshake_out_of_turn`].
+pub(super) async fn authenticate_out_of_turn(
+    _: &ListenerState,
+    _: &Call,
+    _: SaslAuthenticateRequest,
+) -> SaslAuthenticateResponse {
+    refusal(ErrorCode::IllegalSaslState, "no login is under way on this connection")
+}
+
+fn refusal(code: ErrorCode, why: &str) -> SaslAuthenticateResponse {
+    SaslAuthenticateResponse::default().with_error_code(code.code()).with_error_message(Some(text(why)))
+}

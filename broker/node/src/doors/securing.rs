@@ -1,0 +1,246 @@
+//! What stands between a listener's socket and its protocol: limits on connections, TLS, and bounds on whoever has proved nothing yet.
+
+use super::incoming::Connection;
+use super::visitor::Visitor;
+use crate::limits::security::UNPROVEN_BYTES_MAX;
+use crate::peer::{FIRST_BYTE, PeerProof};
+use crate::security::{ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode};
+use crate::services::access::connections::ConnectionPermit;
+use crate::services::broker::Broker;
+use crate::services::gate::{GRPC, HTTP, RequestContext};
+use raftline_security::certificate::Holder;
+use raftline_security::rustls::server::Acceptor;
+use raftline_security::tls::{Duplex, read_ahead};
+use raftline_security::tokio_rustls::LazyConfigAcceptor;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::{Timeout, timeout};
+use tokio_util::sync::WaitForCancellationFutureOwned;
+use tonic::transport::server::Connected;
+
+/// A connection after TLS, if it has that.
+pub(crate) struct SecuredConnection {
+    pub(crate) visitor: Arc<Visitor>,
+    stream: Box<dyn Duplex>,
+    _permit: Option<ConnectionPermit>,
+}
+
+/// Until a visitor is trusted only so much is read from its socket, and only for so long.
+pub(super) struct Probation {
+    trusted: Pin<Box<Timeout<WaitForCancellationFutureOwned>>>,
+    pub(super) bytes_left: usize,
+}
+
+impl Probation {
+    /// Ready when more may be read; over once the visitor is trusted.
+    pub(super) fn poll(probation: &mut Option<Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Some(Self { trusted, bytes_left }) = probation else { return Poll::Ready(Ok(())) };
+        match trusted.as_mut().poll(context) {
+            Poll::Pending if *bytes_left > 0 => {}
+            trusted => {
+                ready!(trusted).map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no login in time"))?;
+                *probation = None;
+            }
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+/// `None` if the connection is to be closed; the operator has been told why, if that is worth telling.
+pub(crate) async fn secure(
+    broker: &Broker,
+    listener: Arc<str>,
+    policy: ListenerSecurity,
+    mut connection: Connection,
+) -> Option<SecuredConnection> {
+    Reception::begin(broker, listener, policy, &mut connection).await?.finish(connection).await
+}
+
+/// The two halves of [`secure`], for a door that looks at the first bytes between them.
+pub(super) struct Reception<'a> {
+    broker: &'a Broker,
+    visitor: Visitor,
+    permit: Option<ConnectionPermit>,
+}
+
+impl<'a> Reception<'a> {
+    /// Reads nothing.
+    pub(super) async fn begin(
+        broker: &'a Broker,
+        listener: Arc<str>,
+        policy: ListenerSecurity,
+        connection: &mut Connection,
+    ) -> Option<Self> {
+        let visitor = Visitor::new(RequestContext::of_stranger(listener, connection.peer()), policy);
+        let mut reception = Self { broker, visitor, permit: None };
+        if policy.authenticates() || policy.needs_tls() {
+            reception.put_on_probation(connection);
+        }
+        // Where brokers come too, the first bytes say whether the limits of clients hold.
+        if !reception.has_peers() {
+            reception.count().await.ok()?;
+        }
+        Some(reception)
+    }
+
+    pub(super) async fn finish(mut self, connection: Connection) -> Option<SecuredConnection> {
+        let broker = self.broker;
+        let opened = broker.stop.run_until_cancelled(Box::pin(self.open(connection))).await?;
+        if let Err(error) = &opened
+            && error.kind() == io::ErrorKind::InvalidData
+        {
+            broker.turn_away(&self.visitor.client, &format!("TLS: {error}"));
+        }
+        let stream = opened.ok()?;
+        self.visitor.settle(&broker.security.config);
+        Some(SecuredConnection { visitor: Arc::new(self.visitor), stream, _permit: self.permit })
+    }
+
+    fn has_peers(&self) -> bool {
+        &*self.visitor.client.listener == GRPC
+    }
+
+    async fn open(&mut self, mut connection: Connection) -> io::Result<Box<dyn Duplex>> {
+        let (policy, has_peers) = (self.visitor.policy, self.has_peers());
+        let may_be_tls =
+            policy.tls != TlsMode::Off || (has_peers && self.broker.security.certificates.is_some());
+        if may_be_tls && connection.begins_with(TLS_HANDSHAKE).await? {
+            self.put_on_probation(&mut connection);
+            return timeout(self.broker.security.config.login_timeout, self.shake_hands(connection)).await?;
+        }
+        if has_peers && connection.begins_with(FIRST_BYTE).await? {
+            self.visitor.peer_protocol = Some(PeerProtocol::Frames);
+        } else {
+            self.count().await?;
+        }
+        Ok(Box::new(connection))
+    }
+
+    fn put_on_probation(&self, connection: &mut Connection) {
+        connection.probation.get_or_insert_with(|| {
+            let trusted = timeout(
+                self.broker.security.config.login_timeout,
+                self.visitor.trusted.clone().cancelled_owned(),
+            );
+            Probation { trusted: Box::pin(trusted), bytes_left: UNPROVEN_BYTES_MAX }
+        });
+    }
+
+    async fn count(&mut self) -> io::Result<()> {
+        if self.permit.is_none() {
+            self.permit = Some(
+                self.broker
+                    .admit_connection(&self.visitor.client)
+                    .await
+                    .ok_or(io::ErrorKind::QuotaExceeded)?,
+            );
+        }
+        Ok(())
+    }
+
+    async fn shake_hands(&mut self, connection: Connection) -> io::Result<Box<dyn Duplex>> {
+        let unserved = |what| io::Error::new(io::ErrorKind::InvalidData, what);
+        let certificates =
+            self.broker.security.certificates.as_ref().ok_or_else(|| unserved("there is no tls-cert"))?;
+        let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
+        let (policy, listener) = (self.visitor.policy, Arc::clone(&self.visitor.client.listener));
+        let named = begun.client_hello().alpn().and_then(|mut names| names.find_map(PeerProtocol::named));
+        self.visitor.peer_protocol = named.filter(|_| self.has_peers());
+        let config = match self.visitor.peer_protocol {
+            Some(protocol) => certificates
+                .for_peer(protocol)
+                .ok_or_else(|| unserved("a broker wants it, and peer-tls is plaintext here"))?,
+            None if policy.tls == TlsMode::Off => {
+                return Err(unserved("a client wants it, and grpc has no scheme such as tls://"));
+            }
+            None => {
+                self.count().await?;
+                certificates.for_client(wanted(policy, &listener), (&*listener == GRPC).then_some(b"h2"))
+            }
+        };
+        let stream = begun.into_stream(config).await?;
+        self.visitor.has_tls = true;
+        if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
+            self.believe(
+                &Holder::of(shown).ok_or_else(|| unserved("the certificate's names cannot be read"))?,
+            );
+        }
+        Ok(Box::new(stream))
+    }
+
+    /// A node is believed only in a handshake of brokers, which goes by their own authorities.
+    fn believe(&mut self, holder: &Holder) {
+        if self.visitor.peer_protocol.is_some() {
+            self.visitor.peer =
+                holder.node(&self.broker.identity.cluster_name()).map_or(PeerProof::Missing, PeerProof::Node);
+            return;
+        }
+        let rules = self.broker.security.config.principal_rules.as_ref();
+        self.visitor
+            .certify(rules.map_or_else(|| Some(holder.subject.clone()), |rules| rules.user(&holder.subject)));
+    }
+}
+
+fn wanted(policy: ListenerSecurity, listener: &str) -> ClientCertificate {
+    match policy.tls {
+        TlsMode::Mutual if !policy.is_optional => ClientCertificate::Required,
+        TlsMode::Mutual => ClientCertificate::Asked,
+        // There is only one of each, so it takes a certificate in the place of a login.
+        _ if policy.sasl && [GRPC, HTTP].contains(&listener) => ClientCertificate::Asked,
+        _ => ClientCertificate::NotAsked,
+    }
+}
+
+impl Connected for SecuredConnection {
+    type ConnectInfo = Arc<Visitor>;
+
+    fn connect_info(&self) -> Arc<Visitor> {
+        Arc::clone(&self.visitor)
+    }
+}
+
+impl AsyncRead for SecuredConnection {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, into)
+    }
+}
+
+impl AsyncWrite for SecuredConnection {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, parts)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
+
+/// The first byte of TLS. As the size of a Kafka request it would be 352 MiB or more.
+const TLS_HANDSHAKE: u8 = 0x16;

@@ -1,0 +1,81 @@
+//! What a broker is secured with: what is configured, and the certificates and keys that this names, kept up to date.
+//!
+//! In reading order: `policy` (what listeners demand), `certificates`, `peer_tls` (how brokers know each other), `token_keys`.
+//! Who may do what is for `services/access` to say.
+
+mod certificates;
+mod peer_tls;
+mod policy;
+mod token_keys;
+
+pub(crate) use certificates::{Certificates, ClientCertificate};
+pub(crate) use peer_tls::{PeerConnector, PeerProtocol};
+pub use policy::{
+    AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,
+};
+pub(crate) use token_keys::TokenKeys;
+
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Timestamp;
+use raftline_security::files::FileError;
+use std::sync::Arc;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::task::JoinSet;
+
+/// The configuration, with the files that it names read.
+#[derive(Default)]
+pub(crate) struct Security {
+    pub(crate) config: SecurityConfig,
+    pub(crate) certificates: Option<Arc<Certificates>>,
+    pub(crate) token_keys: Option<Arc<TokenKeys>>,
+}
+
+impl Security {
+    /// Keys from a URL are fetched later: a broker starts though the issuer is down.
+    pub(crate) fn load(config: SecurityConfig, cluster: &str, node: NodeId) -> Result<Self, FileError> {
+        let certificates =
+            config.tls.clone().map(|files| Certificates::load(files, config.peers, cluster, node));
+        let token_keys = config.oauth.clone().map(TokenKeys::load).transpose()?.map(Arc::new);
+        Ok(Self { certificates: certificates.transpose()?.map(Arc::new), token_keys, config })
+    }
+
+    /// Reads everything again now and then, and at SIGHUP, until the result is dropped.
+    pub(crate) fn keep_current(&self) -> std::io::Result<JoinSet<()>> {
+        let mut tasks = JoinSet::new();
+        if let Some(certificates) = self.certificates.clone() {
+            tasks.spawn(certificates.keep_current(signal(SignalKind::hangup())?));
+        }
+        if let Some(keys) = self.token_keys.clone() {
+            tasks.spawn(keys.keep_current(signal(SignalKind::hangup())?));
+        }
+        Ok(tasks)
+    }
+
+    pub(crate) fn peer_connector(&self) -> PeerConnector {
+        PeerConnector(self.certificates.clone().filter(|_| self.config.peers != PeerTls::Plaintext))
+    }
+
+    /// What will lock clients or brokers out unless somebody sees to it.
+    pub(crate) fn warnings(&self, now: Timestamp) -> Vec<String> {
+        let certificates = self.certificates.iter().flat_map(|certificates| certificates.warnings(now));
+        certificates.chain(self.token_keys.as_ref().and_then(|keys| keys.trouble.get())).collect()
+    }
+}
+
+/// Why something could not be read when that was tried last.
+#[derive(Debug, Default)]
+struct ReloadTrouble(parking_lot::Mutex<Option<String>>);
+
+impl ReloadTrouble {
+    /// Logs it, unless it is the same as before.
+    fn set(&self, now: Option<String>) {
+        let before = std::mem::replace(&mut *self.0.lock(), now.clone());
+        if let Some(news) = now.filter(|now| before.as_ref() != Some(now)) {
+            tracing::warn!("{news}");
+        }
+    }
+
+    fn get(&self) -> Option<String> {
+        self.0.lock().clone()
+    }
+}

@@ -1,0 +1,211 @@
+//! This broker's certificates and the authorities that it trusts, as their files are now. Connections keep what they began with.
+
+use super::peer_tls::{PeerCredentials, PeerProtocol};
+use super::{PeerTls, ReloadTrouble, TlsFiles};
+use crate::limits::security::{CERTIFICATE_WARNING_DAYS, FILES_READ_EVERY};
+use arc_swap::ArcSwap;
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Timestamp;
+use raftline_security::certificate::{Holder, node_uri};
+use raftline_security::files::{self, FileError};
+use raftline_security::rustls::ServerConfig;
+use raftline_security::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
+use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use raftline_security::tls::provider;
+use sha2::{Digest, Sha256};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::signal::unix::Signal;
+
+#[derive(Debug)]
+pub(crate) struct Certificates {
+    files: TlsFiles,
+    pub(super) peers: PeerTls,
+    pub(super) cluster: String,
+    node: NodeId,
+    pub(super) loaded: ArcSwap<LoadedFiles>,
+    trouble: ReloadTrouble,
+}
+
+/// What a listener wants of those who dial it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientCertificate {
+    NotAsked,
+    Asked,
+    Required,
+}
+
+#[derive(Debug)]
+pub(super) struct LoadedFiles {
+    /// Of what the files held just before they were read.
+    digest: [u8; 32],
+    /// In the order of [`ClientCertificate`].
+    for_clients: [ServerConfig; 3],
+    for_peers: Option<ServerConfig>,
+    pub(super) to_peers: Option<PeerCredentials>,
+    /// Of each file what it is for, and when the first of its certificates expires.
+    expiries: Vec<(&'static str, PathBuf, Timestamp)>,
+}
+
+impl Certificates {
+    pub(super) fn load(
+        files: TlsFiles,
+        peers: PeerTls,
+        cluster: &str,
+        node: NodeId,
+    ) -> Result<Self, FileError> {
+        let loaded = ArcSwap::from_pointee(LoadedFiles::read(&files, peers, cluster, node)?);
+        Ok(Self {
+            files,
+            peers,
+            cluster: cluster.to_owned(),
+            node,
+            loaded,
+            trouble: ReloadTrouble::default(),
+        })
+    }
+
+    /// With the protocol that is named by ALPN, if there is one.
+    pub(crate) fn for_client(&self, wanted: ClientCertificate, protocol: Option<&[u8]>) -> Arc<ServerConfig> {
+        let mut config = self.loaded.load().for_clients[wanted as usize].clone();
+        config.alpn_protocols.extend(protocol.map(<[u8]>::to_vec));
+        Arc::new(config)
+    }
+
+    /// `None` where brokers speak plain text. One without a certificate gets through, to be refused by name.
+    pub(crate) fn for_peer(&self, protocol: PeerProtocol) -> Option<Arc<ServerConfig>> {
+        let mut config = self.loaded.load().for_peers.clone()?;
+        config.alpn_protocols.push(protocol.name().to_vec());
+        Some(Arc::new(config))
+    }
+
+    /// By what each file is for.
+    pub(crate) fn expiries(&self) -> Vec<(&'static str, Timestamp)> {
+        self.loaded.load().expiries.iter().map(|(role, _, at)| (*role, *at)).collect()
+    }
+
+    pub(super) fn warnings(&self, now: Timestamp) -> Vec<String> {
+        let loaded = self.loaded.load();
+        let expiring = loaded.expiries.iter().filter_map(|(_, path, at)| {
+            let when = match (at.0 - now.0).div_euclid(86_400_000) {
+                ..0 => "has expired".to_owned(),
+                0 => "expires within a day".to_owned(),
+                days @ ..CERTIFICATE_WARNING_DAYS => format!("expires within {} days", days + 1),
+                _ => return None,
+            };
+            Some(format!(
+                "a certificate in {} {when}: replace the file, which needs no restart",
+                path.display()
+            ))
+        });
+        let mut warnings: Vec<_> = expiring.chain(self.trouble.get()).collect();
+        warnings.dedup();
+        warnings
+    }
+
+    /// Compares what the files hold: that also notices a link that was turned, as Kubernetes renews secrets.
+    pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Signal) {
+        loop {
+            let is_asked = tokio::time::timeout(FILES_READ_EVERY, hangup.recv()).await.is_ok();
+            let own = Arc::clone(&self);
+            let look = move || {
+                let is_due =
+                    is_asked || own.trouble.get().is_some() || digest(&own.files) != own.loaded.load().digest;
+                is_due.then(|| own.reload())
+            };
+            if tokio::task::spawn_blocking(look).await.is_err() {
+                return;
+            }
+        }
+    }
+
+    fn reload(&self) {
+        let read = LoadedFiles::read(&self.files, self.peers, &self.cluster, self.node).map(|loaded| {
+            self.loaded.store(Arc::new(loaded));
+            tracing::info!("certificates reloaded");
+        });
+        self.trouble.set(read.err().map(|error| {
+            format!("certificates cannot be reloaded, and the former ones stay in use: {error}")
+        }));
+    }
+}
+
+impl LoadedFiles {
+    fn read(files: &TlsFiles, peers: PeerTls, cluster: &str, node: NodeId) -> Result<Self, FileError> {
+        use ClientCertificate::{Asked, NotAsked, Required};
+        let digest = digest(files);
+        let own = Arc::new(files::read_key_pair(&files.server.0, &files.server.1)?);
+        let for_clients = |wanted| server_config(&own, files.client_authorities.as_deref(), wanted);
+        let for_clients = [for_clients(NotAsked)?, for_clients(Asked)?, for_clients(Required)?];
+        let mut loaded = Self { digest, for_clients, for_peers: None, to_peers: None, expiries: Vec::new() };
+        if let Some(authorities) = files.authorities.as_deref().filter(|_| peers != PeerTls::Plaintext) {
+            let own = Arc::new(files::read_key_pair(&files.peer.0, &files.peer.1)?);
+            if Holder::of(&own.cert[0]).and_then(|holder| holder.node(cluster)) != Some(node) {
+                let reason = format!(
+                    "other brokers would not take it for node {node}: it needs the alternative name URI:{}",
+                    node_uri(cluster, node)
+                );
+                return Err(FileError::new(&files.peer.0, reason));
+            }
+            loaded.for_peers = Some(server_config(&own, Some(authorities), Asked)?);
+            loaded.to_peers =
+                Some(PeerCredentials { own, roots: Arc::new(files::read_authorities(authorities)?) });
+        }
+        for (role, path) in certificate_files(files) {
+            let first = files::read_certificates(path)?
+                .iter()
+                .filter_map(|der| Some(Holder::of(der)?.not_after))
+                .min();
+            loaded.expiries.extend(first.map(|at| (role, path.clone(), at)));
+        }
+        Ok(loaded)
+    }
+}
+
+fn server_config(
+    own: &Arc<CertifiedKey>,
+    authorities: Option<&Path>,
+    wanted: ClientCertificate,
+) -> Result<ServerConfig, FileError> {
+    let verifier = match authorities.filter(|_| wanted != ClientCertificate::NotAsked) {
+        None => WebPkiClientVerifier::no_client_auth(),
+        Some(path) => {
+            let builder = WebPkiClientVerifier::builder_with_provider(
+                files::read_authorities(path)?.into(),
+                provider(),
+            );
+            let builder =
+                if wanted == ClientCertificate::Asked { builder.allow_unauthenticated() } else { builder };
+            builder.build().map_err(|error| FileError::new(path, error))?
+        }
+    };
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()
+        .expect("the provider has both versions")
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own))));
+    config.ignore_client_order = true;
+    // A resumed session would outlive the certificate that it began with.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(config)
+}
+
+fn certificate_files(files: &TlsFiles) -> impl Iterator<Item = (&'static str, &PathBuf)> {
+    let TlsFiles { server, peer, authorities, client_authorities } = files;
+    let all = [
+        ("server", Some(&server.0)),
+        ("peer", Some(&peer.0)),
+        ("ca", authorities.as_ref()),
+        ("client-ca", client_authorities.as_ref()),
+    ];
+    all.into_iter().filter_map(|(role, path)| Some((role, path?)))
+}
+
+fn digest(files: &TlsFiles) -> [u8; 32] {
+    let paths = certificate_files(files).map(|(_, path)| path).chain([&files.server.1, &files.peer.1]);
+    paths
+        .fold(Sha256::new(), |digest, path| digest.chain_update(files::read(path).unwrap_or_default()))
+        .finalize()
+        .into()
+}

@@ -1,0 +1,165 @@
+//! How one broker dials another. A broker is known by the node that its certificate names, not by its address, which may change.
+
+use super::{Certificates, PeerTls};
+use hyper_util::rt::TokioIo;
+use raftline_proto::ids::NodeId;
+use raftline_security::certificate::Holder;
+use raftline_security::rustls::client::danger::{
+    HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
+};
+use raftline_security::rustls::client::verify_server_cert_signed_by_trust_anchor;
+use raftline_security::rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
+use raftline_security::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
+use raftline_security::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use raftline_security::tls::{self, Duplex};
+use std::io;
+use std::sync::Arc;
+use tonic::transport::{Channel, Endpoint, Uri};
+
+/// Without certificates it dials in plain text.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct PeerConnector(pub(super) Option<Arc<Certificates>>);
+
+/// What a broker asks for by ALPN. That tells it from the clients of the same port before any certificate is shown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PeerProtocol {
+    Frames,
+    Grpc,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct PeerCredentials {
+    pub(super) own: Arc<CertifiedKey>,
+    pub(super) roots: Arc<RootCertStore>,
+}
+
+impl PeerProtocol {
+    pub(crate) fn named(name: &[u8]) -> Option<Self> {
+        [Self::Frames, Self::Grpc].into_iter().find(|protocol| protocol.name() == name)
+    }
+
+    pub(super) const fn name(self) -> &'static [u8] {
+        match self {
+            Self::Frames => b"raftline-frames",
+            Self::Grpc => b"raftline-brokers",
+        }
+    }
+}
+
+impl PeerConnector {
+    /// To this node, or to any of the cluster. The caller bounds the time.
+    pub(crate) async fn connect(
+        &self,
+        address: &str,
+        node: Option<NodeId>,
+        protocol: PeerProtocol,
+    ) -> io::Result<Box<dyn Duplex>> {
+        let Some(certificates) = &self.0 else { return tls::connect(address, None).await };
+        let secured = tls::connect(address, Some(client_config(certificates, node, protocol))).await;
+        match secured.as_ref().map_err(io::Error::kind) {
+            // So answers a broker without TLS. A certificate that is refused is no reason for plain text.
+            Err(kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)) => {
+                match certificates.peers {
+                    PeerTls::Optional => tls::connect(address, None).await,
+                    _ => Err(io::Error::new(
+                        kind,
+                        "it closed the connection instead of beginning TLS: does it have --peer-tls?",
+                    )),
+                }
+            }
+            _ => secured,
+        }
+    }
+
+    /// The same for gRPC, which dials again by itself.
+    pub(crate) async fn channel(
+        &self,
+        endpoint: Endpoint,
+        node: Option<NodeId>,
+    ) -> Result<Channel, tonic::transport::Error> {
+        let connector = self.clone();
+        let dial = tower::service_fn(move |uri: Uri| {
+            let (connector, address) =
+                (connector.clone(), uri.authority().map(ToString::to_string).unwrap_or_default());
+            async move { connector.connect(&address, node, PeerProtocol::Grpc).await.map(TokioIo::new) }
+        });
+        endpoint.connect_with_connector(dial).await
+    }
+}
+
+fn client_config(
+    certificates: &Certificates,
+    node: Option<NodeId>,
+    protocol: PeerProtocol,
+) -> Arc<ClientConfig> {
+    let credentials = certificates.loaded.load().to_peers.clone();
+    let PeerCredentials { own, roots } = credentials.expect("peer-tls is not taken without tls-ca");
+    let algorithms = tls::provider().signature_verification_algorithms;
+    let verifier = NodeVerifier { roots, algorithms, cluster: certificates.cluster.clone(), node };
+    let builder = tls::client_builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
+    config.alpn_protocols.push(protocol.name().to_vec());
+    Arc::new(config)
+}
+
+/// Judges as rustls does, with the node in the place of the host's name.
+#[derive(Debug)]
+struct NodeVerifier {
+    roots: Arc<RootCertStore>,
+    algorithms: WebPkiSupportedAlgorithms,
+    cluster: String,
+    node: Option<NodeId>,
+}
+
+impl ServerCertVerifier for NodeVerifier {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        _: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        verify_server_cert_signed_by_trust_anchor(
+            &shown.try_into()?,
+            &self.roots,
+            chain,
+            now,
+            self.algorithms.all,
+        )?;
+        match (Holder::of(shown).and_then(|holder| holder.node(&self.cluster)), self.node) {
+            (None, _) => {
+                Err(Error::General(format!("its certificate names no node of cluster `{}`", self.cluster)))
+            }
+            (Some(named), Some(wanted)) if named != wanted => {
+                Err(Error::General(format!("its certificate is that of node {named}, not of node {wanted}")))
+            }
+            (Some(_), _) => Ok(ServerCertVerified::assertion()),
+        }
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, shown, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, shown, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

@@ -1,0 +1,121 @@
+//! How many connections a listener takes, how many of one address, and how fast (KIP-402, KIP-612).
+
+use super::quotas::Allowance;
+use crate::engine::counts::Count;
+use crate::limits::security::CONNECTION_WAIT_MAX;
+use crate::services::audit::Outcome;
+use crate::services::broker::Broker;
+use crate::services::gate::RequestContext;
+use parking_lot::Mutex;
+use raftline_proto::access::{EntityName, QuotaEntity, QuotaKind};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A listener, or one address at it.
+type Counted = (Arc<str>, Option<IpAddr>);
+
+#[derive(Default)]
+pub(crate) struct ConnectionCounts {
+    /// Invariant: none is zero.
+    open: Mutex<HashMap<Counted, u32>>,
+    pub(crate) refused: Count,
+}
+
+/// A connection is counted until this is dropped.
+pub(crate) struct ConnectionPermit {
+    counts: Arc<ConnectionCounts>,
+    counted: Vec<Counted>,
+}
+
+impl Broker {
+    /// Waits until the rates allow one more. `None`: it is to be closed.
+    pub(crate) async fn admit_connection(&self, client: &RequestContext) -> Option<ConnectionPermit> {
+        match self.count_connection(client) {
+            Ok((permit, wait)) => {
+                self.hold_up(wait).await;
+                Some(permit)
+            }
+            Err(limit) => {
+                self.access.connections.refused.add(1);
+                self.audit.refusal(client, ("connect", ""), Outcome::OverQuota, limit);
+                None
+            }
+        }
+    }
+
+    /// The error names the limit.
+    fn count_connection(
+        &self,
+        client: &RequestContext,
+    ) -> Result<(ConnectionPermit, Duration), &'static str> {
+        let (limits, quotas) = (&self.security.config.connections, &self.access.quotas);
+        let here = |limits: &BTreeMap<String, u32>| {
+            limits.get(&*client.listener).or_else(|| limits.get("")).copied()
+        };
+        let mut permit =
+            ConnectionPermit { counts: Arc::clone(&self.access.connections), counted: Vec::new() };
+        for (name, max, address) in [
+            ("max-connections-per-address", &limits.count_per_address, client.ip()),
+            ("max-connections", &limits.count, None),
+        ] {
+            if here(max).is_some_and(|max| !permit.count((Arc::clone(&client.listener), address), max)) {
+                return Err(name);
+            }
+        }
+        let of_listener = here(&limits.rate)
+            .map(|rate| (quotas.allowance(&client.listener, rate.into()), "max-connection-rate"));
+        let of_address =
+            client.ip().and_then(|ip| self.connection_allowance(ip)).zip(Some(QuotaKind::Connections.name()));
+        let (now, mut wait) = (self.clock.monotonic(), Duration::ZERO);
+        for (allowance, name) in of_address.into_iter().chain(of_listener) {
+            wait = wait.max(quotas.take(allowance, 0.0, now));
+            if wait > CONNECTION_WAIT_MAX {
+                return Err(name);
+            }
+        }
+        for (allowance, _) in of_address.into_iter().chain(of_listener) {
+            quotas.take(allowance, 1.0, now);
+        }
+        Ok((permit, wait))
+    }
+
+    fn connection_allowance(&self, ip: IpAddr) -> Option<Allowance> {
+        let image = self.view.image();
+        let rate =
+            [EntityName::Named(ip.to_string().into()), EntityName::Default].into_iter().find_map(|name| {
+                image
+                    .access
+                    .quotas
+                    .get(&(QuotaEntity { ip: Some(name), ..QuotaEntity::default() }, QuotaKind::Connections))
+            });
+        Some(self.access.quotas.allowance(ip, rate?.get()))
+    }
+}
+
+impl ConnectionPermit {
+    /// Whether there was room; `max` is at least 1.
+    fn count(&mut self, counted: Counted, max: u32) -> bool {
+        let mut open = self.counts.open.lock();
+        let count = open.entry(counted.clone()).or_default();
+        let has_room = *count < max;
+        if has_room {
+            *count += 1;
+            self.counted.push(counted);
+        }
+        has_room
+    }
+}
+
+impl Drop for ConnectionPermit {
+    fn drop(&mut self) {
+        for counted in self.counted.drain(..) {
+            match self.counts.open.lock().entry(counted) {
+                Entry::Occupied(count) if *count.get() == 1 => _ = count.remove(),
+                count => _ = count.and_modify(|count| *count -= 1),
+            }
+        }
+    }
+}

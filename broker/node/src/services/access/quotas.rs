@@ -1,0 +1,211 @@
+//! How much a client may ask of this broker (KIP-13, KIP-55, KIP-124). Nothing is refused: who has taken too much waits until that is paid for.
+
+use crate::engine::counts::Count;
+use crate::limits::security::{QUOTA_BUCKETS_MAX, QUOTA_BURST, THROTTLE_MAX};
+use crate::services::broker::Broker;
+use crate::services::gate::{BROKERS, RequestContext};
+use parking_lot::Mutex;
+use raftline_proto::access::{EntityName, QuotaEntity, QuotaKind};
+use raftline_proto::time::Monotonic;
+use raftline_shard::image::access::Access;
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::time::Duration;
+
+#[derive(Default)]
+pub(crate) struct Quotas {
+    hasher: RandomState,
+    buckets: Mutex<TokenBuckets>,
+    /// Microseconds that clients were told to wait, or made to.
+    pub(crate) throttled: Count,
+    /// Microseconds of requests that were counted against a quota.
+    pub(crate) request_time: Count,
+}
+
+/// The quota that holds for somebody.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Allowance {
+    /// The same for all who share it. A hash, for a client id may have 32 KiB.
+    bucket: u64,
+    /// In a second: bytes, connections, or hundredths of a second.
+    rate: f64,
+}
+
+#[derive(Default)]
+struct TokenBuckets {
+    all: HashMap<u64, TokenBucket>,
+    swept: Monotonic,
+}
+
+#[derive(Clone, Copy)]
+struct TokenBucket {
+    /// What was taken beyond the rate, in its unit, so that a higher quota pays it off sooner. Below zero: what is saved.
+    debt: f64,
+    rate: f64,
+    at: Monotonic,
+}
+
+impl TokenBucket {
+    fn debt(self, now: Monotonic) -> f64 {
+        self.debt - self.rate * now.since(self.at).as_secs_f64()
+    }
+}
+
+impl Quotas {
+    pub(super) fn allowance(&self, shared_by: impl Hash, rate: f64) -> Allowance {
+        Allowance { bucket: self.hasher.hash_one(shared_by), rate }
+    }
+
+    /// How long it takes until this and all before it is paid for.
+    pub(super) fn take(
+        &self,
+        Allowance { mut bucket, rate }: Allowance,
+        amount: f64,
+        now: Monotonic,
+    ) -> Duration {
+        let TokenBuckets { all, swept } = &mut *self.buckets.lock();
+        if all.len() >= QUOTA_BUCKETS_MAX && now.since(*swept) > QUOTA_BURST {
+            all.retain(|_, bucket| bucket.debt(now) > 0.0);
+            *swept = now;
+        }
+        if all.len() >= QUOTA_BUCKETS_MAX && !all.contains_key(&bucket) {
+            bucket = rate.to_bits();
+        }
+        let bucket = all.entry(bucket).or_insert(TokenBucket { debt: 0.0, rate, at: now });
+        let debt = bucket.debt(now).max(-rate * QUOTA_BURST.as_secs_f64()) + amount;
+        *bucket = TokenBucket { debt, rate, at: now.max(bucket.at) };
+        Duration::try_from_secs_f64((debt / rate).max(0.0)).unwrap_or(THROTTLE_MAX).min(THROTTLE_MAX)
+    }
+
+    /// The most exact of Kafka's eight: the user's own before the default user's before none, and within each the client id likewise.
+    fn find(&self, access: &Access, kind: QuotaKind, user: &str, client_id: &str) -> Option<Allowance> {
+        let levels = |name: &str| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None];
+        let of_clients = levels(client_id);
+        levels(user).into_iter().find_map(|of_user| {
+            of_clients.iter().find_map(|of_client| {
+                let entity = QuotaEntity { user: of_user.clone(), client_id: of_client.clone(), ip: None };
+                let rate = access.quotas.get(&(entity, kind))?.get();
+                Some(self.allowance(
+                    (kind, of_user.as_ref().map(|_| user), of_client.as_ref().map(|_| client_id)),
+                    rate,
+                ))
+            })
+        })
+    }
+}
+
+impl Broker {
+    /// Counts bytes against the client's quota, if it has one. Gives how long it has to wait for that and all before.
+    pub(crate) fn charge(&self, request: &RequestContext, kind: QuotaKind, bytes: usize) -> Duration {
+        let take = |allowance| self.access.quotas.take(allowance, bytes as f64, self.clock.monotonic());
+        self.allowance(request, kind).map(take).unwrap_or_default()
+    }
+
+    /// Waits for a quota, but not beyond a stop.
+    pub(crate) async fn hold_up(&self, time: Duration) {
+        if !time.is_zero() {
+            self.access.quotas.throttled.add(micros(time));
+            self.stop.run_until_cancelled(tokio::time::sleep(time)).await;
+        }
+    }
+
+    /// What one answer may hold, so that the wait after it is short.
+    pub(crate) fn fetch_bytes_max(&self, request: &RequestContext) -> u64 {
+        #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
+        let bytes = |allowance: Allowance| (allowance.rate * QUOTA_BURST.as_secs_f64() / 2.0).ceil() as u64;
+        self.allowance(request, QuotaKind::Fetch).map_or(u64::MAX, bytes)
+    }
+
+    /// Counts the time for which `work` keeps a thread busy, and not that for which it waits.
+    pub(crate) async fn metered<T>(
+        &self,
+        request: &RequestContext,
+        mut work: impl Future<Output = T> + Unpin,
+    ) -> T {
+        let Some(allowance) = self.allowance(request, QuotaKind::RequestTime) else { return work.await };
+        poll_fn(|context| {
+            let began = self.clock.monotonic();
+            let polled = std::pin::Pin::new(&mut work).poll(context);
+            let now = self.clock.monotonic();
+            self.access.quotas.request_time.add(micros(now.since(began)));
+            self.access.quotas.take(allowance, now.since(began).as_secs_f64() * 100.0, now);
+            polled
+        })
+        .await
+    }
+
+    fn allowance(&self, request: &RequestContext, kind: QuotaKind) -> Option<Allowance> {
+        if !self.view.has_quotas() || &*request.listener == BROKERS {
+            return None;
+        }
+        let user = request.principal.strip_prefix("User:")?;
+        self.view.with_image(|image| self.access.quotas.find(&image.access, kind, user, &request.client_id))
+    }
+}
+
+fn micros(time: Duration) -> u64 {
+    time.as_micros().try_into().unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_proto::access::{AccessRecord, QuotaRate};
+
+    #[test]
+    fn the_most_exact_quota_holds_and_is_shared_by_what_it_names() {
+        let (quotas, mut access) = (Quotas::default(), Access::default());
+        let (user, users, client, clients) =
+            (("user", Some("u")), ("user", None), ("client-id", Some("c")), ("client-id", None));
+        let rising: [&[_]; 8] = [
+            &[clients],
+            &[client],
+            &[users],
+            &[users, clients],
+            &[users, client],
+            &[user],
+            &[user, clients],
+            &[user, client],
+        ];
+        for (parts, rate) in rising.into_iter().zip(1_u8..) {
+            let entity = QuotaEntity::from_parts(parts.iter().copied()).unwrap();
+            access.apply(&AccessRecord::Quota {
+                entity: entity.clone(),
+                kind: QuotaKind::Fetch,
+                rate: QuotaRate::new(rate.into()).ok(),
+            });
+            let find = |user, client| quotas.find(&access, QuotaKind::Fetch, user, client).unwrap();
+            assert_eq!(find("u", "c").rate, f64::from(rate), "{entity}");
+            assert_eq!(find("u", "c").bucket == find("v", "c").bucket, entity.user.is_none(), "{entity}");
+            assert_eq!(
+                find("u", "c").bucket == find("u", "d").bucket,
+                entity.client_id.is_none(),
+                "{entity}"
+            );
+            assert_eq!(quotas.find(&access, QuotaKind::Produce, "u", "c"), None);
+        }
+    }
+
+    #[test]
+    fn who_waits_as_told_gets_the_rate_and_saves_little_by_resting() {
+        let quotas = Quotas::default();
+        for (began, expected) in [(0, 100), (3_600_000_000, 105)] {
+            let (mut now, mut requests) = (Monotonic(began), 0);
+            while now.0 < began + 9_999_000 {
+                now = now + quotas.take(quotas.allowance("a", 1000.0), 100.0, now);
+                requests += 1;
+            }
+            assert_eq!(requests, expected);
+        }
+    }
+
+    #[test]
+    fn ever_new_client_ids_take_no_more_memory_and_are_held_up() {
+        let quotas = Quotas::default();
+        let waits = (0..QUOTA_BUCKETS_MAX + 10)
+            .map(|client| quotas.take(quotas.allowance(client, 1.0), 1.0, Monotonic::ZERO));
+        assert_eq!(waits.max(), Some(Duration::from_secs(10)));
+        assert_eq!(quotas.buckets.lock().all.len(), QUOTA_BUCKETS_MAX + 1);
+    }
+}

@@ -1,0 +1,242 @@
+//! The one place where it is decided whether a principal may do something to a resource. Doors only say what a request names.
+
+use crate::limits::security::DECISIONS_MAX;
+use crate::security::AclMode;
+use crate::services::audit::Outcome;
+use crate::services::broker::Broker;
+use crate::services::gate::RequestContext;
+use parking_lot::RwLock;
+use raftline_proto::access::{Acl, Operation, Permission, Resource, ResourceType};
+use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
+use raftline_shard::coordinator::internal::AUDIT;
+use raftline_shard::image::access::{Acls, Ruling};
+use std::hash::BuildHasher;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// Says who may not do what.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Denial(pub(crate) String);
+
+/// What a method of gRPC or a path of HTTP needs before its request is read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Right {
+    /// Not even a login: that itself, and what those ask who start and stop the process.
+    Public,
+    /// Rights to what the request names, or to what the answer would show.
+    ByName,
+    OnCluster(Operation),
+    /// On the subject in the path, or else on the cluster.
+    OnSubject(Operation),
+}
+
+/// Why something is allowed, or is not.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Ground<'a> {
+    SuperUser,
+    Acl(&'a Acl),
+    /// No ACL covers the resource, and such are open.
+    Uncovered,
+    NothingAllows,
+}
+
+impl Ground<'_> {
+    pub(crate) fn allows(self) -> bool {
+        match self {
+            Self::SuperUser | Self::Uncovered => true,
+            Self::Acl(acl) => acl.permission == Permission::Allow,
+            Self::NothingAllows => false,
+        }
+    }
+}
+
+/// What was decided by the ACLs as they are now.
+#[derive(Default)]
+pub(super) struct Decisions(RwLock<DecisionsBy>);
+
+#[derive(Default)]
+struct DecisionsBy {
+    acls: Arc<Acls>,
+    /// By the hash of the question, so that asking allocates nothing.
+    known: foldhash::HashMap<u64, Remembered>,
+}
+
+struct Remembered {
+    principal: Arc<str>,
+    address: Option<IpAddr>,
+    operation: Operation,
+    resource: Option<(ResourceType, Box<str>)>,
+    is_allowed: bool,
+}
+
+impl Broker {
+    /// For what a request names. A denial is counted and audited; with `--acls log` that is all.
+    pub(crate) fn demand(
+        &self,
+        request: &RequestContext,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Denial> {
+        if self.has_right(request, operation, Some(resource)) {
+            Ok(())
+        } else {
+            self.deny(request, operation, resource)
+        }
+    }
+
+    /// For what an answer would show without being asked for it by name. Nothing is written down.
+    pub(crate) fn may(&self, request: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
+        self.security.config.acls != AclMode::Enforce || self.has_right(request, operation, Some(resource))
+    }
+
+    pub(crate) fn shows_topic(&self, request: &RequestContext, name: &str) -> bool {
+        self.may(request, Operation::Describe, Resource::topic(name))
+    }
+
+    /// Who may describe the cluster is told of all groups.
+    pub(crate) fn shows_group(&self, request: &RequestContext, name: &str) -> bool {
+        [Resource::CLUSTER, Resource::group(name)]
+            .into_iter()
+            .any(|resource| self.may(request, Operation::Describe, resource))
+    }
+
+    /// The right to make any topic, or this one (KIP-277).
+    pub(crate) fn demand_creation(&self, request: &RequestContext, topic: &str) -> Result<(), Denial> {
+        if self.has_right(request, Operation::Create, Some(Resource::CLUSTER)) {
+            return Ok(());
+        }
+        self.demand(request, Operation::Create, Resource::topic(topic))
+    }
+
+    /// The right to write some topic (KIP-679), or the older one on the cluster.
+    pub(crate) fn demand_producer_id(&self, request: &RequestContext) -> Result<(), Denial> {
+        if self.has_right(request, Operation::Write, None) {
+            return Ok(());
+        }
+        self.demand(request, Operation::IdempotentWrite, Resource::CLUSTER)
+    }
+
+    /// A bit for each that is allowed, by its code (KIP-430).
+    pub(crate) fn operations(&self, request: &RequestContext, resource: Resource<'_>) -> i32 {
+        let allowed = resource
+            .resource_type
+            .operations()
+            .iter()
+            .filter(|operation| self.may(request, **operation, resource));
+        allowed.map(|operation| 1 << operation.code()).sum()
+    }
+
+    /// As if ACLs were enforced.
+    pub(crate) fn ground<'a>(
+        &self,
+        acls: &'a Acls,
+        (principal, address): (&str, Option<IpAddr>),
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Ground<'a> {
+        if self.is_super_user(principal) {
+            return Ground::SuperUser;
+        }
+        match acls.rule(principal, address, operation, resource) {
+            Ruling::By(acl) => Ground::Acl(acl),
+            Ruling::NoAcl
+                if self.security.config.allows_without_acl && resource != Resource::topic(AUDIT.name) =>
+            {
+                Ground::Uncovered
+            }
+            Ruling::NoAcl | Ruling::NoneApplies => Ground::NothingAllows,
+        }
+    }
+
+    fn is_super_user(&self, principal: &str) -> bool {
+        self.security.config.super_users.iter().any(|known| known == principal)
+    }
+
+    /// Without a resource: on some topic.
+    pub(super) fn has_right(
+        &self,
+        request: &RequestContext,
+        operation: Operation,
+        resource: Option<Resource<'_>>,
+    ) -> bool {
+        if self.security.config.acls == AclMode::Off {
+            return true;
+        }
+        self.view.with_image(|image| {
+            if image.cluster.is_none() {
+                // That no ACL is known here does not say that there is none.
+                return self.is_super_user(&request.principal);
+            }
+            let (acls, client) = (&image.access.acls, (&*request.principal, request.ip()));
+            self.access.decisions.recall(acls, request, operation, resource, || match resource {
+                Some(resource) => self.ground(acls, client, operation, resource).allows(),
+                // No ACL has the empty name: it stands for the topics that none names.
+                None => {
+                    self.ground(acls, client, operation, Resource::topic("")).allows()
+                        || acls.allow_some(client.0, client.1, operation, ResourceType::Topic)
+                }
+            })
+        })
+    }
+
+    #[cold]
+    fn deny(
+        &self,
+        request: &RequestContext,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<(), Denial> {
+        let is_enforced = self.security.config.acls == AclMode::Enforce;
+        self.metrics.count_denied(request);
+        let outcome = if is_enforced { Outcome::Denied } else { Outcome::WouldBeDenied };
+        self.audit.refusal(request, (operation.name(), &resource.to_string()), outcome, "");
+        if !is_enforced {
+            return Ok(());
+        }
+        Err(Denial(format!(
+            "{} lacks the right `{operation}` on {resource}: an administrator gives it by `raftline acl create`",
+            request.principal
+        )))
+    }
+}
+
+impl Decisions {
+    fn recall(
+        &self,
+        acls: &Arc<Acls>,
+        request: &RequestContext,
+        operation: Operation,
+        resource: Option<Resource<'_>>,
+        decide: impl FnOnce() -> bool,
+    ) -> bool {
+        let (principal, address) = (&request.principal, request.ip());
+        let remembered = self.0.read();
+        let hash = remembered.known.hasher().hash_one((principal, address, operation, resource));
+        if Arc::ptr_eq(&remembered.acls, acls)
+            && let Some(known) = remembered.known.get(&hash)
+            && (&known.principal, known.address, known.operation) == (principal, address, operation)
+            && known
+                .resource
+                .as_ref()
+                .map(|(resource_type, name)| Resource { resource_type: *resource_type, name })
+                == resource
+        {
+            return known.is_allowed;
+        }
+        drop(remembered);
+        let is_allowed = decide();
+        if resource.is_none_or(|resource| resource.name.len() <= TOPIC_NAME_BYTES_MAX) {
+            let mut remembered = self.0.write();
+            if !Arc::ptr_eq(&remembered.acls, acls) || remembered.known.len() >= DECISIONS_MAX {
+                remembered.acls = Arc::clone(acls);
+                remembered.known.clear();
+            }
+            let resource = resource.map(|resource| (resource.resource_type, resource.name.into()));
+            remembered.known.insert(
+                hash,
+                Remembered { principal: Arc::clone(principal), address, operation, resource, is_allowed },
+            );
+        }
+        is_allowed
+    }
+}

@@ -1,0 +1,77 @@
+//! Rights to schemas are rights to topics: Kafka's tools can give them, and whoever may write a topic may register its schemas.
+
+use super::rights::Denial;
+use crate::security::AclMode;
+use crate::services::broker::Broker;
+use crate::services::gate::RequestContext;
+use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::SchemaId;
+use raftline_proto::metadata::SchemaReference;
+use raftline_shard::image::schemas::{DEFAULT_CONTEXT, context_of};
+
+/// The topic `T` for `T-key` and `T-value` in any context, else a topic of the subject's own name; for a whole context the cluster.
+pub(crate) fn of_subject(subject: &str) -> Resource<'_> {
+    let subject = subject.trim_start_matches(DEFAULT_CONTEXT);
+    match &subject[context_of(subject).len()..] {
+        "" | "__GLOBAL" => Resource::CLUSTER,
+        name => {
+            Resource::topic(name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name))
+        }
+    }
+}
+
+impl Broker {
+    pub(crate) fn shows_subject(&self, request: &RequestContext, subject: &str) -> bool {
+        self.may(request, Operation::Describe, of_subject(subject))
+    }
+
+    /// The right to describe one of the subjects that have the schema, which has these ids in these contexts.
+    pub(crate) fn demand_schema<'a>(
+        &self,
+        request: &RequestContext,
+        ids: impl IntoIterator<Item = (&'a str, SchemaId)>,
+    ) -> Result<(), Denial> {
+        if self.security.config.acls == AclMode::Off {
+            return Ok(());
+        }
+        let image = self.view.image();
+        let mut resource = Resource::CLUSTER;
+        for (subject, _) in ids.into_iter().flat_map(|(context, id)| image.schemas.versions_of(context, id)) {
+            resource = of_subject(subject);
+            if self.has_right(request, Operation::Describe, Some(resource)) {
+                break;
+            }
+        }
+        let unnamed =
+            |_| Denial(format!("{} may describe no subject that has this schema", request.principal));
+        self.demand(request, Operation::Describe, resource).map_err(unnamed)
+    }
+
+    /// What a schema names shows in what is said about it, and cannot be deleted any more.
+    pub(crate) fn demand_references(
+        &self,
+        request: &RequestContext,
+        references: &[SchemaReference],
+    ) -> Result<(), Denial> {
+        references
+            .iter()
+            .try_for_each(|named| self.demand(request, Operation::Describe, of_subject(&named.subject)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_spelling_of_a_subject_is_of_one_topic() {
+        for subject in
+            ["t", "t-key", "t-value", ":.:t-value", ":.::.:t-value", ":.shop:t-value", ":.::.shop:t-key"]
+        {
+            assert_eq!(of_subject(subject), Resource::topic("t"), "{subject}");
+        }
+        for subject in ["", ":.:", ":.shop:", "__GLOBAL", ":.__GLOBAL:"] {
+            assert_eq!(of_subject(subject), Resource::CLUSTER, "{subject}");
+        }
+    }
+}

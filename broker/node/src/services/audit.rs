@@ -1,0 +1,209 @@
+//! Who changed what, when and from where, and who was refused: a line in the log, and a record of JSON in the topic `__audit`.
+//!
+//! A door runs a request [`on_behalf`](AuditLog::on_behalf) of its client, and what makes a change calls [`recorded`]. So no way
+//! to a change has to carry the client along, and none can forget to. What brokers do by themselves has no client, and no event.
+//!
+//! In reading order: this file, `changes` (what is said of a command), `writer` (the way into the topic).
+
+pub(crate) mod changes;
+pub(crate) mod writer;
+
+use super::gate::{BROKERS, RequestContext};
+use crate::clock::Clock;
+use crate::engine::counts::Count;
+use crate::limits::security::{AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT, REFUSAL_TOLD_EVERY};
+use crate::log_limit::OnceEach;
+use raftline_proto::ids::NodeId;
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use tokio::sync::{Mutex, mpsc, oneshot};
+
+pub(crate) struct AuditLog {
+    /// `None` where nothing is written to the topic: refusals are logged all the same.
+    queue: Option<mpsc::Sender<QueuedEvent>>,
+    queued: Mutex<mpsc::Receiver<QueuedEvent>>,
+    node: NodeId,
+    clock: Clock,
+    /// Whether the last append has failed. Nobody waits for the next one then.
+    is_stalled: AtomicBool,
+    refusals: OnceEach,
+    /// Refusals that were not written since one was.
+    left_out: AtomicU64,
+    /// Events that found the queue full.
+    pub(super) dropped: Count,
+}
+
+struct QueuedEvent {
+    json: String,
+    /// Dropped once the event is committed.
+    _written: oneshot::Sender<()>,
+}
+
+/// What somebody has asked for. Nothing in it is a secret.
+pub(crate) struct AuditedChange {
+    pub(crate) action: &'static str,
+    /// `TYPE:NAME`.
+    pub(crate) resource: String,
+    pub(crate) details: Value,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Outcome {
+    Done,
+    /// It was allowed, and the cluster did not take it.
+    Failed,
+    /// It may be done: no answer came, or the client did not wait for it.
+    Unknown,
+    Denied,
+    WouldBeDenied,
+    Unauthenticated,
+    OverQuota,
+}
+
+tokio::task_local! {
+    static CLIENT: (Arc<AuditLog>, Arc<RequestContext>);
+}
+
+/// Does `work`, and writes down for whom and with which outcome.
+pub(crate) async fn recorded<T>(
+    changes: impl FnOnce() -> Vec<AuditedChange>,
+    work: impl Future<Output = T>,
+    outcome: impl FnOnce(&T) -> Outcome,
+) -> T {
+    let client = CLIENT.try_with(Clone::clone).ok().filter(|(log, _)| log.queue.is_some());
+    let under_way = client.map(|(log, request)| ChangesUnderWay { log, request, changes: changes() });
+    let done = work.await;
+    if let Some(mut under_way) = under_way
+        && let Some(written) = under_way.write(outcome(&done))
+        && !under_way.log.is_stalled.load(Relaxed)
+        && &*under_way.request.listener != BROKERS
+    {
+        drop(tokio::time::timeout(AUDIT_WAIT, written).await);
+    }
+    done
+}
+
+/// A client that hangs up ends the request's task, and not the change.
+struct ChangesUnderWay {
+    log: Arc<AuditLog>,
+    request: Arc<RequestContext>,
+    changes: Vec<AuditedChange>,
+}
+
+impl ChangesUnderWay {
+    /// Gives what ends when the last of them is committed.
+    fn write(&mut self, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
+        let mut written = None;
+        for change in self.changes.drain(..) {
+            let event = self.log.event(&self.request, change, outcome);
+            tracing::info!(%event, "audit");
+            written = self.log.enqueue(event, 0);
+        }
+        written
+    }
+}
+
+impl Drop for ChangesUnderWay {
+    fn drop(&mut self) {
+        self.write(Outcome::Unknown);
+    }
+}
+
+impl AuditLog {
+    pub(crate) fn new(config: &crate::security::SecurityConfig, node: NodeId, clock: Clock) -> Arc<Self> {
+        let (queue, queued) = mpsc::channel(AUDIT_QUEUE_MAX);
+        let (is_stalled, left_out, dropped) = Default::default();
+        let (queue, refusals) = (config.audits.then_some(queue), OnceEach::new(REFUSAL_TOLD_EVERY));
+        Arc::new(Self {
+            queue,
+            queued: Mutex::new(queued),
+            node,
+            clock,
+            is_stalled,
+            refusals,
+            left_out,
+            dropped,
+        })
+    }
+
+    /// What `work` changes is that client's doing. A task that it spawns needs this again.
+    pub(crate) fn on_behalf<F: Future>(
+        self: &Arc<Self>,
+        request: &Arc<RequestContext>,
+        work: F,
+    ) -> impl Future<Output = F::Output> + use<F> {
+        CLIENT.scope((Arc::clone(self), Arc::clone(request)), work)
+    }
+
+    /// Anybody can cause these: each is written only now and then, and the next one says how many were not.
+    pub(crate) fn refusal(
+        &self,
+        request: &RequestContext,
+        (action, resource): (&'static str, &str),
+        outcome: Outcome,
+        why: &str,
+    ) {
+        let same = format!(
+            "{} {:?} {} {action} {resource} {why:.40}",
+            request.principal,
+            request.ip(),
+            request.listener
+        );
+        if !self.refusals.admit(&same, self.clock.monotonic()) {
+            self.left_out.fetch_add(1, Relaxed);
+            return;
+        }
+        let mut details = json!({ "left_out": self.left_out.swap(0, Relaxed) });
+        if !why.is_empty() {
+            details["why"] = format!("{why:.255}").into();
+        }
+        let event =
+            self.event(request, AuditedChange { action, resource: resource.to_owned(), details }, outcome);
+        tracing::warn!(%event, "{}", if outcome == Outcome::WouldBeDenied { "would be denied" } else { "refused" });
+        self.enqueue(event, AUDIT_QUEUE_MAX / 4 * 3);
+    }
+
+    /// Events that are not on their way into the topic yet.
+    pub(super) fn waiting(&self) -> usize {
+        self.queue.as_ref().map_or(0, |queue| AUDIT_QUEUE_MAX - queue.capacity())
+    }
+
+    fn event(
+        &self,
+        request: &RequestContext,
+        AuditedChange { action, resource, mut details }: AuditedChange,
+        outcome: Outcome,
+    ) -> String {
+        let written = details.to_string();
+        if written.len() > AUDIT_DETAILS_BYTES_MAX {
+            details = json!({ "truncated": written[..written.floor_char_boundary(AUDIT_DETAILS_BYTES_MAX)] });
+        }
+        let event = json!({
+            "id": format!("{:032x}", rand::random::<u128>()),
+            "time_ms": self.clock.now().wall.0,
+            "node": self.node.0,
+            "principal": *request.principal,
+            "address": request.address,
+            "listener": *request.listener,
+            "client_id": format!("{:.255}", request.client_id),
+            "api": request.api,
+            "action": action,
+            "resource": format!("{resource:.1100}"),
+            "details": details,
+            "outcome": outcome,
+        });
+        event.to_string()
+    }
+
+    fn enqueue(&self, json: String, places_kept: usize) -> Option<oneshot::Receiver<()>> {
+        let (queue, (sender, written)) = (self.queue.as_ref()?, oneshot::channel());
+        if queue.capacity() <= places_kept || queue.try_send(QueuedEvent { json, _written: sender }).is_err()
+        {
+            self.dropped.add(1);
+        }
+        Some(written)
+    }
+}
