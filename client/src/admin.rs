@@ -1,6 +1,7 @@
 //! Topics, nodes and leadership, for operators and tools; consumer groups in `groups`, how far they are in `offsets`; the
 //! cluster as all brokers together know it in `overview`; schemas in `schemas`; brokers and replicas that change in `members`.
 
+mod access;
 mod groups;
 mod members;
 
@@ -86,7 +87,7 @@ macro_rules! replies {
 replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, ConsumerGroupHeartbeatReply, CommitOffsetsReply, DeleteOffsetsReply,
     RegisterSchemaReply, DeleteSchemaReply);
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
-    ListSubjectsReply, DescribeSubjectReply);
+    ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply);
 
 /// Who is asked first.
 enum Whom<'a> {
@@ -457,6 +458,9 @@ impl Admin {
     fn refuse_unknown(&self, whom: &Whom<'_>) -> Result<(), AdminError> {
         let Whom::Leader { topic, partition } = whom else { return Ok(()) };
         let view = self.cluster.view();
+        if let Some(refusal) = view.denial(topic) {
+            return Err(refusal.into());
+        }
         let known = view.topics.get(*topic).map_or(0, |topic| topic.partitions.len());
         if known > partition.0 as usize {
             return Ok(());

@@ -4,6 +4,7 @@ use crate::admin::Admin;
 use crate::clock::{self, shown};
 use crate::cluster::{Backoff, Cluster, left};
 use crate::config::{ClientConfig, ConsumerConfig, GroupConsumerConfig, MissingTopic, ProducerConfig};
+use crate::connection::NOT_AUTHENTICATED;
 use crate::consumer::Consumer;
 use crate::error::{Attempt, Attempts, ConnectError};
 use crate::group_consumer::GroupConsumer;
@@ -35,7 +36,7 @@ impl Client {
     /// enough: the others are learnt from it. Tries for [`ClientConfig::connect_timeout`].
     ///
     /// # Errors
-    /// No broker answered, or an address is none, or all are ports for Kafka clients.
+    /// No broker answered, or an address is none, or all are ports for Kafka clients, or none lets this client in.
     pub async fn connect(
         brokers: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
@@ -56,6 +57,9 @@ impl Client {
                     tried = attempts;
                     if tried.0.iter().all(|attempt| attempt.reason.starts_with(WRONG_DOOR)) {
                         return Err(ConnectError::WrongPort { tried });
+                    }
+                    if tried.0.iter().all(|attempt| attempt.reason.starts_with(NOT_AUTHENTICATED)) {
+                        return Err(ConnectError::NotAuthenticated { tried });
                     }
                     tokio::time::sleep(backoff.pause().min(left(deadline).unwrap_or_default())).await;
                 }

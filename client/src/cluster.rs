@@ -26,6 +26,13 @@ pub(crate) struct View {
     pub(crate) coordinator: Option<NodeId>,
 }
 
+impl View {
+    /// Why this client is not told of the topic, whether or not there is one.
+    pub(crate) fn denial(&self, topic: &str) -> Option<Refusal> {
+        self.refused.get(topic).filter(|refusal| refusal.code == api::ErrorCode::NotAuthorized).cloned()
+    }
+}
+
 /// A topic as last heard.
 #[derive(Clone, Debug)]
 pub(crate) struct TopicView {

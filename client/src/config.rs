@@ -1,6 +1,7 @@
 //! What can be set, with defaults that are safe first and fast second.
 
 use crate::consumer::StartAt;
+use crate::security::{Credentials, TlsConfig};
 use std::time::Duration;
 
 pub use raftline_proto::api::Durability;
@@ -18,6 +19,12 @@ pub struct ClientConfig {
     pub backoff_min: Duration,
     /// The longest pause.
     pub backoff_max: Duration,
+    /// `None`: plain text. A broker's certificate has to name the host that it is advertised by.
+    pub tls: Option<TlsConfig>,
+    /// `None`: the user of the client's certificate, or else the anonymous one.
+    pub credentials: Option<Credentials>,
+    /// What quotas and the audit log know this client by, in ASCII.
+    pub client_id: Option<String>,
 }
 
 impl Default for ClientConfig {
@@ -27,6 +34,9 @@ impl Default for ClientConfig {
             request_timeout: Duration::from_secs(30),
             backoff_min: Duration::from_millis(20),
             backoff_max: Duration::from_millis(100),
+            tls: None,
+            credentials: None,
+            client_id: None,
         }
     }
 }

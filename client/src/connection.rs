@@ -7,17 +7,20 @@ use crate::limits::{
     CONNECTION_WINDOW_BYTES, CONSUMER_KEEP_ALIVE, CONSUMER_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES, SUBSCRIPTION_WINDOW_BYTES, SUBSCRIPTIONS_PER_CONNECTION,
 };
+use crate::security::Session;
+use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use raftline_proto::WRONG_DOOR;
 use raftline_proto::api::ErrorCode;
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use std::collections::HashMap;
+use std::io;
 use std::sync::Arc;
 use tonic::transport::{Channel, Endpoint};
 
 /// A broker's gRPC stub. Cheap to clone.
-pub(crate) type Stub = BrokerClient<Channel>;
+pub(crate) type Stub = BrokerClient<Session>;
 
 /// What a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -37,15 +40,15 @@ pub(crate) struct Seat {
 /// All connections of a client.
 #[derive(Debug)]
 pub(crate) struct Connections {
-    connect_timeout: std::time::Duration,
-    channels: Mutex<HashMap<(Use, String), Channel>>,
+    config: ClientConfig,
+    channels: Mutex<HashMap<(Use, String), Session>>,
     /// By address, for each connection what its [`Seat`]s share.
     seats: Mutex<HashMap<String, Vec<Arc<()>>>>,
 }
 
 impl Connections {
     pub(crate) fn new(config: &ClientConfig) -> Self {
-        Self { connect_timeout: config.connect_timeout, channels: Mutex::default(), seats: Mutex::default() }
+        Self { config: config.clone(), channels: Mutex::default(), seats: Mutex::default() }
     }
 
     /// The stub for `address` (`host:port`). Does not dial: the first call does.
@@ -55,7 +58,8 @@ impl Connections {
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
             None => {
-                let channel = self.endpoint(purpose, address)?.connect_lazy();
+                let channel =
+                    Session::new(self.channel(&self.endpoint(purpose, address)?, address), &self.config);
                 channels.insert(key, channel.clone());
                 channel
             }
@@ -76,6 +80,21 @@ impl Connections {
         Ok((self.stub(Use::Subscriptions(nth), address)?, Seat { _taken: Arc::clone(&connections[nth]) }))
     }
 
+    fn channel(&self, endpoint: &Endpoint, address: &str) -> Channel {
+        let (Some(tls), address) = (self.config.tls.clone(), address.to_owned()) else {
+            return endpoint.connect_lazy();
+        };
+        endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+            let (tls, address) = (Arc::clone(&tls.0), address.clone());
+            async move {
+                raftline_security::tls::connect(&address, Some(tls))
+                    .await
+                    .map(TokioIo::new)
+                    .map_err(explained)
+            }
+        }))
+    }
+
     fn endpoint(&self, purpose: Use, address: &str) -> Result<Endpoint, ConnectError> {
         let invalid = |reason: String| ConnectError::InvalidAddress { address: address.to_owned(), reason };
         let (host, port) = address.rsplit_once(':').ok_or_else(|| invalid("the port is missing".into()))?;
@@ -92,7 +111,7 @@ impl Connections {
         };
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
             .map_err(|error| invalid(error.to_string()))?
-            .connect_timeout(self.connect_timeout)
+            .connect_timeout(self.config.connect_timeout)
             .tcp_nodelay(true)
             .initial_stream_window_size(stream_window)
             .initial_connection_window_size(connection_window)
@@ -103,11 +122,24 @@ impl Connections {
     }
 }
 
+fn explained(error: io::Error) -> io::Error {
+    match error.kind() {
+        io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
+        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::other(
+            "it closed the connection instead of beginning TLS, which its listener may not have",
+        ),
+        _ => error,
+    }
+}
+
+/// How the words begin for a failure that no second try mends.
+pub(crate) const NOT_AUTHENTICATED: &str = "not authenticated: ";
+
 /// What the broker says where it understood a call and will never take it.
 pub(crate) fn final_refusal(status: &tonic::Status) -> Option<Refusal> {
     let code = match status.code() {
         tonic::Code::InvalidArgument | tonic::Code::Unimplemented => ErrorCode::InvalidRequest,
-        tonic::Code::PermissionDenied => ErrorCode::NotAuthorized,
+        tonic::Code::Unauthenticated | tonic::Code::PermissionDenied => ErrorCode::NotAuthorized,
         _ => return None,
     };
     Some(Refusal { code, message: describe_status(status) })
@@ -127,6 +159,9 @@ pub(crate) fn describe_status(status: &tonic::Status) -> String {
     // The broker's words come within those of two libraries.
     if let Some(at) = text.find(WRONG_DOOR) {
         return text[at..].trim_end_matches(['"', ')']).to_owned();
+    }
+    if status.code() == tonic::Code::Unauthenticated {
+        return format!("{NOT_AUTHENTICATED}{text}");
     }
     if text.is_empty() { format!("the connection ended ({})", status.code()) } else { text }
 }

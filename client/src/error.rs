@@ -63,6 +63,9 @@ pub enum ConnectError {
         /// All that were tried.
         tried: Attempts,
     },
+    /// The brokers do not take this client's certificate or credentials, or it does not take their certificates.
+    #[error("{tried}")]
+    NotAuthenticated { tried: Attempts },
     /// The brokers run, but what was given are other ports of theirs.
     #[error("{tried}: give the gRPC address")]
     WrongPort {

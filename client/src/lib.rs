@@ -47,6 +47,7 @@ mod limits;
 mod partitioner;
 mod producer;
 mod record;
+mod security;
 
 pub use admin::{
     Admin, GroupDescription, GroupPartition, MoveOptions, NewTopic, OffsetReset, Removal, SchemaName,
@@ -64,7 +65,9 @@ pub use error::{
 pub use group_consumer::GroupConsumer;
 pub use partitioner::{murmur2, partition_of_key};
 pub use producer::{Producer, Ticket};
+pub use raftline_security::Secret;
 pub use record::{ConsumedRecord, Delivery, Header, Record, TopicPartition};
+pub use security::{Credentials, TlsConfig};
 
 /// Ids, offsets, times, and the messages that [`Admin`] hands out.
 pub use raftline_proto as proto;

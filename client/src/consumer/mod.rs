@@ -169,6 +169,7 @@ impl Consumer {
         let deadline = clock::monotonic() + self.config.unknown_timeout;
         let mut backoff = Backoff::new(&self.cluster.config);
         let mut view = self.cluster.view();
+        let first_version = view.version;
         let partitions = loop {
             if let Some(known) = view.topics.get(&*topic) {
                 break u32::try_from(known.partitions.len()).expect("partition numbers have 32 bits");
@@ -177,6 +178,13 @@ impl Consumer {
                 let waited = self.config.unknown_timeout;
                 let partition = PartitionIndex(0);
                 return Err(ConsumeError::UnknownPartition { topic: topic.to_string(), partition, waited });
+            }
+            if let Some(refusal) = view.denial(&topic).filter(|_| view.version > first_version) {
+                return Err(ConsumeError::Refused {
+                    topic: topic.to_string(),
+                    partition: PartitionIndex(0),
+                    refusal,
+                });
             }
             if view.refused.contains_key(&*topic) {
                 tokio::time::sleep(backoff.pause()).await;

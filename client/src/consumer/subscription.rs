@@ -89,6 +89,13 @@ impl Subscription {
                 self.cluster.connections.seat(address).map_err(|error| End::Refresh(error.to_string()))
             }
             None => {
+                if let Some(refusal) = view.denial(&self.topic) {
+                    return Err(End::Failed(ConsumeError::Refused {
+                        topic: self.topic.to_string(),
+                        partition: self.partition,
+                        refusal,
+                    }));
+                }
                 let partition = view.topics.get(&*self.topic).map(|topic| topic.partitions.len());
                 if partition.is_none_or(|count| count <= self.partition.0 as usize) {
                     return Err(self.unknown());

@@ -4,7 +4,7 @@ use super::batch::Identity;
 use super::sender::Event;
 use crate::ask::first_answer;
 use crate::cluster::{Backoff, Cluster};
-use crate::connection::{Use, describe_status};
+use crate::connection::{Use, describe_status, final_refusal};
 use raftline_proto::api;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -21,16 +21,19 @@ pub(super) async fn identify(cluster: Arc<Cluster>, answers: mpsc::UnboundedSend
                 // One that stands still would hold up the next round, in which the others may know more.
                 tokio::select! {
                     answer = stub.init_producer(api::InitProducerRequest::default()) => match answer {
-                        Ok(reply) => Identity::of(&reply.into_inner()),
+                        Ok(reply) => Identity::of(&reply.into_inner()).map(Event::Identified),
+                        Err(status) if status.code() == tonic::Code::PermissionDenied => {
+                            final_refusal(&status).map(Event::IdentityDenied).ok_or_else(String::new)
+                        }
                         Err(status) => Err(describe_status(&status)),
                     },
                     () = cluster.silence(&address) => Err("no answer".to_owned()),
                 }
             }
         });
-        if let Ok((identity, _)) = identity.await {
+        if let Ok((answer, _)) = identity.await {
             // The sender may have ended meanwhile.
-            let _ = answers.send(Event::Identified(identity));
+            let _ = answers.send(answer);
             return;
         }
         tokio::time::sleep(backoff.pause()).await;

@@ -243,17 +243,8 @@ impl Lane {
                 Advice::Refresh
             }
             ErrorCode::OutOfOrderSequence | ErrorCode::ProducerFenced => self.out_of_order(position),
-            // It may have been taken when it was sent before: the right, or what the topic takes, was another one then.
-            _ if self.unsettled[position].tainted => {
-                self.drop_as_unknown(position);
-                Advice::GoOn
-            }
             _ => {
-                self.give_up(position, |config| DeliveryError::Refused {
-                    topic: config.topic.to_string(),
-                    partition: config.partition,
-                    refusal,
-                });
+                self.refuse_for_good(position, refusal);
                 Advice::GoOn
             }
         }
@@ -310,6 +301,25 @@ impl Lane {
                 last_failure,
             });
         }
+    }
+
+    /// What waits for an identity will not get one.
+    pub(crate) fn deny_identity(&mut self, refusal: &Refusal) {
+        while self.wants_identity() && !self.is_empty() {
+            self.refuse_for_good(0, refusal.clone());
+        }
+    }
+
+    fn refuse_for_good(&mut self, position: usize, refusal: Refusal) {
+        // It may have been taken when it was sent before: the right, or what the topic takes, was another one then.
+        if self.unsettled[position].tainted {
+            return self.drop_as_unknown(position);
+        }
+        self.give_up(position, |config| DeliveryError::Refused {
+            topic: config.topic.to_string(),
+            partition: config.partition,
+            refusal,
+        });
     }
 
     /// When something is due without any event: a pause's end or the first deadline.

@@ -42,6 +42,8 @@ pub(crate) enum Event {
     Reply(api::ProduceReply),
     Refreshed(Result<Arc<View>, Attempts>),
     Identified(Identity),
+    /// This client may write no topic.
+    IdentityDenied(crate::error::Refusal),
     /// Close what gathers, and hand back a ticket for every batch that is not settled.
     Flush(oneshot::Sender<Vec<Ticket>>),
     /// No more records will come: end once all are settled.
@@ -168,6 +170,11 @@ impl Sender {
                 self.identity = Some(identity);
                 self.identifying = false;
                 self.mark_waiting();
+            }
+            Event::IdentityDenied(refusal) => {
+                self.identifying = false;
+                self.mark_waiting();
+                self.lanes.iter_mut().for_each(|entry| entry.lane.deny_identity(&refusal));
             }
             Event::Flush(reply) => {
                 let tickets = self.flush();

@@ -1,0 +1,184 @@
+//! TLS, and who this client says it is in each call.
+
+use crate::clock;
+use raftline_proto::CLIENT_ID_HEADER;
+use raftline_proto::access::ScramMechanism;
+use raftline_proto::api::AuthenticateRequest;
+use raftline_proto::api::authentication_client::AuthenticationClient;
+use raftline_security::files::FileError;
+use raftline_security::sasl::SaslError;
+use raftline_security::scram::{self, ScramClient};
+use raftline_security::{Secret, rustls, tls};
+use std::fmt;
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::Duration;
+use tokio::sync::{Mutex, mpsc};
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::body::Body;
+use tonic::codegen::StdError;
+use tonic::codegen::http::{HeaderValue, Request, Response, header};
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+use tower::{Service, ServiceExt};
+
+/// Whom a client trusts, and which certificate it shows. Any configuration of rustls converts into one.
+#[derive(Clone, Debug)]
+pub struct TlsConfig(pub(crate) Arc<rustls::ClientConfig>);
+
+impl TlsConfig {
+    /// Trusts the authorities in that PEM file, or else those of the system. `own` are the files of a certificate and its key.
+    ///
+    /// # Errors
+    /// A file cannot be used, or others can read the key.
+    pub fn from_files(authorities: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Self, FileError> {
+        tls::client_config(authorities, own).map(Self::from)
+    }
+}
+
+impl From<rustls::ClientConfig> for TlsConfig {
+    fn from(mut config: rustls::ClientConfig) -> Self {
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        Self(Arc::new(config))
+    }
+}
+
+/// How a client logs in where the listener has SASL.
+#[derive(Clone)]
+pub enum Credentials {
+    /// The password never leaves this process, and each broker proves that it knows the user.
+    Scram { user: String, password: Secret, mechanism: ScramMechanism },
+    /// Gives the JWT that is valid now, or says why there is none. Asked before each call, so it must be quick.
+    Token(Arc<dyn Fn() -> Result<Secret, String> + Send + Sync>),
+}
+
+impl fmt::Debug for Credentials {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Scram { user, mechanism, .. } => write!(formatter, "{user} by {mechanism}"),
+            Self::Token(_) => formatter.write_str("a token"),
+        }
+    }
+}
+
+/// A channel to one broker that logs in when it has to. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct Session(Arc<SessionState>);
+
+#[derive(Debug)]
+struct SessionState {
+    channel: Channel,
+    credentials: Option<Credentials>,
+    client_id: Option<HeaderValue>,
+    /// The header for the last exchange, and when the next one is due.
+    ticket: Mutex<Option<(HeaderValue, Instant)>>,
+}
+
+impl Session {
+    pub(crate) fn new(channel: Channel, config: &crate::ClientConfig) -> Self {
+        let client_id = config.client_id.as_ref().and_then(|id| id.escape_default().to_string().parse().ok());
+        Self(Arc::new(SessionState {
+            channel,
+            credentials: config.credentials.clone(),
+            client_id,
+            ticket: Mutex::default(),
+        }))
+    }
+}
+
+impl Service<Request<Body>> for Session {
+    type Response = Response<Body>;
+    type Error = StdError;
+    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, StdError>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        Box::pin(Arc::clone(&self.0).call(request))
+    }
+}
+
+impl SessionState {
+    async fn call(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Body>, StdError> {
+        let shown = self.authorization().await?;
+        request.headers_mut().extend(shown.clone().map(|shown| (header::AUTHORIZATION, shown)));
+        if let Some(client_id) = &self.client_id {
+            request.headers_mut().insert(CLIENT_ID_HEADER, client_id.clone());
+        }
+        let response = self.channel.clone().oneshot(request).await?;
+        if matches!(self.credentials, Some(Credentials::Scram { .. }))
+            && Status::from_header_map(response.headers())
+                .is_some_and(|status| status.code() == Code::Unauthenticated)
+        {
+            // The broker has restarted, as a rule. If the password has changed, the next exchange says so.
+            self.ticket.lock().await.take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
+            return Err(Status::unavailable("the broker wants a new login").into());
+        }
+        Ok(response)
+    }
+
+    async fn authorization(&self) -> Result<Option<HeaderValue>, Status> {
+        match &self.credentials {
+            None => Ok(None),
+            Some(Credentials::Token(token)) => {
+                sensitive("Bearer", token().map_err(Status::unauthenticated)?.expose()).map(Some)
+            }
+            Some(Credentials::Scram { user, password, mechanism }) => {
+                let (mut ticket, now) = (self.ticket.lock().await, clock::monotonic());
+                if ticket.as_ref().is_none_or(|(_, due)| now >= *due) {
+                    let (header, lifetime) =
+                        Box::pin(self.exchange(*mechanism, user, password.clone())).await?;
+                    *ticket = Some((header, now + lifetime.mul_f64(0.8)));
+                }
+                Ok(ticket.as_ref().map(|(header, _)| header.clone()))
+            }
+        }
+    }
+
+    async fn exchange(
+        &self,
+        mechanism: ScramMechanism,
+        user: &str,
+        password: Secret,
+    ) -> Result<(HeaderValue, Duration), Status> {
+        let (sender, requests) = mpsc::channel(2);
+        let send =
+            |message: String| {
+                drop(sender.try_send(AuthenticateRequest {
+                    mechanism: mechanism.to_string(),
+                    message: message.into(),
+                }))
+            };
+        let (ended, failed) = (
+            || Status::unavailable("the login was broken off"),
+            |error: SaslError| Status::unauthenticated(error.to_string()),
+        );
+        let (client, first) = ScramClient::begin(mechanism, user, scram::nonce());
+        send(first);
+        let mut replies = AuthenticationClient::new(self.channel.clone())
+            .authenticate(ReceiverStream::new(requests))
+            .await?
+            .into_inner();
+        let challenge = replies.message().await?.ok_or_else(ended)?.message;
+        let proved = tokio::task::spawn_blocking(move || client.prove(&challenge, &password)).await;
+        let (proof, expected) = proved.map_err(|_| ended())?.map_err(failed)?;
+        send(proof);
+        let last = replies.message().await?.ok_or_else(ended)?;
+        if !expected.is(&last.message) {
+            return Err(failed(SaslError::WrongServer));
+        }
+        Ok((sensitive("Ticket", &last.ticket)?, Duration::from_millis(last.lifetime_ms)))
+    }
+}
+
+fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
+    let mut value = HeaderValue::try_from(format!("{scheme} {secret}"))
+        .map_err(|_| Status::unauthenticated("a token is one line of ASCII"))?;
+    value.set_sensitive(true);
+    Ok(value)
+}
