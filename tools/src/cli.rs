@@ -1,7 +1,11 @@
 //! The command line's grammar, and what all commands share.
 
-use crate::output::OutputFormat;
-use crate::{bench, broker, cluster, consume, demo, group, log, partition, patience, produce, schema, topic};
+use crate::login::LoginArgs;
+use crate::output::{OutputFormat, print, print_json};
+use crate::{
+    acl, bench, broker, cert, cluster, consume, demo, group, log, partition, patience, produce, quota,
+    schema, topic, user,
+};
 use anyhow::anyhow;
 use clap::{Args, Parser, Subcommand};
 use raftline_client::{Client, ClientConfig, ConnectError};
@@ -39,6 +43,8 @@ pub struct Common {
     /// up after it, `consume` once nobody can be reached for so long (for new records it waits without an end).
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_timeout)]
     pub timeout: f64,
+    #[command(flatten)]
+    pub login: LoginArgs,
     /// When the command began, which is when the time began to run.
     #[arg(skip = Instant::now())]
     pub began: Instant,
@@ -61,13 +67,24 @@ impl Common {
         self.deadline().saturating_duration_since(Instant::now()).max(self.timeout() / 2)
     }
 
+    /// Prints a result in the form that was asked for.
+    ///
+    /// # Errors
+    /// Nobody reads it.
+    pub fn tell(&self, text: &str, document: &serde_json::Value) -> anyhow::Result<()> {
+        Ok(match self.output {
+            OutputFormat::Text => print(text),
+            OutputFormat::Json => print_json(document),
+        }?)
+    }
+
     /// Connects.
     ///
     /// # Errors
     /// No broker answered in time.
     pub async fn client(&self) -> anyhow::Result<Client> {
         let timeout = self.timeout();
-        let usual = ClientConfig::default();
+        let usual = self.login.client_config()?;
         let config = ClientConfig {
             request_timeout: patience::question(timeout),
             connect_timeout: patience::question(timeout).min(usual.connect_timeout),
@@ -78,7 +95,8 @@ impl Common {
                 "no broker answered ({tried}): is the cluster up? --brokers or RAFTLINE_BROKERS say where it is, \
                  `raftline broker --dev` starts one of a single node"
             ),
-            other => other.into(),
+            ConnectError::NotAuthenticated { tried } => anyhow!("{tried}: --ca-cert says whom to trust; --client-cert, --username or --token-file say who you are"),
+other => other.into(),
         })
     }
 }
@@ -115,6 +133,18 @@ pub enum Command {
     /// Keep the schemas of records, and say what new ones have to fit.
     #[command(subcommand)]
     Schema(schema::SchemaCommand),
+    /// Make, list and delete those who log in with a password.
+    #[command(subcommand)]
+    User(user::UserCommand),
+    /// Say who may do what, and try it out.
+    #[command(subcommand)]
+    Acl(acl::AclCommand),
+    /// Bound what clients may ask of each broker.
+    #[command(subcommand)]
+    Quota(quota::QuotaCommand),
+    /// Make certificates to try TLS with.
+    #[command(subcommand)]
+    Cert(cert::CertCommand),
     /// Measure a cluster.
     #[command(subcommand)]
     Bench(bench::BenchCommand),

@@ -2,14 +2,16 @@
 //!
 //! Results go to stdout, as text for people or as JSON for programs (`-o json`); everything else goes to stderr. The
 //! exit code is 0 only on success, 1 on failure, 2 for a command line that makes no sense, 10 for a cluster that is
-//! not healthy.
+//! not healthy, and for what `acl test` finds denied.
 //!
 //! In reading order: [`cli`] (the grammar), then the commands by name; [`output`], [`mod@format`], [`time`] and [`lines`]
 //! serve several of them.
 #![forbid(unsafe_code)]
 
+pub mod acl;
 pub mod bench;
 pub mod broker;
+pub mod cert;
 pub mod cli;
 pub mod clock;
 pub mod cluster;
@@ -19,13 +21,16 @@ pub mod format;
 pub mod group;
 pub mod lines;
 pub mod log;
+pub mod login;
 pub mod output;
 pub mod partition;
 pub mod patience;
 pub mod produce;
+pub mod quota;
 pub mod schema;
 pub mod time;
 pub mod topic;
+pub mod user;
 
 use anyhow::Context as _;
 use clap::Parser;
@@ -84,6 +89,10 @@ async fn dispatch(common: Common, command: Command) -> anyhow::Result<ExitCode> 
         Command::Group(command) => asked(&common, group::run(&common, command)).await,
         Command::Schema(command) => asked(&common, schema::run(&common, command)).await,
         Command::Bench(command) => bench::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::User(command) => user::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::Acl(command) => patience::bounded(&common, acl::run(&common, command)).await,
+        Command::Quota(command) => asked(&common, quota::run(&common, command)).await,
+        Command::Cert(command) => cert::run(&common, command).map(|()| ExitCode::SUCCESS),
         Command::Log(command) => log::run(&common, command),
         Command::Broker(_) => unreachable!("run before the runtime was made"),
     }

@@ -66,7 +66,11 @@ impl Health {
             problems.push(format!("and {more} more"));
         }
         let warnings = [few_voters(sight), uneven(sight), unfinished(sight)];
-        Self { problems, warnings: warnings.into_iter().flatten().collect() }
+        let told = sight.nodes.iter().flat_map(|(node, status)| {
+            let own = status.iter().flat_map(|status| &status.health).flat_map(|health| &health.warnings);
+            own.map(move |warning| format!("node {node}: {warning}"))
+        });
+        Self { problems, warnings: warnings.into_iter().flatten().chain(told).collect() }
     }
 
     /// What is wrong with one broker and its replicas, by what it says itself.

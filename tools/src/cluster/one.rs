@@ -34,6 +34,7 @@ pub(super) async fn health(common: &Common, node: NodeId) -> anyhow::Result<Exit
             "safe_to_stop": judged.not_safe_to_stop.is_empty(),
             "not_live": judged.not_live,
             "not_ready": judged.not_ready,
+            "warnings": judged.warnings,
             "not_safe_to_stop": judged.not_safe_to_stop,
             "problems": judged.problems,
         }))?,
@@ -48,6 +49,7 @@ struct Judged {
     not_ready: Vec<String>,
     not_safe_to_stop: Vec<String>,
     problems: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Judged {
@@ -59,7 +61,7 @@ impl Judged {
                 let unknown =
                     vec!["it does not answer, so what would be without it is not known: see `raftline cluster health`".into()];
                 let (not_live, not_ready) = (silent.clone(), silent);
-                return Self { not_live, not_ready, not_safe_to_stop: unknown, problems: Vec::new() };
+                return Self { not_live, not_ready, not_safe_to_stop: unknown, ..Self::default() };
             }
         };
         let problems = Health::of_broker(&status);
@@ -68,6 +70,7 @@ impl Judged {
                 not_live: told.not_live,
                 not_ready: told.not_ready,
                 not_safe_to_stop: told.not_safe_to_stop,
+                warnings: told.warnings,
                 problems,
             },
             None => {
@@ -94,6 +97,7 @@ impl Judged {
             }
         }
         text.extend(self.problems.iter().map(|problem| format!("  {problem}\n")));
+        text.extend(self.warnings.iter().map(|warning| format!("  warning: {warning}\n")));
         text
     }
 }

@@ -1,0 +1,200 @@
+//! `raftline acl`: who may do what.
+
+use crate::cli::Common;
+use crate::output::table;
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use raftline_proto::access::{
+    Acl, AclFilter, CLUSTER_NAME, Hosts, Operation, PatternFilter, PatternType, Permission, ResourceType,
+};
+use raftline_proto::api::TestAclRequest;
+use serde_json::{Value, json};
+use std::io::Write;
+use std::net::IpAddr;
+use std::process::ExitCode;
+
+/// What can be done with ACLs.
+#[derive(Debug, Subcommand)]
+pub enum AclCommand {
+    /// Allow or deny something: `raftline acl create alice read,write topic:orders`.
+    Create(AclArgs),
+    /// List all ACLs, or those of a user, or those that cover a resource.
+    List {
+        #[arg(long, value_parser = principal)]
+        user: Option<String>,
+        /// TYPE:NAME or cluster; prefixes and * that cover it are listed too.
+        #[arg(long, value_parser = resource)]
+        resource: Option<NamedResource>,
+    },
+    /// Take back what `create` with the same words has made.
+    Delete(AclArgs),
+    /// Say whether a user may do something, and which rule decides. The exit code is 10 if it may not.
+    Test {
+        #[arg(value_parser = principal)]
+        user: String,
+        operation: Operation,
+        /// topic:NAME, group:NAME, transactional-id:NAME or cluster.
+        #[arg(value_parser = resource)]
+        resource: NamedResource,
+        /// The address that it comes from [default: one that no ACL names].
+        #[arg(long)]
+        host: Option<IpAddr>,
+    },
+}
+
+type NamedResource = (ResourceType, String);
+
+/// An ACL for each operation, resource and host.
+#[derive(Debug, Args)]
+pub struct AclArgs {
+    /// NAME or User:NAME; '*' is everybody.
+    #[arg(value_parser = principal)]
+    user: String,
+    /// Of all, read, write, create, delete, alter, describe, describe-configs, alter-configs, idempotent-write, with commas.
+    #[arg(value_parser = operations)]
+    operations: Box<[Operation]>,
+    /// topic:NAME, group:NAME, transactional-id:NAME or cluster; the name '*' is every one.
+    #[arg(required = true, value_parser = resource)]
+    resources: Vec<NamedResource>,
+    /// The names are prefixes.
+    #[arg(long)]
+    prefixed: bool,
+    /// Deny it, whatever else allows it.
+    #[arg(long)]
+    deny: bool,
+    /// From these addresses or ranges alone, such as 10.0.0.0/8.
+    #[arg(long, value_delimiter = ',', default_value = "*")]
+    host: Vec<Hosts>,
+}
+
+/// Exit code of `acl test` for what is not allowed.
+const DENIED: u8 = 10;
+
+/// Runs one of them, and prints the ACLs that it was about.
+///
+/// # Errors
+/// An ACL is malformed, or not there to be deleted; the cluster refuses or does not answer.
+pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCode> {
+    let admin = common.client().await?.admin();
+    let listed = admin.acls().await?;
+    if !listed.enforced {
+        let _ =
+            writeln!(std::io::stderr(), "note: nothing is refused until the brokers run with --acls enforce");
+    }
+    let mut acls: Vec<Acl> =
+        listed.acls.iter().map(Acl::try_from).collect::<Result<_, _>>().map_err(anyhow::Error::msg)?;
+    match command {
+        AclCommand::Create(args) => {
+            acls = args.acls()?;
+            acls.iter().try_for_each(check_meaning)?;
+            admin.alter_acls(&acls, &[]).await?;
+        }
+        AclCommand::Delete(args) => {
+            let there = std::mem::replace(&mut acls, args.acls()?);
+            for acl in &acls {
+                ensure!(
+                    there.contains(acl),
+                    "there is no ACL `{acl}`, and none was deleted: see `raftline acl list`"
+                );
+            }
+            admin.alter_acls(&[], &acls).await?;
+        }
+        AclCommand::List { user, resource } => {
+            let (resource_type, name) = resource.unzip();
+            let filter = AclFilter {
+                resource_type,
+                name,
+                pattern: PatternFilter::Match,
+                principal: user,
+                ..AclFilter::default()
+            };
+            acls.retain(|acl| filter.matches(acl));
+        }
+        AclCommand::Test { user, operation, resource: (resource_type, resource_name), host } => {
+            let (operation, resource_type) = (operation.code().into(), resource_type.code().into());
+            let host = host.map(|host| host.to_string()).unwrap_or_default();
+            let found = admin
+                .test_acl(&TestAclRequest { principal: user, host, operation, resource_type, resource_name })
+                .await?;
+            let acl = found.acl.and_then(|acl| Acl::try_from(&acl).ok()).as_ref().map(document);
+            let text = format!("{}: {}\n", if found.allowed { "allowed" } else { "denied" }, found.reason);
+            common.tell(&text, &json!({ "allowed": found.allowed, "reason": found.reason, "acl": acl, "enforced": found.enforced }))?;
+            return Ok(if found.allowed { ExitCode::SUCCESS } else { ExitCode::from(DENIED) });
+        }
+    }
+    common.tell(
+        &table(&COLUMNS, &acls.iter().map(row).collect::<Vec<_>>()),
+        &acls.iter().map(document).collect(),
+    )?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl AclArgs {
+    fn acls(&self) -> anyhow::Result<Vec<Acl>> {
+        let pattern_type = if self.prefixed { PatternType::Prefixed } else { PatternType::Literal };
+        let permission = if self.deny { Permission::Deny } else { Permission::Allow };
+        let mut acls = Vec::new();
+        for (resource_type, name) in &self.resources {
+            for operation in &self.operations {
+                let codes = [resource_type.code(), pattern_type.code(), operation.code(), permission.code()]
+                    .map(i32::from);
+                acls.extend(
+                    self.host.iter().map(|hosts| Acl::from_parts(codes, [name, &self.user, hosts.as_str()])),
+                );
+            }
+        }
+        acls.into_iter().collect::<Result<_, _>>().map_err(anyhow::Error::msg)
+    }
+}
+
+/// `topic:orders*` would cover nothing, and as a denial look as if it did.
+fn check_meaning(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
+    let is_wildcard = pattern.name == "*" && pattern.pattern_type == PatternType::Literal;
+    ensure!(
+        is_wildcard || !pattern.name.contains('*'),
+        "`{}` would be taken letter by letter: write * alone, or a prefix without it and --prefixed",
+        pattern.name
+    );
+    Ok(())
+}
+
+const COLUMNS: [&str; 7] = ["PERMISSION", "PRINCIPAL", "OPERATION", "TYPE", "NAME", "PATTERN", "HOST"];
+
+fn row(acl: &Acl) -> Vec<String> {
+    let Acl { pattern, principal, hosts, operation, permission } = acl;
+    [
+        permission.name(),
+        principal,
+        operation.name(),
+        pattern.resource_type.name(),
+        &pattern.name,
+        pattern.pattern_type.name(),
+        hosts.as_str(),
+    ]
+    .map(str::to_owned)
+    .into()
+}
+
+fn document(acl: &Acl) -> Value {
+    COLUMNS.map(str::to_lowercase).into_iter().zip(row(acl)).collect()
+}
+
+fn principal(text: &str) -> Result<String, &'static str> {
+    match text.strip_prefix("User:").unwrap_or(text) {
+        "" => Err("expected the name of a user"),
+        name => Ok(format!("User:{name}")),
+    }
+}
+
+fn operations(text: &str) -> Result<Box<[Operation]>, String> {
+    text.split(',').map(str::parse).collect()
+}
+
+fn resource(text: &str) -> Result<NamedResource, &'static str> {
+    let (resource_type, name) = text.split_once(':').unwrap_or((text, ""));
+    match resource_type.parse() {
+        Ok(ResourceType::Cluster) => Ok((ResourceType::Cluster, CLUSTER_NAME.to_owned())),
+        Ok(resource_type) if !name.is_empty() => Ok((resource_type, name.to_owned())),
+        _ => Err("expected topic:NAME, group:NAME, transactional-id:NAME or cluster"),
+    }
+}

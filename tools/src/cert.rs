@@ -1,0 +1,70 @@
+//! `raftline cert`: certificates to try TLS with.
+
+use crate::cli::Common;
+use crate::clock;
+use clap::{Args, Subcommand};
+use raftline_proto::ids::NodeId;
+use raftline_proto::time::Timestamp;
+use raftline_security::dev::Authority;
+use serde_json::json;
+use std::path::PathBuf;
+
+/// What can be made.
+#[derive(Debug, Subcommand)]
+pub enum CertCommand {
+    /// Make a CA, and certificates for brokers and clients. The CA's key is not kept: this is for trying things out.
+    Dev(DevCertArgs),
+}
+
+/// For whom certificates are made.
+#[derive(Debug, Args)]
+pub struct DevCertArgs {
+    /// Where they are written; nothing is overwritten.
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+    /// The brokers' --cluster.
+    #[arg(long, value_name = "NAME", default_value = "dev", value_parser = plain_name)]
+    cluster: String,
+    /// For the brokers 1 to N.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=240))]
+    nodes: u32,
+    /// Names and addresses by which clients reach the brokers.
+    #[arg(long, value_name = "HOST", value_delimiter = ',', default_value = "localhost,127.0.0.1,::1")]
+    hosts: Vec<String>,
+    /// Each gets a certificate with the subject CN=NAME.
+    #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "admin,client", value_parser = plain_name)]
+    clients: Vec<String>,
+    /// For how long they are valid.
+    #[arg(long, default_value_t = 365)]
+    days: u16,
+}
+
+/// Writes the files, and says how they are used.
+///
+/// # Errors
+/// A file is there already, or cannot be written.
+pub fn run(common: &Common, CertCommand::Dev(args): CertCommand) -> anyhow::Result<()> {
+    let DevCertArgs { out, cluster, nodes, hosts, clients, days } = args;
+    let authority = Authority::create(&out, Timestamp(clock::wall_ms()), days)?;
+    (1..=nodes).try_for_each(|node| authority.issue_node(&cluster, NodeId(node), &hosts))?;
+    clients.iter().try_for_each(|name| authority.issue_client(name))?;
+    let (out, first) = (out.display().to_string(), &clients[0]);
+    let text = format!(
+        "wrote {out}/ca.pem, and a .pem and a .key for node-1 to node-{nodes} of cluster `{cluster}` and for {}; valid for {days} days\n\nTry:\n  \
+         raftlined --dev --cluster {cluster} --tls-ca {out}/ca.pem --tls-cert {out}/node-1.pem --tls-key {out}/node-1.key \\\n    \
+         --grpc sasl+tls://127.0.0.1:9192 --kafka sasl+tls://127.0.0.1:9092 --http sasl+tls://127.0.0.1:9292 \\\n    \
+         --acls enforce --super-users User:CN={first}\n  \
+         raftline --ca-cert {out}/ca.pem --client-cert {out}/{first}.pem user create alice\n",
+        clients.join(", ")
+    );
+    common.tell(
+        &text,
+        &json!({ "directory": out, "cluster": cluster, "nodes": nodes, "clients": clients, "days": days }),
+    )
+}
+
+fn plain_name(text: &str) -> Result<String, &'static str> {
+    let is_plain = !text.is_empty()
+        && text.chars().all(|letter| letter.is_ascii_alphanumeric() || "._-".contains(letter));
+    is_plain.then(|| text.to_owned()).ok_or("expected letters, digits, dots, underscores or dashes")
+}

@@ -1,0 +1,81 @@
+//! How every command reaches a cluster that is secured. No flag takes a secret: others could read it in the list of processes.
+
+use anyhow::Context;
+use clap::Args;
+use raftline_client::{ClientConfig, Credentials, Secret, TlsConfig};
+use raftline_proto::access::ScramMechanism;
+use raftline_security::files::read_secret;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+/// TLS, and who asks.
+#[derive(Clone, Debug, Args)]
+pub struct LoginArgs {
+    /// Connect with TLS, trusting the system's authorities.
+    #[arg(long, global = true, help_heading = HEADING, env = "RAFTLINE_TLS")]
+    tls: bool,
+    /// Connect with TLS, trusting the authorities in this PEM file.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CA_CERT")]
+    ca_cert: Option<PathBuf>,
+    /// Connect with TLS, and show this certificate.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CLIENT_CERT")]
+    client_cert: Option<PathBuf>,
+    /// The certificate's private key [default: beside it, ending in .key].
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CLIENT_KEY", hide_env_values = true)]
+    client_key: Option<PathBuf>,
+    /// Log in as this user, with the password in RAFTLINE_PASSWORD or in --password-file.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", env = "RAFTLINE_USERNAME")]
+    username: Option<String>,
+    /// Holds the password of --username.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_PASSWORD_FILE")]
+    password_file: Option<PathBuf>,
+    /// SCRAM-SHA-256 or SCRAM-SHA-512.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", env = "RAFTLINE_SASL_MECHANISM", default_value = "SCRAM-SHA-256")]
+    sasl_mechanism: ScramMechanism,
+    /// Log in with the JWT in this file, which may be renewed meanwhile; RAFTLINE_TOKEN may hold one instead.
+    #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_TOKEN_FILE")]
+    token_file: Option<PathBuf>,
+}
+
+const HEADING: &str = "Security";
+
+impl LoginArgs {
+    /// The usual one, with TLS and credentials as they were given.
+    ///
+    /// # Errors
+    /// A file cannot be used, or a user has no password.
+    pub fn client_config(&self) -> anyhow::Result<ClientConfig> {
+        let key = self.client_key.clone().or_else(|| Some(self.client_cert.as_ref()?.with_extension("key")));
+        let own = self.client_cert.as_deref().zip(key.as_deref());
+        let tls = (self.tls || self.ca_cert.is_some() || key.is_some())
+            .then(|| TlsConfig::from_files(self.ca_cert.as_deref(), own));
+        Ok(ClientConfig {
+            tls: tls.transpose()?,
+            credentials: self.credentials()?,
+            client_id: Some("raftline".to_owned()),
+            ..ClientConfig::default()
+        })
+    }
+
+    fn credentials(&self) -> anyhow::Result<Option<Credentials>> {
+        let variable = |name| std::env::var(name).ok().map(Secret::new);
+        if let Some(user) = self.username.clone() {
+            let password = self
+                .password_file
+                .as_deref()
+                .map(read_secret)
+                .transpose()?
+                .or_else(|| variable("RAFTLINE_PASSWORD"));
+            let password = password
+                .context("--username needs a password: set RAFTLINE_PASSWORD, or give --password-file")?;
+            return Ok(Some(Credentials::Scram { user, password, mechanism: self.sasl_mechanism }));
+        }
+        if let Some(file) = self.token_file.clone() {
+            read_secret(&file)?;
+            return Ok(Some(Credentials::Token(Arc::new(move || {
+                read_secret(&file).map_err(|error| error.to_string())
+            }))));
+        }
+        Ok(variable("RAFTLINE_TOKEN").map(|token| Credentials::Token(Arc::new(move || Ok(token.clone())))))
+    }
+}

@@ -1,0 +1,126 @@
+//! `raftline quota`: how much clients may ask of each broker.
+
+use crate::cli::Common;
+use crate::output::table;
+use anyhow::ensure;
+use clap::{Args, Subcommand};
+use raftline_proto::access::{QuotaEntity, QuotaKind, QuotaRate};
+use raftline_proto::api::{Quota, QuotaEntityPart};
+use serde_json::{Value, json};
+
+/// What can be done with quotas.
+#[derive(Debug, Subcommand)]
+pub enum QuotaCommand {
+    /// Set quotas: `raftline quota create --user alice producer_byte_rate=10MiB`.
+    #[command(visible_alias = "set")]
+    Create {
+        #[command(flatten)]
+        entity: EntityArgs,
+        /// producer_byte_rate, consumer_byte_rate (bytes a second), request_percentage (of one thread); for an address
+        /// connection_creation_rate (a second).
+        #[arg(required = true, value_name = "KEY=RATE", value_parser = rate)]
+        rates: Vec<(QuotaKind, QuotaRate)>,
+    },
+    /// List all quotas, or those that name a user, a client id or an address.
+    #[command(visible_alias = "describe")]
+    List(EntityArgs),
+    /// Take quotas away.
+    Delete {
+        #[command(flatten)]
+        entity: EntityArgs,
+        /// These alone.
+        keys: Vec<QuotaKind>,
+    },
+}
+
+/// Whom a quota is for.
+#[derive(Debug, Args)]
+pub struct EntityArgs {
+    /// All clients of this user together.
+    #[arg(long)]
+    user: Option<String>,
+    /// All clients that call themselves so together; with --user, those of that user.
+    #[arg(long)]
+    client_id: Option<String>,
+    /// Connections from this address.
+    #[arg(long)]
+    ip: Option<String>,
+    /// Each of these that has no quota of its own, by itself.
+    #[arg(long, value_name = "TYPE", value_delimiter = ',', value_parser = QuotaEntity::TYPES)]
+    default: Vec<String>,
+}
+
+/// Runs one of them, and prints the quotas that it was about.
+///
+/// # Errors
+/// A key does not go with the entity, or there is nothing to delete; the cluster refuses or does not answer.
+pub async fn run(common: &Common, command: QuotaCommand) -> anyhow::Result<()> {
+    let (QuotaCommand::Create { entity, .. }
+    | QuotaCommand::List(entity)
+    | QuotaCommand::Delete { entity, .. }) = &command;
+    let (entity, admin) = (entity.parts()?, common.client().await?.admin());
+    let mut quotas = admin.quotas().await?;
+    match command {
+        QuotaCommand::Create { rates, .. } => {
+            quotas = rates
+                .iter()
+                .map(|(kind, rate)| Quota {
+                    entity: entity.clone(),
+                    key: kind.to_string(),
+                    rate: Some(rate.get()),
+                })
+                .collect();
+            admin.alter_quotas(quotas.clone()).await?;
+        }
+        QuotaCommand::List(_) => quotas.retain(|quota| entity.iter().all(|part| quota.entity.contains(part))),
+        QuotaCommand::Delete { keys, .. } => {
+            quotas.retain(|quota| {
+                quota.entity == entity && (keys.is_empty() || keys.iter().any(|key| key.name() == quota.key))
+            });
+            ensure!(!quotas.is_empty(), "there is no such quota: `raftline quota list` shows all");
+            admin
+                .alter_quotas(quotas.iter().cloned().map(|quota| Quota { rate: None, ..quota }).collect())
+                .await?;
+        }
+    }
+    common.tell(
+        &table(&["ENTITY", "QUOTA", "RATE"], &quotas.iter().map(row).collect::<Vec<_>>()),
+        &quotas.iter().map(document).collect(),
+    )
+}
+
+impl EntityArgs {
+    fn parts(&self) -> anyhow::Result<Vec<QuotaEntityPart>> {
+        let user = self.user.as_deref().map(|user| user.strip_prefix("User:").unwrap_or(user));
+        let named = QuotaEntity::TYPES
+            .into_iter()
+            .zip([user, self.client_id.as_deref(), self.ip.as_deref()])
+            .filter(|(_, name)| name.is_some());
+        let defaults = self.default.iter().map(|entity_type| (entity_type.as_str(), None));
+        Ok(QuotaEntity::from_parts(named.chain(defaults)).map_err(anyhow::Error::msg)?.to_message())
+    }
+}
+
+fn row(quota: &Quota) -> Vec<String> {
+    vec![
+        QuotaEntity::from_message(&quota.entity).unwrap_or_default().to_string(),
+        quota.key.clone(),
+        quota.rate().to_string(),
+    ]
+}
+
+/// A default is null.
+fn document(quota: &Quota) -> Value {
+    let entity: Value = quota.entity.iter().map(|part| (&part.entity_type, part.name.clone())).collect();
+    json!({ "entity": entity, "key": quota.key, "rate": quota.rate })
+}
+
+fn rate(text: &str) -> Result<(QuotaKind, QuotaRate), String> {
+    const EXPECTED: &str =
+        "expected KEY=RATE, such as producer_byte_rate=1048576 or consumer_byte_rate=10MiB";
+    let (key, rate) = text.split_once('=').ok_or(EXPECTED)?;
+    let mut units = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("", 1)].into_iter();
+    let rate = units
+        .find_map(|(suffix, unit)| Some(rate.strip_suffix(suffix)?.parse::<f64>().ok()? * f64::from(unit)));
+    Ok((key.parse()?, QuotaRate::new(rate.ok_or(EXPECTED)?)?))
+}
