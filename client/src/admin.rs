@@ -318,7 +318,7 @@ impl Admin {
         let asked = stub.node_status(request);
         match tokio::time::timeout(waited, asked).await {
             Ok(Ok(reply)) => Ok(reply.into_inner()),
-            Ok(Err(status)) => Err(failed(describe_status(&status))),
+            Ok(Err(status)) => Err(unanswered(node, &status)),
             Err(_) => Err(failed(format!("nothing within {}", shown(waited)))),
         }
     }
@@ -349,7 +349,7 @@ impl Admin {
         let failed = |reason| AdminError::NodeSilent { node: node.get(), reason };
         match tokio::time::timeout(waited, stub.trust_clock(api::TrustClockRequest {})).await {
             Ok(Ok(reply)) => Ok(Timestamp(reply.into_inner().wall_time_ms)),
-            Ok(Err(status)) => Err(failed(describe_status(&status))),
+            Ok(Err(status)) => Err(unanswered(node, &status)),
             Err(_) => Err(failed(format!("nothing within {}", shown(waited)))),
         }
     }
@@ -523,6 +523,15 @@ impl Admin {
         let stub = self.cluster.connections.stub(Use::Requests, &address).ok()?;
         Some((address, stub))
     }
+}
+
+/// A broker that refuses this client is not silent: nobody is to take it for lost.
+fn unanswered(node: NodeId, status: &tonic::Status) -> AdminError {
+    let denial = final_refusal(status).filter(|refusal| refusal.code == ErrorCode::NotAuthorized);
+    denial.map_or_else(
+        || AdminError::NodeSilent { node: node.get(), reason: describe_status(status) },
+        AdminError::from,
+    )
 }
 
 fn is_retriable(code: ErrorCode) -> bool {

@@ -124,10 +124,10 @@ impl Connections {
 
 fn explained(error: io::Error) -> io::Error {
     match error.kind() {
+        _ if raftline_security::tls::is_unspoken(&error) => {
+            io::Error::other("it does not answer in TLS, which its listener may not have")
+        }
         io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
-        io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::other(
-            "it closed the connection instead of beginning TLS, which its listener may not have",
-        ),
         _ => error,
     }
 }

@@ -176,7 +176,12 @@ async fn ask_nodes(admin: &Admin, metadata: MetadataReply, until: Instant) -> an
     }
     let mut nodes = BTreeMap::new();
     for (node, status) in asked {
-        nodes.insert(node, status.await?);
+        match status.await? {
+            Err(denied) if denied.code() == Some(raftline_client::ErrorCode::NotAuthorized) => {
+                return Err(denied.into());
+            }
+            status => nodes.insert(node, status),
+        };
     }
     Ok(Sight { metadata, nodes })
 }

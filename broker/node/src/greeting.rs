@@ -1,6 +1,7 @@
 //! What `raftlined --dev` says when it is ready: where it is, and what to try next.
 
 use crate::config::Config;
+use crate::security::SecurityConfig;
 use crate::server::Ready;
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -8,11 +9,11 @@ use std::io::Write as _;
 /// Greets, if this is a broker for development.
 pub fn greet(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
     let wanted = config.dev.then(|| config.data_dir.display().to_string());
-    let makes_topics = config.auto_create_topics;
+    let (makes_topics, security) = (config.auto_create_topics, config.security.clone());
     move |ready| {
         if let Some(data_dir) = wanted {
             // Where nobody can read it, it need not be said.
-            let _ = std::io::stdout().write_all(text(&data_dir, ready, makes_topics).as_bytes());
+            let _ = std::io::stdout().write_all(text(&data_dir, ready, makes_topics, &security).as_bytes());
         }
     }
 }
@@ -20,7 +21,7 @@ pub fn greet(config: &Config) -> impl FnOnce(&Ready) + Send + 'static {
 /// Where `raftline` looks if nobody says where.
 const GRPC_DEFAULT: &str = "127.0.0.1:9192";
 
-fn text(data_dir: &str, ready: &Ready, makes_topics: bool) -> String {
+fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityConfig) -> String {
     let Ready { grpc, kafka, http } = ready;
     let mut text = format!(
         "\nraftlined {} is ready: one node for development, data in {data_dir}\n\n",
@@ -32,12 +33,17 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool) -> String {
     }
     let _ = writeln!(text, "  raftline (gRPC)   {grpc}");
     if let Some(http) = http {
-        let _ = writeln!(text, "  Schema registry   http://{http}");
+        let scheme = if security.http.needs_tls() { "https" } else { "http" };
+        let _ = writeln!(text, "  Schema registry   {scheme}://{http}");
     }
     let brokers = if grpc == GRPC_DEFAULT { String::new() } else { format!(" --brokers {grpc}") };
-    text.push_str(
-        "\nListeners without TLS and logins stay on loopback, unless --insecure-listen is given.\n",
-    );
+    text.push_str(match security.insecure_listen {
+        _ if security.tls.is_some() || security.grpc.sasl => {
+            "\nTo what follows add TLS and a login, where a listener wants them (docs/security.md).\n"
+        }
+        true => "\nNo login is needed: whoever reaches these addresses may do everything.\n",
+        false => "\nNo login is needed, so it listens on loopback only (see --insecure-listen).\n",
+    });
     text.push_str("\nTry next, in another terminal:\n");
     if !makes_topics {
         let _ = writeln!(text, "  raftline topic create events{brokers}");
@@ -63,12 +69,12 @@ mod tests {
             kafka: vec![("PLAINTEXT".to_owned(), "127.0.0.1:9092".to_owned())],
             http: None,
         };
-        let usual = text("d", &ready("127.0.0.1:9192"), true);
+        let usual = text("d", &ready("127.0.0.1:9192"), true, &<_>::default());
         assert!(usual.contains("kcat -b 127.0.0.1:9092") && !usual.contains("--brokers"), "{usual}");
-        let other = text("d", &ready("127.0.0.1:7777"), true);
+        let other = text("d", &ready("127.0.0.1:7777"), true, &<_>::default());
         assert!(other.contains("raftline produce events --brokers 127.0.0.1:7777\n"), "{other}");
         assert!(!other.contains("topic create"), "{other}");
-        let without = text("d", &ready("127.0.0.1:7777"), false);
+        let without = text("d", &ready("127.0.0.1:7777"), false, &<_>::default());
         let (made, used) = (without.find("topic create events --brokers"), without.find("produce events"));
         assert!(made.is_some() && made < used, "nobody makes it on first use: {without}");
     }

@@ -70,3 +70,11 @@ pub async fn connect(address: &str, tls: Option<Arc<ClientConfig>>) -> io::Resul
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
     Ok(Box::new(Box::pin(TlsConnector::from(tls).connect(name, read_ahead(socket))).await?))
 }
+
+/// Whether [`connect`] has failed as it does at a listener without TLS, which closes the connection or answers in its own protocol.
+#[must_use]
+pub fn is_unspoken(error: &io::Error) -> bool {
+    let of_tls = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(of_tls, Some(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType)))
+        || matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)
+}

@@ -20,6 +20,7 @@ mod dispatch;
 mod elections;
 mod errors;
 mod fetch;
+mod frame_budget;
 mod gaps;
 mod groups;
 mod listener;
@@ -50,7 +51,6 @@ use sessions::Sessions;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
@@ -78,7 +78,7 @@ pub(crate) async fn serve(
     signposts: Arc<Signposts>,
     stop: CancellationToken,
 ) {
-    let frames = Arc::new(Semaphore::new(limits::KAFKA_FRAME_KIBIBYTES_MAX));
+    let frames = Arc::new(frame_budget::FrameBudget::new(broker.security.config.acls));
     let (sessions, connections) = (Arc::new(Sessions::default()), Arc::default());
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
     let transactional = Arc::new(OnceEach::new(limits::REPEATED_LINE_EVERY));

@@ -32,12 +32,13 @@ pub(crate) struct SecuredConnection {
 pub(super) struct Probation {
     trusted: Pin<Box<Timeout<WaitForCancellationFutureOwned>>>,
     pub(super) bytes_left: usize,
+    _permit: ConnectionPermit,
 }
 
 impl Probation {
     /// Ready when more may be read; over once the visitor is trusted.
     pub(super) fn poll(probation: &mut Option<Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(Self { trusted, bytes_left }) = probation else { return Poll::Ready(Ok(())) };
+        let Some(Self { trusted, bytes_left, .. }) = probation else { return Poll::Ready(Ok(())) };
         match trusted.as_mut().poll(context) {
             Poll::Pending if *bytes_left > 0 => {}
             trusted => {
@@ -76,8 +77,9 @@ impl<'a> Reception<'a> {
     ) -> Option<Self> {
         let visitor = Visitor::new(RequestContext::of_stranger(listener, connection.peer()), policy);
         let mut reception = Self { broker, visitor, permit: None };
-        if policy.authenticates() || policy.needs_tls() {
-            reception.put_on_probation(connection);
+        let is_counted_late = reception.has_peers() && broker.security.config.connections != <_>::default();
+        if policy.authenticates() || policy.needs_tls() || is_counted_late {
+            reception.put_on_probation(connection).ok()?;
         }
         // Where brokers come too, the first bytes say whether the limits of clients hold.
         if !reception.has_peers() {
@@ -108,7 +110,7 @@ impl<'a> Reception<'a> {
         let may_be_tls =
             policy.tls != TlsMode::Off || (has_peers && self.broker.security.certificates.is_some());
         if may_be_tls && connection.begins_with(TLS_HANDSHAKE).await? {
-            self.put_on_probation(&mut connection);
+            self.put_on_probation(&mut connection)?;
             return timeout(self.broker.security.config.login_timeout, self.shake_hands(connection)).await?;
         }
         if has_peers && connection.begins_with(FIRST_BYTE).await? {
@@ -119,14 +121,21 @@ impl<'a> Reception<'a> {
         Ok(Box::new(connection))
     }
 
-    fn put_on_probation(&self, connection: &mut Connection) {
-        connection.probation.get_or_insert_with(|| {
+    fn put_on_probation(&self, connection: &mut Connection) -> io::Result<()> {
+        if connection.probation.is_none() {
+            let permit =
+                self.broker.admit_unproven(&self.visitor.client).ok_or(io::ErrorKind::QuotaExceeded)?;
             let trusted = timeout(
                 self.broker.security.config.login_timeout,
                 self.visitor.trusted.clone().cancelled_owned(),
             );
-            Probation { trusted: Box::pin(trusted), bytes_left: UNPROVEN_BYTES_MAX }
-        });
+            connection.probation = Some(Probation {
+                trusted: Box::pin(trusted),
+                bytes_left: UNPROVEN_BYTES_MAX,
+                _permit: permit,
+            });
+        }
+        Ok(())
     }
 
     async fn count(&mut self) -> io::Result<()> {

@@ -4,6 +4,12 @@ use std::time::Duration;
 
 /// Read from a connection before its client has proved who it is.
 pub const UNPROVEN_BYTES_MAX: usize = 128 << 10;
+/// Connections of one address to one listener that have proved nothing yet; `--max-connections-per-address` may say fewer,
+pub const UNPROVEN_CONNECTIONS_MAX: u32 = 128;
+/// but a broker has to be able to make all of its own at once.
+pub const UNPROVEN_CONNECTIONS_MIN: u32 = 16;
+/// A request of gRPC that is decoded to see which rights it needs, but for a produce. Decoded it may take forty times as much.
+pub const NAMING_REQUEST_BYTES_MAX: usize = 4 << 20;
 /// One message of a login; tokens with many groups have some 10 KiB.
 pub const LOGIN_MESSAGE_BYTES_MAX: u32 = 48 << 10;
 /// Requests of a Kafka client before it is logged in: ApiVersions twice, the handshake, two of SCRAM, and some to spare.
@@ -46,6 +52,8 @@ pub const DECISIONS_MAX: usize = 100_000;
 pub const QUOTA_BURST: Duration = Duration::from_millis(500);
 /// A client is held up for no longer at a time; what it owes stays.
 pub const THROTTLE_MAX: Duration = Duration::from_secs(3600);
+/// A Kafka connection that would not be read for longer is closed then. Its client has given up on it.
+pub const MUTE_MAX: Duration = Duration::from_secs(60);
 /// Clients whose use is counted one by one; those beyond share one count.
 pub const QUOTA_BUCKETS_MAX: usize = 100_000;
 /// A connection that would wait longer for its rate is closed (KIP-612).
@@ -59,5 +67,9 @@ pub const AUDIT_DETAILS_BYTES_MAX: usize = 8 << 10;
 pub const AUDIT_BATCH_MAX: usize = 100;
 /// The answer to a change waits so long for its event to be committed.
 pub const AUDIT_WAIT: Duration = Duration::from_secs(1);
-/// The same refusal is written once in this time, and a hundred different ones.
-pub const REFUSAL_TOLD_EVERY: Duration = Duration::from_secs(60);
+/// So that those come to be written, too, that others have crowded out.
+pub const SAME_REFUSAL_EVERY: Duration = Duration::from_secs(600);
+/// Written in a minute,
+pub const REFUSALS_MAX: usize = 100;
+/// and of these for one principal at one address.
+pub const REFUSALS_OF_ONE_MAX: usize = 10;

@@ -59,18 +59,14 @@ impl PeerConnector {
     ) -> io::Result<Box<dyn Duplex>> {
         let Some(certificates) = &self.0 else { return tls::connect(address, None).await };
         let secured = tls::connect(address, Some(client_config(certificates, node, protocol))).await;
-        match secured.as_ref().map_err(io::Error::kind) {
-            // So answers a broker without TLS. A certificate that is refused is no reason for plain text.
-            Err(kind @ (io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset)) => {
-                match certificates.peers {
-                    PeerTls::Optional => tls::connect(address, None).await,
-                    _ => Err(io::Error::new(
-                        kind,
-                        "it closed the connection instead of beginning TLS: does it have --peer-tls?",
-                    )),
-                }
-            }
-            _ => secured,
+        // A certificate that is refused is no reason for plain text.
+        match (secured.as_ref().is_err_and(tls::is_unspoken), certificates.peers) {
+            (false, _) => secured,
+            (true, PeerTls::Optional) => tls::connect(address, None).await,
+            (true, _) => Err(io::Error::new(
+                io::ErrorKind::ConnectionReset,
+                "it does not answer in TLS: does it have --peer-tls?",
+            )),
         }
     }
 

@@ -35,9 +35,11 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let security = &config.security;
     let kafka = config.kafka.iter().map(|listener| ("kafka", &listener.bind, listener.security));
     let http = config.http.iter().map(|bind| ("http", bind, security.http));
-    let is_guarded = |listener: ListenerSecurity| {
-        listener.authenticates() || (listener.needs_tls() && security.acls == AclMode::Enforce)
-    };
+    let binds_strangers = security.acls == AclMode::Enforce
+        && !security.allows_without_acl
+        && !security.super_users.iter().any(|user| user == crate::services::gate::ANONYMOUS);
+    let is_guarded =
+        |listener: ListenerSecurity| listener.authenticates() || (listener.needs_tls() && binds_strangers);
     let (mut local, mut exposed) = (Vec::new(), Vec::new());
     for (key, address, _) in [("grpc", &config.grpc, security.grpc)]
         .into_iter()

@@ -3,21 +3,22 @@
 //! A door runs a request [`on_behalf`](AuditLog::on_behalf) of its client, and what makes a change calls [`recorded`]. So no way
 //! to a change has to carry the client along, and none can forget to. What brokers do by themselves has no client, and no event.
 //!
-//! In reading order: this file, `changes` (what is said of a command), `writer` (the way into the topic).
+//! In reading order: this file, `changes` (what is said of a command), `refusal_limit`, `writer` (the way into the topic).
 
 pub(crate) mod changes;
+mod refusal_limit;
 pub(crate) mod writer;
 
 use super::gate::{BROKERS, RequestContext};
 use crate::clock::Clock;
 use crate::engine::counts::Count;
-use crate::limits::security::{AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT, REFUSAL_TOLD_EVERY};
-use crate::log_limit::OnceEach;
+use crate::limits::security::{AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT};
 use raftline_proto::ids::NodeId;
+use refusal_limit::RefusalLimit;
 use serde::Serialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 pub(crate) struct AuditLog {
@@ -28,9 +29,7 @@ pub(crate) struct AuditLog {
     clock: Clock,
     /// Whether the last append has failed. Nobody waits for the next one then.
     is_stalled: AtomicBool,
-    refusals: OnceEach,
-    /// Refusals that were not written since one was.
-    left_out: AtomicU64,
+    refusals: parking_lot::Mutex<RefusalLimit>,
     /// Events that found the queue full.
     pub(super) dropped: Count,
 }
@@ -115,18 +114,9 @@ impl Drop for ChangesUnderWay {
 impl AuditLog {
     pub(crate) fn new(config: &crate::security::SecurityConfig, node: NodeId, clock: Clock) -> Arc<Self> {
         let (queue, queued) = mpsc::channel(AUDIT_QUEUE_MAX);
-        let (is_stalled, left_out, dropped) = Default::default();
-        let (queue, refusals) = (config.audits.then_some(queue), OnceEach::new(REFUSAL_TOLD_EVERY));
-        Arc::new(Self {
-            queue,
-            queued: Mutex::new(queued),
-            node,
-            clock,
-            is_stalled,
-            refusals,
-            left_out,
-            dropped,
-        })
+        let (is_stalled, refusals, dropped) = Default::default();
+        let queue = config.audits.then_some(queue);
+        Arc::new(Self { queue, queued: Mutex::new(queued), node, clock, is_stalled, refusals, dropped })
     }
 
     /// What `work` changes is that client's doing. A task that it spawns needs this again.
@@ -146,17 +136,9 @@ impl AuditLog {
         outcome: Outcome,
         why: &str,
     ) {
-        let same = format!(
-            "{} {:?} {} {action} {resource} {why:.40}",
-            request.principal,
-            request.ip(),
-            request.listener
-        );
-        if !self.refusals.admit(&same, self.clock.monotonic()) {
-            self.left_out.fetch_add(1, Relaxed);
-            return;
-        }
-        let mut details = json!({ "left_out": self.left_out.swap(0, Relaxed) });
+        let (who, what) = ((&request.principal, request.ip()), (&request.listener, action, resource, why));
+        let Some(left_out) = self.refusals.lock().admit(who, what, self.clock.monotonic()) else { return };
+        let mut details = json!({ "left_out": left_out });
         if !why.is_empty() {
             details["why"] = format!("{why:.255}").into();
         }

@@ -4,9 +4,11 @@
 use super::errors;
 use super::fetch_body::with_own_body;
 use crate::doors::visitor::Visitor;
+use crate::limits::security::NAMING_REQUEST_BYTES_MAX;
 use crate::services::access::rights::Right::{self, ByName, OnCluster, Public};
 use crate::services::broker::Broker;
-use crate::services::gate::{Admitted, Denied, RequestContext, Work};
+use crate::services::gate::{Admitted, Denied, GRPC, RequestContext, Work};
+use http_body_util::Limited;
 use raftline_proto::CLIENT_ID_HEADER;
 use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use raftline_proto::access::Resource;
@@ -92,6 +94,9 @@ where
                 Ok(admitted) => admitted,
                 Err(refusal) => return Ok(refusal.into_http()),
             };
+            if right == ByName && context.api != "Produce" && &*context.listener == GRPC {
+                request = request.map(|body| Body::new(Limited::new(body, NAMING_REQUEST_BYTES_MAX)));
+            }
             request.extensions_mut().insert(Arc::clone(&context));
             request.extensions_mut().insert((context.address, visitor.peer));
             broker.serve(&context, std::pin::pin!(service.call(request))).await.map(with_own_body)

@@ -7,6 +7,7 @@
 
 use super::call::{Call, Close, Later, ResponseFrames};
 use super::dispatch::{Needs, Overlap};
+use super::frame_budget::FrameShare;
 use super::gaps::OwnGaps;
 use super::listener::ListenerState;
 use super::sasl::SaslSession;
@@ -40,7 +41,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, ReadHalf, WriteHalf};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 /// Serves a connection until it ends.
@@ -64,7 +65,7 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         address,
         client_id: Arc::default(),
         session: SaslSession::new(Arc::clone(&listener.broker), visitor),
-        has_waited: false,
+        settled: Vec::new(),
         reader,
         received: BytesMut::new(),
         answers,
@@ -111,8 +112,8 @@ struct ConnectionReader {
     /// What the client called itself last: always the same, as a rule.
     client_id: Arc<str>,
     session: SaslSession,
-    /// For what its client owed when the connection began: else a new one would be a way round the quotas.
-    has_waited: bool,
+    /// The quotas whose debts from before this connection have been waited for.
+    settled: Vec<QuotaKind>,
     reader: ReadHalf<SecuredConnection>,
     received: BytesMut,
     answers: mpsc::Sender<QueuedAnswer>,
@@ -140,7 +141,7 @@ impl ConnectionReader {
             let muted = std::mem::take(&mut self.muted);
             if !muted.is_zero() {
                 tokio::select! {
-                    () = self.listener.broker.hold_up(muted) => {}
+                    heard = mute(&self.listener, muted) => heard?,
                     () = answers.closed() => return Ok(()),
                 }
             }
@@ -156,10 +157,7 @@ impl ConnectionReader {
     }
 
     /// The next frame and the share of memory that it takes; `None` at the end.
-    async fn frame(
-        &mut self,
-        splitter: Splitter,
-    ) -> Result<Option<(Bytes, Option<OwnedSemaphorePermit>)>, Close> {
+    async fn frame(&mut self, splitter: Splitter) -> Result<Option<(Bytes, Option<FrameShare>)>, Close> {
         if let Some(frame) = self.split(splitter).await? {
             return Ok(Some((frame, None)));
         }
@@ -170,18 +168,21 @@ impl ConnectionReader {
             if permit.is_none() && expected > FRAME_RESERVE_BYTES_MIN && arrived >= FRAME_RESERVE_BYTES_MIN {
                 // Before more is read than a small buffer: large requests wait for each other, not for memory. Not
                 // earlier: who only announces one, and sends nothing, is to hold up nobody.
-                let kibibytes = u32::try_from(expected.div_ceil(1024)).unwrap_or(u32::MAX);
-                let share = Arc::clone(&self.listener.frames).acquire_many_owned(kibibytes).await;
-                permit = Some(share.map_err(|_| Close::Stopping)?);
+                permit = Some(self.listener.frames.take(&self.session.client.principal, expected).await);
                 // Its memory is counted now. To grow step by step would copy it once more.
                 self.received.reserve((size_of::<i32>() + expected).saturating_sub(arrived));
             }
             let begun = !self.received.is_empty();
             let read = self.reader.read_buf(&mut self.received);
             let read = if begun {
-                timeout(limits::KAFKA_FRAME_TIMEOUT, read).await.unwrap_or_else(|_| {
-                    Err(io::Error::new(io::ErrorKind::TimedOut, "a request was begun and not gone on with"))
-                })
+                timeout(permit.as_ref().map_or(limits::KAFKA_FRAME_TIMEOUT, FrameShare::patience), read)
+                    .await
+                    .unwrap_or_else(|_| {
+                        Err(io::Error::new(
+                            io::ErrorKind::TimedOut,
+                            "a request was begun and not gone on with",
+                        ))
+                    })
             } else {
                 read.await
             };
@@ -222,7 +223,7 @@ impl ConnectionReader {
     }
 
     /// Takes one request.
-    async fn take(&mut self, frame: &Bytes, memory: Option<OwnedSemaphorePermit>) -> Result<(), Close> {
+    async fn take(&mut self, frame: &Bytes, memory: Option<FrameShare>) -> Result<(), Close> {
         if self.session.is_bare()? {
             let answer = Box::pin(self.session.take_bare(frame)).await?;
             return self.answer_now(answer).await;
@@ -243,11 +244,7 @@ impl ConnectionReader {
         let lost_before = pages_lost();
         let needs = dispatch::needs(request.header.api);
         let mut call = self.call(&request.header, needs, body.patience());
-        if !self.has_waited && matches!(request.header.api, Api::Produce | Api::Fetch) {
-            self.has_waited = true;
-            let kind = if request.header.api == Api::Fetch { QuotaKind::Fetch } else { QuotaKind::Produce };
-            Box::pin(self.listener.broker.hold_up(self.listener.broker.charge(&call.context, kind, 0))).await;
-        }
+        self.settle(request.header.api, &call.context).await?;
         let admitted = match self.admit(&mut call, &body, frame.len()) {
             Ok(admitted) => admitted,
             Err(Denied) => {
@@ -294,6 +291,23 @@ impl ConnectionReader {
         self.queue(QueuedAnswer { later, lost_before }).await
     }
 
+    /// A request is paid for after its answer, so a new connection for each would be a way round the quotas.
+    async fn settle(&mut self, api: Api, client: &RequestContext) -> Result<(), Close> {
+        let kinds: &[_] = match api {
+            Api::ApiVersions => &[],
+            Api::Produce => &[QuotaKind::Produce, QuotaKind::RequestTime],
+            Api::Fetch => &[QuotaKind::Fetch, QuotaKind::RequestTime],
+            _ => &[QuotaKind::RequestTime],
+        };
+        for kind in kinds {
+            if !self.settled.contains(kind) {
+                self.settled.push(*kind);
+                Box::pin(mute(&self.listener, self.listener.broker.charge(client, *kind, 0))).await?;
+            }
+        }
+        Ok(())
+    }
+
     /// Passes the gate, pays for a produce, and needs what the request needs as a whole.
     fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
@@ -312,6 +326,7 @@ impl ConnectionReader {
     fn call(&mut self, header: &Header, Needs { name, work, .. }: Needs, patience: Option<Duration>) -> Call {
         let client_id = header.client_id.as_deref().unwrap_or_default();
         if *self.client_id != *client_id {
+            self.settled.clear();
             self.client_id = client_id.into();
         }
         let arrived = self.listener.broker.clock.monotonic();
@@ -364,6 +379,12 @@ impl ConnectionReader {
         let gone = |_| Close::Gone(io::ErrorKind::BrokenPipe.into());
         self.answers.send(answer).await.map_err(gone)
     }
+}
+
+/// Nobody sees meanwhile whether the client is still there, so the connection is kept only for so long.
+async fn mute(listener: &ListenerState, time: Duration) -> Result<(), Close> {
+    listener.broker.hold_up(time.min(limits::security::MUTE_MAX)).await;
+    if time > limits::security::MUTE_MAX { Err(Close::refused("it is far over a quota")) } else { Ok(()) }
 }
 
 /// The size of the frame that `received` begins with, as far as it is there; 0 if it is not.

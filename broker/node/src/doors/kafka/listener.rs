@@ -1,5 +1,6 @@
 //! What handlers know of the listener that a request came by.
 
+use super::frame_budget::FrameBudget;
 use super::sessions::Sessions;
 use crate::doors::wrong_door::Signposts;
 use crate::log_limit::{LogLimit, OnceEach};
@@ -9,7 +10,6 @@ use crate::services::groups::GroupCoordinators;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 /// What all Kafka connections of one listener share; all but the first two fields are the broker's.
@@ -24,7 +24,7 @@ pub(crate) struct ListenerState {
     pub(super) broker: Arc<Broker>,
     pub(super) groups: Arc<GroupCoordinators>,
     /// KiB of large requests that are being received or served, all connections together.
-    pub(super) frames: Arc<Semaphore>,
+    pub(super) frames: Arc<FrameBudget>,
     /// What consumers fetch again and again.
     pub(super) sessions: Arc<Sessions>,
     /// How many connections there were.

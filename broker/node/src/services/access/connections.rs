@@ -2,7 +2,7 @@
 
 use super::quotas::Allowance;
 use crate::engine::counts::Count;
-use crate::limits::security::CONNECTION_WAIT_MAX;
+use crate::limits::security::{CONNECTION_WAIT_MAX, UNPROVEN_CONNECTIONS_MAX, UNPROVEN_CONNECTIONS_MIN};
 use crate::services::audit::Outcome;
 use crate::services::broker::Broker;
 use crate::services::gate::RequestContext;
@@ -14,8 +14,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A listener, or one address at it.
-type Counted = (Arc<str>, Option<IpAddr>);
+/// A listener, the name of a limit, and the address if that is for each.
+type Counted = (Arc<str>, &'static str, Option<IpAddr>);
 
 #[derive(Default)]
 pub(crate) struct ConnectionCounts {
@@ -38,12 +38,29 @@ impl Broker {
                 self.hold_up(wait).await;
                 Some(permit)
             }
-            Err(limit) => {
-                self.access.connections.refused.add(1);
-                self.audit.refusal(client, ("connect", ""), Outcome::OverQuota, limit);
-                None
-            }
+            Err(limit) => self.refuse_connection(client, limit),
         }
+    }
+
+    /// Counts one that has proved nothing yet, be it a broker's. `None`: it is to be closed.
+    pub(crate) fn admit_unproven(&self, client: &RequestContext) -> Option<ConnectionPermit> {
+        const LIMIT: &str = "too many connections of this address have not logged in";
+        let max = of_listener(&self.security.config.connections.count_per_address, client)
+            .unwrap_or(u32::MAX)
+            .clamp(UNPROVEN_CONNECTIONS_MIN, UNPROVEN_CONNECTIONS_MAX);
+        let mut permit =
+            ConnectionPermit { counts: Arc::clone(&self.access.connections), counted: Vec::new() };
+        if permit.count((Arc::clone(&client.listener), LIMIT, client.ip()), max) {
+            Some(permit)
+        } else {
+            self.refuse_connection(client, LIMIT)
+        }
+    }
+
+    fn refuse_connection(&self, client: &RequestContext, limit: &str) -> Option<ConnectionPermit> {
+        self.access.connections.refused.add(1);
+        self.audit.refusal(client, ("connect", ""), Outcome::OverQuota, limit);
+        None
     }
 
     /// The error names the limit.
@@ -52,16 +69,15 @@ impl Broker {
         client: &RequestContext,
     ) -> Result<(ConnectionPermit, Duration), &'static str> {
         let (limits, quotas) = (&self.security.config.connections, &self.access.quotas);
-        let here = |limits: &BTreeMap<String, u32>| {
-            limits.get(&*client.listener).or_else(|| limits.get("")).copied()
-        };
+        let here = |limits: &BTreeMap<String, u32>| of_listener(limits, client);
         let mut permit =
             ConnectionPermit { counts: Arc::clone(&self.access.connections), counted: Vec::new() };
         for (name, max, address) in [
             ("max-connections-per-address", &limits.count_per_address, client.ip()),
             ("max-connections", &limits.count, None),
         ] {
-            if here(max).is_some_and(|max| !permit.count((Arc::clone(&client.listener), address), max)) {
+            if here(max).is_some_and(|max| !permit.count((Arc::clone(&client.listener), name, address), max))
+            {
                 return Err(name);
             }
         }
@@ -93,6 +109,10 @@ impl Broker {
             });
         Some(self.access.quotas.allowance(ip, rate?.get()))
     }
+}
+
+fn of_listener(limits: &BTreeMap<String, u32>, client: &RequestContext) -> Option<u32> {
+    limits.get(&*client.listener).or_else(|| limits.get("")).copied()
 }
 
 impl ConnectionPermit {

@@ -83,6 +83,25 @@ impl Logins {
     }
 }
 
+/// Counted when it is dropped: a client may hang up as soon as it sees that no welcome comes.
+struct LoginAttempt<'a> {
+    broker: &'a Broker,
+    request: &'a RequestContext,
+    user: &'a str,
+    failure: Option<String>,
+}
+
+impl Drop for LoginAttempt<'_> {
+    fn drop(&mut self) {
+        let Self { broker, request, user, failure } = self;
+        let Some(why) = failure else { return broker.access.logins.accepted.add(1) };
+        broker.access.logins.failed.add(1);
+        // What is no user's name may be a password in the wrong field.
+        let named = broker.known_credential(user, ScramMechanism::ALL).map(|_| format!("user:{user}"));
+        broker.audit.refusal(request, ("login", &named.unwrap_or_default()), Outcome::Unauthenticated, why);
+    }
+}
+
 impl From<SaslError> for LoginError {
     fn from(error: SaslError) -> Self {
         Self::Refused(error.to_string())
@@ -185,26 +204,20 @@ impl Broker {
         user: &str,
         judging: impl Future<Output = Result<T, LoginError>>,
     ) -> Result<T, LoginError> {
-        let logins = &self.access.logins;
-        let judged = timeout(LOGIN_WAIT_MAX, logins.queues.in_turn(request.ip(), judging)).await;
-        let (error, delay) = match judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO))) {
-            Ok(accepted) => {
-                logins.accepted.add(1);
-                return Ok(accepted);
-            }
-            Err(failed) => failed,
-        };
-        logins.failed.add(1);
-        // What is no user's name may be a password in the wrong field.
-        let named = self.known_credential(user, ScramMechanism::ALL).map(|_| format!("user:{user}"));
-        self.audit.refusal(
+        let mut attempt = LoginAttempt {
+            broker: self,
             request,
-            ("login", &named.unwrap_or_default()),
-            Outcome::Unauthenticated,
-            &error.to_string(),
-        );
-        sleep(delay).await;
-        Err(error)
+            user,
+            failure: Some("the client did not wait for the verdict".into()),
+        };
+        let judged = timeout(LOGIN_WAIT_MAX, self.access.logins.queues.in_turn(request.ip(), judging)).await;
+        let judged = judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO)));
+        attempt.failure = judged.as_ref().err().map(|(error, _)| error.to_string());
+        drop(attempt);
+        if let Some(delay) = judged.as_ref().err().map(|(_, delay)| *delay) {
+            sleep(delay).await;
+        }
+        judged.map_err(|(error, _)| error)
     }
 
     async fn check_password(&self, user: &str, password: Secret) -> Result<Login, LoginError> {
@@ -306,10 +319,15 @@ impl Broker {
     fn credential(&self, user: &str, mechanisms: &[ScramMechanism]) -> UserCredential {
         self.known_credential(user, mechanisms).unwrap_or_else(|| {
             let (mechanism, iterations) = (mechanisms[0], *SCRAM_ITERATIONS.start());
-            let salt = self.access.logins.sign(&[b"salt", mechanism.name().as_bytes(), user.as_bytes()]);
+            // The same at every broker, as a real one is. Strangers are not told the cluster's id.
+            let key = hmac::Key::new(
+                hmac::HMAC_SHA256,
+                &self.identity.cluster_id().map_or(0, |id| id.0).to_le_bytes(),
+            );
+            let salt = hmac::sign(&key, format!("{mechanism}{user}").as_bytes());
             UserCredential {
                 key: (user.into(), mechanism),
-                credential: scram::credential(mechanism, &random_bytes::<32>(), &salt, iterations),
+                credential: scram::credential(mechanism, &random_bytes::<32>(), salt.as_ref(), iterations),
             }
         })
     }

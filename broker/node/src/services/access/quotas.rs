@@ -3,7 +3,7 @@
 use crate::engine::counts::Count;
 use crate::limits::security::{QUOTA_BUCKETS_MAX, QUOTA_BURST, THROTTLE_MAX};
 use crate::services::broker::Broker;
-use crate::services::gate::{BROKERS, RequestContext};
+use crate::services::gate::{ANONYMOUS, BROKERS, RequestContext};
 use parking_lot::Mutex;
 use raftline_proto::access::{EntityName, QuotaEntity, QuotaKind};
 use raftline_proto::time::Monotonic;
@@ -136,12 +136,18 @@ impl Broker {
     }
 
     fn allowance(&self, request: &RequestContext, kind: QuotaKind) -> Option<Allowance> {
-        if !self.view.has_quotas() || &*request.listener == BROKERS {
+        if !self.view.has_quotas() || &*request.listener == BROKERS || is_before_login(request) {
             return None;
         }
         let user = request.principal.strip_prefix("User:")?;
         self.view.with_image(|image| self.access.quotas.find(&image.access, kind, user, &request.client_id))
     }
+}
+
+/// Else a stranger could spend the quota of any client id, or hold up all logins.
+fn is_before_login(request: &RequestContext) -> bool {
+    &*request.principal == ANONYMOUS
+        && matches!(request.api, "ApiVersions" | "Authenticate" | "Check" | "Watch" | "DescribeHealth")
 }
 
 fn micros(time: Duration) -> u64 {

@@ -137,6 +137,10 @@ impl Broker {
         if self.is_super_user(principal) {
             return Ground::SuperUser;
         }
+        if (operation, resource) == (Operation::AlterConfigs, Resource::topic(AUDIT.name)) {
+            // Its retention can erase it: that is not for whoever looks after all topics.
+            return self.ground(acls, (principal, address), Operation::Alter, Resource::CLUSTER);
+        }
         match acls.rule(principal, address, operation, resource) {
             Ruling::By(acl) => Ground::Acl(acl),
             Ruling::NoAcl

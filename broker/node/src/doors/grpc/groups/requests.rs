@@ -155,7 +155,11 @@ pub(in crate::doors::grpc) async fn consumer_group_heartbeat(
             member_epoch: answer.member_epoch,
             heartbeat_interval_ms: number(answer.heartbeat_interval_ms),
             session_timeout_ms: number(answer.session_timeout_ms),
-            assignment: told(&answer.assignment.unwrap_or_default()),
+            // The member may have subscribed by an expression, through Kafka's protocol.
+            assignment: told(&answer.assignment.unwrap_or_default())
+                .into_iter()
+                .filter(|it| broker.shows_topic(context, &it.topic))
+                .collect(),
             error: None,
         }),
         Err(GroupError::GroupIdNotFound) if joins => Err(other_protocol(&group)),

@@ -68,8 +68,19 @@ pub(super) async fn contexts(
     Params(listing): Params<Listing>,
 ) -> Told<Vec<String>> {
     let image = broker.schemas.current(context.deadline).await?;
+    let is_shown = |within: &str| {
+        broker.shows_subject(&context, within)
+            || image
+                .schemas
+                .subjects(within)
+                .any(|(name, _)| name.starts_with(within) && broker.shows_subject(&context, name))
+    };
     // The default one in any case.
-    let names = image.schemas.contexts().filter(|name| !name.is_empty()).map(|name| context_name(name));
+    let names = image
+        .schemas
+        .contexts()
+        .filter(|name| !name.is_empty() && is_shown(name))
+        .map(|name| context_name(name));
     let names = std::iter::once(context_name("")).chain(names);
     Ok(Answer(listing.page(names.filter(|name| name.starts_with(&listing.context_prefix)))))
 }

@@ -1,0 +1,53 @@
+//! Which refusals are written down. Anybody can cause them, and nobody is to hide those of others behind their own.
+
+use crate::limits::security::{REFUSALS_MAX, REFUSALS_OF_ONE_MAX, SAME_REFUSAL_EVERY};
+use raftline_proto::time::Monotonic;
+use std::collections::VecDeque;
+use std::hash::{BuildHasher, Hash, RandomState};
+use std::time::Duration;
+
+#[derive(Default)]
+pub(super) struct RefusalLimit {
+    hasher: RandomState,
+    /// When, and the hashes of who and what; the newest first.
+    written: VecDeque<(Monotonic, u64, u64)>,
+    left_out: u64,
+}
+
+impl RefusalLimit {
+    /// If it is to be written: how many were not since one was.
+    pub(super) fn admit(&mut self, who: impl Hash, what: impl Hash, now: Monotonic) -> Option<u64> {
+        let (who, what) = (self.hasher.hash_one(who), self.hasher.hash_one(what));
+        let within = |time| self.written.partition_point(|(at, ..)| now.since(*at) < time);
+        let (recent, remembered) = (within(Duration::from_mins(1)), within(SAME_REFUSAL_EVERY));
+        self.written.truncate(remembered);
+        if recent >= REFUSALS_MAX
+            || self.written.range(..recent).filter(|(_, other, _)| *other == who).count()
+                >= REFUSALS_OF_ONE_MAX
+            || self.written.iter().any(|(_, other, said)| (*other, *said) == (who, what))
+        {
+            self.left_out += 1;
+            return None;
+        }
+        self.written.push_front((now, who, what));
+        Some(std::mem::take(&mut self.left_out))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_has_its_share_and_what_was_crowded_out_comes_later() {
+        let mut limit = RefusalLimit::default();
+        let mut written = |who: u32, minute: u64| {
+            (0..15).filter(|what| limit.admit(who, what, Monotonic(minute * 60_000_000)).is_some()).count()
+        };
+        assert_eq!(
+            (0..12).map(|who| written(who, 0)).collect::<Vec<_>>(),
+            [10, 10, 10, 10, 10, 10, 10, 10, 10, 10, 0, 0]
+        );
+        assert_eq!([1, 2, 10].map(|minute| written(0, minute)), [5, 0, 10]);
+    }
+}
