@@ -17,10 +17,10 @@ use kafka_protocol::protocol::{Decodable, Encodable, Request, StrBytes};
 use raftline_broker::server::KAFKA_ADDRESS_FILE;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::batch::BatchHeader;
+use raftline_security::tls::{Duplex, connect};
 use std::path::Path;
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
 /// A lone broker with both listeners.
@@ -79,15 +79,17 @@ pub fn kafka_address(data_dir: &Path) -> String {
 
 /// A connection to a Kafka listener.
 pub struct Connection {
-    stream: TcpStream,
+    stream: BufReader<Box<dyn Duplex>>,
     correlation_id: i32,
 }
 
 impl Connection {
     pub async fn open(address: &str) -> Self {
-        let stream = TcpStream::connect(address).await.unwrap();
-        stream.set_nodelay(true).unwrap();
-        Self { stream, correlation_id: 0 }
+        Self::over(connect(address, None).await.unwrap())
+    }
+
+    pub fn over(stream: Box<dyn Duplex>) -> Self {
+        Self { stream: BufReader::new(stream), correlation_id: 0 }
     }
 
     /// Sends bytes as they are.
@@ -117,8 +119,7 @@ impl Connection {
 
     /// Whether nothing comes for a while.
     pub async fn is_silent_for(&mut self, time: Duration) -> bool {
-        let mut byte = [0];
-        timeout(time, self.stream.peek(&mut byte)).await.is_err()
+        timeout(time, self.stream.fill_buf()).await.is_err()
     }
 
     /// The answer to the request of that number, which has to be the next one and read to its last byte.

@@ -1,35 +1,16 @@
 //! Every request of both doors passes one gate: who denies there denies everything, and each client is told so in a way that it
 //! can read.
 
-use crate::client::{Connection, fetch, fetch_by_id, kafka_address, name, produce, text};
+use crate::client::{Connection, fetch, kafka_address, name, produce};
 use crate::common::{ANY, Producing, Running, batch, configured, create, values};
-use kafka_protocol::messages::alter_configs_request::AlterConfigsResource;
-use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
-use kafka_protocol::messages::create_topics_request::CreatableTopic;
-use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
-use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
-use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
-use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource as IncrementalResource;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use crate::samples::samples;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::offset_commit_request::{
-    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-};
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic};
-use kafka_protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
-use kafka_protocol::messages::*;
-use kafka_protocol::protocol::Request;
+use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 use raftline_broker::gate::{ANONYMOUS, BROKERS, Denied, GRPC, Gate, RequestContext, Work};
 use raftline_kafka::api::Api;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::api;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -79,130 +60,18 @@ async fn closed(directory: &std::path::Path) -> (Arc<Closed>, Running) {
     (gate, running)
 }
 
-/// Asserts that the request is refused in every version that is served, in one of the codes for that.
-async fn check<R: Request<Response: Debug>>(connection: &mut Connection, request: impl Fn(i16) -> R) {
-    let api = Api::from_key(R::KEY).unwrap();
-    for version in api.first_version()..=api.last_version() {
-        let answer = connection.ask(version, &request(version)).await;
-        let said = format!("{answer:?}");
-        let is_denied = [29, 30, 31].iter().any(|code| said.contains(&format!("error_code: {code}")));
-        assert!(is_denied, "{api} version {version}: {said}");
-    }
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_api_of_kafkas_protocol_passes_the_gate() {
     let directory = tempfile::tempdir().unwrap();
     let (gate, running) = closed(directory.path()).await;
     let mut connection = Connection::open(&kafka_address(directory.path())).await;
     let connection = &mut connection;
-    let (topic, group, id) = (|| name("t"), || GroupId(text("g")), Uuid::from_u128(7));
-    check(connection, |_| ApiVersionsRequest::default()).await;
-    check(connection, |_| produce(-1, "t", 0, batch(0, &["a"]))).await;
-    check(connection, |_| fetch_by_id(fetch("t", &[(0, 0, 100)]), id)).await;
-    check(connection, |_| {
-        let topic = ListOffsetsTopic::default().with_name(topic());
-        let topic = topic.with_partitions(vec![ListOffsetsPartition::default()]);
-        ListOffsetsRequest::default().with_topics(vec![topic])
-    })
-    .await;
-    check(connection, |_| {
-        let topic = OffsetForLeaderTopic::default().with_topic(topic());
-        let topic = topic.with_partitions(vec![OffsetForLeaderPartition::default()]);
-        OffsetForLeaderEpochRequest::default().with_topics(vec![topic])
-    })
-    .await;
-    check(connection, |_| {
-        let topic = DeleteRecordsTopic::default().with_name(topic());
-        let topic = topic.with_partitions(vec![DeleteRecordsPartition::default()]);
-        DeleteRecordsRequest::default().with_topics(vec![topic])
-    })
-    .await;
-    check(connection, |_| {
-        let topic = MetadataRequestTopic::default().with_name(Some(topic()));
-        MetadataRequest::default().with_topics(Some(vec![topic]))
-    })
-    .await;
-    check(connection, |_| {
-        CreateTopicsRequest::default().with_topics(vec![CreatableTopic::default().with_name(topic())])
-    })
-    .await;
-    check(connection, |version| match version {
-        ..6 => DeleteTopicsRequest::default().with_topic_names(vec![topic()]),
-        6.. => {
-            let topic = DeleteTopicState::default().with_name(Some(topic()));
-            DeleteTopicsRequest::default().with_topics(vec![topic])
-        }
-    })
-    .await;
-    check(connection, |_| {
-        let topic = CreatePartitionsTopic::default().with_name(topic());
-        CreatePartitionsRequest::default().with_topics(vec![topic])
-    })
-    .await;
-    check(connection, |_| {
-        DescribeConfigsRequest::default().with_resources(vec![DescribeConfigsResource::default()])
-    })
-    .await;
-    check(connection, |_| {
-        AlterConfigsRequest::default().with_resources(vec![AlterConfigsResource::default()])
-    })
-    .await;
-    check(connection, |_| {
-        IncrementalAlterConfigsRequest::default().with_resources(vec![IncrementalResource::default()])
-    })
-    .await;
-    check(connection, |_| DescribeLogDirsRequest::default()).await;
-    check(connection, |_| DescribeClusterRequest::default()).await;
-    check(connection, |_| UnregisterBrokerRequest::default()).await;
-    check(connection, |_| {
-        let topic = TopicPartitions::default().with_topic(topic()).with_partitions(vec![0]);
-        ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]))
-    })
-    .await;
-    check(connection, |_| AlterPartitionReassignmentsRequest::default()).await;
-    check(connection, |_| ListPartitionReassignmentsRequest::default()).await;
-    check(connection, |_| {
-        let topic = describe_topic_partitions_request::TopicRequest::default().with_name(topic());
-        DescribeTopicPartitionsRequest::default().with_topics(vec![topic])
-    })
-    .await;
-    check(connection, |_| InitProducerIdRequest::default()).await;
-    check(connection, |_| DescribeAclsRequest::default()).await;
-    check(connection, |_| CreateAclsRequest::default().with_creations(vec![AclCreation::default()])).await;
-    check(connection, |_| DeleteAclsRequest::default().with_filters(vec![DeleteAclsFilter::default()])).await;
-    check(connection, |_| {
-        let topic = OffsetCommitRequestTopic::default().with_name(topic());
-        let topic = topic.with_partitions(vec![OffsetCommitRequestPartition::default()]);
-        OffsetCommitRequest::default().with_group_id(group()).with_topics(vec![topic])
-    })
-    .await;
-    check(connection, |version| match version {
-        ..8 => {
-            let topic = OffsetFetchRequestTopic::default().with_name(topic()).with_partition_indexes(vec![0]);
-            OffsetFetchRequest::default().with_group_id(group()).with_topics(Some(vec![topic]))
-        }
-        8.. => {
-            let group = OffsetFetchRequestGroup::default().with_group_id(group()).with_topics(None);
-            OffsetFetchRequest::default().with_groups(vec![group])
-        }
-    })
-    .await;
-    check(connection, |version| match version {
-        ..4 => FindCoordinatorRequest::default().with_key(text("g")),
-        4.. => FindCoordinatorRequest::default().with_coordinator_keys(vec![text("g")]),
-    })
-    .await;
-    check(connection, |_| JoinGroupRequest::default().with_group_id(group())).await;
-    check(connection, |_| SyncGroupRequest::default().with_group_id(group())).await;
-    check(connection, |_| HeartbeatRequest::default().with_group_id(group())).await;
-    check(connection, |_| LeaveGroupRequest::default().with_group_id(group())).await;
-    check(connection, |_| DescribeGroupsRequest::default().with_groups(vec![group()])).await;
-    check(connection, |_| ListGroupsRequest::default()).await;
-    check(connection, |_| DeleteGroupsRequest::default().with_groups_names(vec![group()])).await;
-    check(connection, |_| OffsetDeleteRequest::default().with_group_id(group())).await;
-    check(connection, |_| ConsumerGroupHeartbeatRequest::default().with_group_id(group())).await;
-    check(connection, |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()])).await;
+
+    for sample in samples(Uuid::from_u128(7)) {
+        let said = sample.ask(connection).await.unwrap();
+        let is_denied = [29, 30, 31].iter().any(|code| said.contains(&format!("error_code: {code}")));
+        assert!(is_denied, "{} version {}: {said}", sample.api, sample.version);
+    }
     let asked = gate.asked_by("PLAINTEXT");
     for api in Api::all() {
         assert!(asked.contains(&*api.to_string()), "{api} did not pass the gate");
@@ -246,7 +115,7 @@ async fn every_grpc_method_passes_the_gate() {
 }
 
 /// Every method of a .proto file, as `package.Service/Method`.
-fn methods(proto: &str) -> Vec<String> {
+pub fn methods(proto: &str) -> Vec<String> {
     let (mut package, mut service, mut methods) = ("", "", Vec::new());
     for line in proto.lines().map(str::trim) {
         let word = |after: &str| line.strip_prefix(after)?.split([';', ' ', '(']).next();

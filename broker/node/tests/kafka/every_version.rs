@@ -41,9 +41,14 @@ async fn nothing_is_advertised_that_is_not_tried_here() {
     let tried = [0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 60, 64, 75];
     // Those of consumer groups have a file of their own.
     let of_groups = [8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69];
+    // And so have those of logins, users and quotas.
+    let of_security = [17, 36, 48, 49, 50, 51];
     for line in answer.api_keys {
         let key = line.api_key;
-        assert!(tried.contains(&key) || of_groups.contains(&key), "nobody tries API {key}");
+        assert!(
+            tried.contains(&key) || of_groups.contains(&key) || of_security.contains(&key),
+            "nobody tries API {key}"
+        );
     }
     lone.stop().await;
 }

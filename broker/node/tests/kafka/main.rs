@@ -23,6 +23,8 @@ mod naming;
 mod page;
 mod placing;
 mod producing;
+mod samples;
+mod secure;
 mod sessions;
 mod subscribing;
 mod topic_configs;

@@ -1,0 +1,125 @@
+//! What stands in `__audit`.
+
+use super::administering::quota;
+use super::{Secured, until};
+use crate::client::Connection;
+use crate::common::{batch, values};
+use crate::samples::samples;
+use raftline_proto::access::Permission::Allow;
+use raftline_proto::api;
+use serde_json::Value;
+
+/// All that has happened so far: events are written in order, and this makes one more.
+async fn events(secured: &Secured) -> Vec<Value> {
+    secured.grant(Allow, "auditor", "read topic:__audit").await;
+    let request = api::FetchRequest {
+        topic: "__audit".into(),
+        from: Some(api::fetch_request::From::Start(true)),
+        ..<_>::default()
+    };
+    until(async || {
+        let found =
+            values(secured.grpc().fetch(secured.by("auditor", request.clone())).await.unwrap().get_ref());
+        found.last()?.contains("auditor").then(|| found.iter().map(|event| event.parse().unwrap()).collect())
+    })
+    .await
+}
+
+fn line(event: &Value) -> String {
+    ["principal", "listener", "action", "resource", "outcome"]
+        .map(|field| event[field].as_str().unwrap())
+        .join(" ")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_by_every_door_are_written_down_and_no_client_writes_there() {
+    let secured = Secured::start("").await;
+    let (mut root, mut grpc) = (secured.connect("root").await, secured.grpc());
+    for sample in
+        samples(root.topic_id("t").await).iter().filter(|sample| sample.version == sample.api.last_version())
+    {
+        sample.ask(&mut secured.connect("root").await).await;
+    }
+    root.ask(1, &quota("user=ann", "request_percentage", 50.0)).await;
+    secured.http(&secured.bearer("root"), "PUT /config/t-key", r#"{"compatibility": "NONE"}"#).await;
+    let set = [("retention.ms".into(), "77".into()), ("ssl.key.password".into(), "planted".into())].into();
+    grpc.alter_topic(secured.by("root", api::AlterTopicRequest { name: "t".into(), set, reset: Vec::new() }))
+        .await
+        .unwrap();
+    grpc.metadata(
+        secured.by(
+            "root",
+            api::MetadataRequest { topics: vec!["new".into()], auto_create: true, consistency: 0 },
+        ),
+    )
+    .await
+    .unwrap();
+    grpc.transfer(secured.by("root", api::TransferRequest { topic: "t".into(), ..<_>::default() }))
+        .await
+        .unwrap();
+    grpc.count_voters(secured.by("root", api::CountVotersRequest { wanted: 1 })).await.unwrap();
+    grpc.recover_partition(
+        secured.by("root", api::RecoverPartitionRequest { topic: "t".into(), node: 7, ..<_>::default() }),
+    )
+    .await
+    .unwrap();
+    grpc.delete_topic(
+        secured.by("root", api::DeleteTopicRequest { name: "__audit".into(), id: String::new() }),
+    )
+    .await
+    .unwrap();
+    let events = events(&secured).await;
+    assert_eq!(root.produce(9, "__audit", 0, batch(0, &["forged"])).await.error_code, 17);
+    secured.grant(Allow, "ann", "all topic:*").await;
+    let erasing = secured.by("ann", api::AlterTopicRequest { name: "__audit".into(), ..<_>::default() });
+    assert_eq!(grpc.alter_topic(erasing).await.unwrap_err().code(), tonic::Code::PermissionDenied);
+    let lines: Vec<_> = events.iter().map(line).collect();
+    for expected in [
+        "GRPC create-topic topic:t done",
+        "GRPC set-credential user:ann done",
+        "SASL delete-records topic:t done",
+        "SASL delete-topic topic:gone failed",
+        "SASL delete-group group:gone failed",
+        "SASL alter-quota quota:user=ann done",
+        "HTTP alter-configs subject:t-key done",
+        "GRPC alter-configs topic:t failed",
+        "GRPC create-topic topic:new done",
+        "GRPC transfer-leadership partition:t/0 failed",
+        "GRPC count-voters cluster done",
+        "GRPC unsafe-recovery topic:t failed",
+        "GRPC delete-topic topic:__audit failed",
+        "GRPC create-acl topic:__audit done",
+    ] {
+        assert!(lines.contains(&format!("User:root {expected}")), "{expected} is not in {lines:#?}");
+    }
+    assert!(events.iter().all(
+        |event| event["address"].as_str().unwrap().starts_with("127.0.0.1:") && event["time_ms"].is_u64()
+    ));
+    assert!(
+        Value::from(events).to_string().contains(r#"{"retention.ms":"77","ssl.key.password":"(hidden)"}"#)
+    );
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn refusals_are_written_down_and_bounded() {
+    for (mode, code, outcome) in [("enforce", 29, "denied"), ("log", 0, "would-be-denied")] {
+        let secured = Secured::start(&format!("--acls={mode}")).await;
+        for user in ["ann", "planted"] {
+            Connection::open(&secured.kafka("sasl")).await.show_password(user, "planted").await;
+        }
+        let mut ann = secured.connect("ann").await;
+        for nth in 0..300 {
+            assert_eq!(ann.described("t").await.error_code, code);
+            ann.described(&format!("t{nth}")).await;
+        }
+        let refusals: Vec<_> =
+            events(&secured).await.into_iter().filter(|event| event["outcome"] != "done").collect();
+        assert_eq!(line(&refusals[0]), "User:ANONYMOUS SASL login user:ann unauthenticated");
+        assert_eq!(line(&refusals[2]), format!("User:ann SASL describe topic:t {outcome}"));
+        assert_eq!(refusals[4]["details"]["left_out"], 1);
+        assert!(refusals.len() <= 22 && !Value::from(refusals).to_string().contains("planted"));
+        assert_eq!(secured.metric(r#"requests_denied_total{door="kafka"}"#).await, 600.0);
+        secured.stop().await;
+    }
+}

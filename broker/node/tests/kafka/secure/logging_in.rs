@@ -1,0 +1,280 @@
+//! SASL and its counterparts on the other doors: done right, skipped, repeated, changed halfway, and kept up too long.
+
+use super::{Secured, bearer, until, with_header};
+use crate::client::{Connection, frame, produce, sized, text};
+use crate::common::{PATIENCE, batch};
+use kafka_protocol::messages::{ApiVersionsRequest, SaslAuthenticateRequest, SaslHandshakeRequest};
+use raftline_proto::access::{Permission::Allow, ScramMechanism};
+use raftline_proto::api::{self, authentication_client::AuthenticationClient};
+use raftline_security::Secret;
+use raftline_security::dev::TokenIssuer;
+use raftline_security::scram::{ScramClient, nonce};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::{Instant, timeout};
+use tokio_stream::wrappers::ReceiverStream;
+
+async fn stranger(secured: &Secured) -> Connection {
+    Connection::open(&secured.kafka("sasl")).await
+}
+
+/// The error is what the client is told.
+pub async fn scram(
+    connection: &mut Connection,
+    version: i16,
+    mechanism: ScramMechanism,
+    (user, password): (&str, &str),
+) -> Result<(), String> {
+    assert_eq!(connection.handshake(1, mechanism.name()).await, 0);
+    let (client, first) = ScramClient::begin(mechanism, user, nonce());
+    let (proof, expected) = client
+        .prove(&connection.authenticate(version, &first).await.auth_bytes, &Secret::new(password))
+        .unwrap();
+    let last = connection.authenticate(version, &proof).await;
+    if last.error_code == 0 && expected.is(&last.auth_bytes) { Ok(()) } else { Err(format!("{last:?}")) }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn every_mechanism_logs_in_in_every_version() {
+    let secured = Secured::start("").await;
+    secured.grant(Allow, "ann", "describe topic:t").await;
+    for version in 0..=2 {
+        for mechanism in ScramMechanism::ALL {
+            let mut connection = stranger(&secured).await;
+            scram(&mut connection, version, *mechanism, ("ann", "pencil")).await.unwrap();
+            assert_eq!(connection.described("t").await.error_code, 0);
+        }
+    }
+    assert_eq!(secured.metric("passwords_hashed_total").await, 0.0);
+    let mut bare = stranger(&secured).await;
+    assert_eq!(bare.handshake(0, "PLAIN").await, 0);
+    bare.send_bytes(&sized(b"\0ann\0pencil")).await;
+    assert_eq!((bare.frame().await.unwrap().len(), bare.described("t").await.error_code), (0, 0));
+    assert_eq!(stranger(&secured).await.show_password("ann", "pencil").await.error_code, 0);
+    assert!(secured.http(ANN, "GET /subjects", "").await.starts_with("HTTP/1.1 200"));
+    assert_eq!(secured.metric("passwords_hashed_total").await, 1.0, "the password is remembered");
+    secured.stop().await;
+}
+
+/// ann:pencil
+const ANN: &str = "Basic YW5uOnBlbmNpbA==";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn wrong_passwords_and_unknown_users_fail_alike_slowly_and_are_counted() {
+    let secured = Secured::start("").await;
+    assert_eq!(stranger(&secured).await.show_password("ann", "pencil").await.error_code, 0);
+    let (began, mut told) = (Instant::now(), Vec::new());
+    for (user, password) in [("ann", "pen"), ("bob", "pencil")] {
+        let (mut one, mut other) = (stranger(&secured).await, stranger(&secured).await);
+        told.push(scram(&mut one, 2, ScramMechanism::Sha512, (user, password)).await.unwrap_err());
+        told.push(format!("{:?}", other.show_password(user, password).await));
+        assert!(!one.is_served().await && !other.is_served().await);
+    }
+    assert!(told.iter().all(|said| *said == told[0] && said.contains("error_code: 58")), "{told:?}");
+    assert!(began.elapsed().as_millis() >= 100 + 200 + 400 + 800);
+    assert_eq!(secured.metric(r#"logins_total{outcome="failed"}"#).await, 4.0);
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nothing_reaches_a_handler_before_the_login_is_complete() {
+    let secured = Secured::start("--acls=off --sasl-mechanisms=SCRAM-SHA-256,OAUTHBEARER").await;
+    let handshake = |version, mechanism| {
+        frame(version, 0, &SaslHandshakeRequest::default().with_mechanism(text(mechanism)))
+    };
+    let message = |message: &'static str| {
+        frame(2, 0, &SaslAuthenticateRequest::default().with_auth_bytes(message.into()))
+    };
+    let (begin, first) = (handshake(1, "SCRAM-SHA-256"), message("n,,n=ann,r=1"));
+    for (what, frames, answers) in [
+        ("skips it", vec![], 0),
+        ("skips the handshake", vec![message("\0ann\0pencil")], 0),
+        ("stops after the handshake", vec![begin.clone()], 1),
+        ("stops after the challenge", vec![begin.clone(), first.clone()], 2),
+        ("repeats its first message", vec![begin.clone(), first.clone(), first], 3),
+        ("repeats the handshake", vec![begin.clone(), begin.clone()], 1),
+        ("takes a weaker mechanism", vec![handshake(1, "PLAIN"), message("\0ann\0pencil")], 1),
+        ("speaks another one than it said", vec![begin, message("\0ann\0pencil")], 2),
+        ("takes the old handshake", vec![handshake(0, "SCRAM-SHA-256")], 1),
+        ("dawdles", vec![frame(0, 0, &ApiVersionsRequest::default()); 20], 8),
+        ("announces much", vec![(1_i32 << 20).to_be_bytes().to_vec().into()], 0),
+    ] {
+        let mut connection = stranger(&secured).await;
+        connection
+            .send_bytes(
+                &[&frames.concat()[..], &frame(9, 0, &produce(-1, "t", 0, batch(0, &["a"])))].concat(),
+            )
+            .await;
+        for _ in 0..answers {
+            assert!(connection.frame().await.is_some(), "a client that {what}");
+        }
+        assert_eq!(connection.frame().await, None, "a client that {what}");
+    }
+    assert!(secured.http(ANN, "GET /subjects", "").await.contains("PLAIN is not among"));
+    assert_eq!(secured.connect("root").await.fetch(12, "t", 0, 0).await.high_watermark, 0);
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_connection_keeps_its_user() {
+    let secured = Secured::start("").await;
+    let (mut ann, mut open, mut optional) = (
+        stranger(&secured).await,
+        Connection::open(&secured.kafka("open")).await,
+        Connection::open(&secured.kafka("optional")).await,
+    );
+    assert_eq!(ann.show_password("ann", "pencil").await.session_lifetime_ms, 0);
+    for connection in [&mut ann, &mut open, &mut optional] {
+        assert!(connection.is_served().await);
+        assert_eq!(connection.handshake(1, "OAUTHBEARER").await, 34);
+        assert_eq!(
+            connection
+                .authenticate(2, &format!("n,,\x01auth={}\x01\x01", secured.bearer("root")))
+                .await
+                .error_code,
+            34
+        );
+        assert_eq!(connection.described("t").await.error_code, 29);
+    }
+    let (mut one, mut other) = (secured.connect("ann").await, secured.connect("ann").await);
+    assert_eq!(
+        (one.show_token(&secured.bearer("root")).await.error_code, other.handshake(1, "PLAIN").await),
+        (58, 34)
+    );
+    assert!(!one.is_served().await && !other.is_served().await);
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_ends_unless_it_is_renewed() {
+    let secured = Secured::start("--sasl-session-max-ms=600000").await;
+    assert!(
+        (500_000..=600_000)
+            .contains(&stranger(&secured).await.show_password("ann", "pencil").await.session_lifetime_ms)
+    );
+    let short = bearer(&secured.issuer, "root", 4.0);
+    let (requests, outgoing) = tokio::sync::mpsc::channel(1);
+    let replies = secured
+        .grpc()
+        .produce(with_header(&short, ReceiverStream::new(outgoing)))
+        .await
+        .unwrap()
+        .into_inner();
+    let from = Some(api::fetch_request::From::Start(true));
+    let mut subscription = secured
+        .grpc()
+        .subscribe(with_header(&short, api::FetchRequest { topic: "t".into(), from, ..<_>::default() }))
+        .await
+        .unwrap()
+        .into_inner();
+    let (mut renewing, mut lapsing) = (stranger(&secured).await, stranger(&secured).await);
+    for connection in [&mut renewing, &mut lapsing] {
+        assert!((1..=4000).contains(&connection.show_token(&short).await.session_lifetime_ms));
+    }
+    until(async || (!lapsing.is_served().await).then_some(())).await;
+    until(async || secured.grpc().metadata(with_header(&short, <_>::default())).await.err()).await;
+    assert!(renewing.show_token(&secured.bearer("root")).await.session_lifetime_ms > 4000);
+    assert_eq!(renewing.produce(9, "t", 0, batch(0, &["a"])).await.error_code, 0);
+    let mut producing = crate::common::Producing { requests, replies };
+    assert!(producing.refusal(<_>::default()).await.message.contains("expired"));
+    assert!(subscription.message().await.unwrap().unwrap().batches.is_empty());
+    assert!(subscription.message().await.unwrap().unwrap().error.unwrap().message.contains("expired"));
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_ticket_is_its_users_and_ends_with_the_password() {
+    let secured = Secured::start("").await;
+    let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address))
+        .unwrap()
+        .connect_lazy();
+    let ((client, first), (sender, requests)) =
+        (ScramClient::begin(ScramMechanism::Sha256, "ann", nonce()), tokio::sync::mpsc::channel(2));
+    let mut replies = AuthenticationClient::new(channel)
+        .authenticate(ReceiverStream::new(requests))
+        .await
+        .unwrap()
+        .into_inner();
+    let mut step = async |message: String| {
+        sender
+            .send(api::AuthenticateRequest { mechanism: "SCRAM-SHA-256".into(), message: message.into() })
+            .await
+            .unwrap();
+        replies.message().await.unwrap().unwrap()
+    };
+    let proof = client.prove(&step(first).await.message, &Secret::new("pencil")).unwrap().0;
+    let ticket = step(proof).await.ticket;
+    let said = async |header: &str| {
+        secured.grpc().list_users(with_header(header, <_>::default())).await.unwrap_err().message().to_owned()
+    };
+    assert!(said(&format!("Ticket AAAAAAAA{}", &ticket[8..])).await.contains("not valid"));
+    let ticket = format!("Ticket {ticket}");
+    assert!(
+        said(&ticket).await.starts_with("User:ann lacks") && said(ANN).await.starts_with("User:ann lacks")
+    );
+    assert_eq!(
+        secured.grpc().metadata(api::MetadataRequest::default()).await.unwrap_err().code(),
+        tonic::Code::Unauthenticated,
+        "the same connection"
+    );
+    let mut own = crate::common::connect(&secured.broker.address).await;
+    own.metadata(with_header(ANN, <_>::default())).await.unwrap();
+    secured.set_password("another").await;
+    assert!(
+        own.metadata(with_header(ANN, <_>::default())).await.is_err()
+            && said(&ticket).await.contains("not valid")
+    );
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn strangers_have_little_time_and_are_read_little_of() {
+    let secured = Secured::start("--login-timeout-ms=4000").await;
+    let mut known = secured.connect("ann").await;
+    let (grpc, mut waiting) = (&secured.broker.address, Vec::new());
+    let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    for (address, sent) in [
+        (&secured.kafka("sasl"), &b"\0\0"[..]),
+        (&secured.kafka("mtls"), b""),
+        (&secured.kafka("optional"), b"\x16\x03"),
+        (grpc, preface),
+        (&secured.broker.http.as_ref().unwrap().0, b"GET /"),
+    ] {
+        waiting.push(TcpStream::connect(address).await.unwrap());
+        waiting.last_mut().unwrap().write_all(sent).await.unwrap();
+    }
+    // Frames of an unknown type, which HTTP/2 passes over, and then a ping, which it would answer.
+    let unknown = [&[0, 0x40, 0, 0xee, 0, 0, 0, 0, 0][..], &[0; 0x4000]].concat();
+    drop(waiting[3].write_all(&[&unknown.repeat(20)[..], b"\0\0\x08\x06\0\0\0\0\0too late"].concat()).await);
+    for mut stream in waiting {
+        let mut said = Vec::new();
+        drop(timeout(PATIENCE / 2, stream.read_to_end(&mut said)).await.expect("it is closed"));
+        assert!(!String::from_utf8_lossy(&said).contains("too late"));
+    }
+    assert!(known.is_served().await);
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn keys_are_fetched_from_the_issuer_when_a_token_has_a_new_one() {
+    let (old, new, listener) =
+        (TokenIssuer::new("old"), TokenIssuer::new("new"), TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let flags = format!("--oauth-jwks=http://{}/keys --grpc=# --acls=off", listener.local_addr().unwrap());
+    let (publish, published) = tokio::sync::watch::channel(old.jwks());
+    let issuing = tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            drop(stream.read(&mut [0; 4096]).await);
+            let answer = format!("HTTP/1.1 200 OK\r\n\r\n{}", *published.borrow());
+            drop(stream.write_all(answer.as_bytes()).await);
+        }
+    });
+    let secured = Secured::start(&flags).await;
+    let code =
+        async |issuer| stranger(&secured).await.show_token(&bearer(issuer, "ann", 600.0)).await.error_code;
+    assert_eq!(code(&old).await, 0);
+    publish.send_replace(new.jwks());
+    assert_eq!((code(&new).await, code(&old).await), (0, 58));
+    issuing.abort();
+    assert_eq!((code(&old).await, code(&new).await), (58, 0), "while the issuer is down");
+    secured.stop().await;
+}

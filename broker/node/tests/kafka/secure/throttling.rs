@@ -1,0 +1,93 @@
+//! That quotas hold clients up at all, and whom. How exactly is for `benches/security` to say.
+
+use super::administering::quota;
+use super::{Secured, until};
+use crate::client::{Connection, fetch, produce};
+use crate::common::batch;
+use kafka_protocol::messages::MetadataRequest;
+use raftline_proto::api;
+use std::time::Duration;
+use tokio::time::timeout;
+
+const A_WHILE: Duration = Duration::from_millis(200);
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn who_is_over_a_quota_is_told_and_not_heard_on_any_connection() {
+    let secured = Secured::start("--acls=off").await;
+    let mut root = secured.connect("root").await;
+    root.ask(1, &quota("user=writer", "producer_byte_rate", 100.0)).await;
+    root.ask(1, &quota("user=reader,client-id", "consumer_byte_rate", 100.0)).await;
+    root.ask(1, &quota("user=asker", "request_percentage", 1e-7)).await;
+    let records = batch(0, &[&"a".repeat(10_000)]);
+    let (write, read, ask) =
+        (produce(-1, "t", 0, records.clone()), fetch("t", &[(0, 0, 1 << 20)]), MetadataRequest::default());
+    let (mut writer, mut reader, mut asker) =
+        (secured.connect("writer").await, secured.connect("reader").await, secured.connect("asker").await);
+    assert!((99_000..103_000).contains(&writer.ask(9, &write).await.throttle_time_ms));
+    assert_eq!(
+        (root.ask(9, &write).await.throttle_time_ms, reader.ask(9, &write).await.throttle_time_ms),
+        (0, 0)
+    );
+    assert!(
+        (99_000..103_000).contains(&reader.ask(12, &read).await.throttle_time_ms),
+        "for one batch of the three"
+    );
+    asker.ask(9, &ask).await;
+    assert!(asker.ask(9, &ask).await.throttle_time_ms > 60_000);
+    let mut again = secured.connect("writer").await;
+    again.ask(12, &read).await;
+    for mut muted in [writer, reader, asker, again, secured.connect("asker").await] {
+        muted.send(9, &write).await;
+        assert!(muted.is_silent_for(A_WHILE).await);
+    }
+
+    let request = api::ProduceRequest { topic: "t".into(), batch: records, ..<_>::default() };
+    let mut replies =
+        secured.grpc().produce(secured.by("writer", tokio_stream::once(request))).await.unwrap().into_inner();
+    assert!(timeout(A_WHILE, replies.message()).await.is_err());
+    let request = api::FetchRequest {
+        topic: "t".into(),
+        from: Some(api::fetch_request::From::Start(true)),
+        ..<_>::default()
+    };
+    assert!(timeout(A_WHILE, secured.grpc().fetch(secured.by("reader", request.clone()))).await.is_err());
+    assert!(
+        timeout(
+            A_WHILE,
+            secured.grpc().subscribe(secured.by("reader", request)).await.unwrap().get_mut().message()
+        )
+        .await
+        .is_err()
+    );
+    assert!(timeout(A_WHILE, secured.http(&secured.bearer("asker"), "GET /subjects", "")).await.is_err());
+    drop(replies);
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn connections_are_bounded_by_listener_and_address() {
+    let secured = Secured::start("--max-connections=open=2 --max-connections-per-address=open=1").await;
+    let served = async |ip, listener| {
+        let mut connection = Connection::open_from(ip, &secured.kafka(listener)).await;
+        connection.is_served().await.then_some(connection)
+    };
+    let first = served("127.0.0.2", "open").await.unwrap();
+    assert!(served("127.0.0.2", "open").await.is_none());
+    let _second = served("127.0.0.3", "open").await.unwrap();
+    assert!(served("127.0.0.4", "open").await.is_none() && served("127.0.0.2", "optional").await.is_some());
+    assert_eq!(secured.metric("quota_connections_closed_total").await, 2.0);
+    drop(first);
+    let mut silent = Vec::new();
+    for _ in 0..129 {
+        silent.push(Connection::open_from("127.0.0.9", &secured.broker.address).await);
+    }
+    until(async || (secured.metric("quota_connections_closed_total").await == 3.0).then_some(())).await;
+    drop(silent);
+    until(async || served("127.0.0.2", "open").await).await;
+
+    secured.connect("root").await.ask(1, &quota("ip", "connection_creation_rate", 0.001)).await;
+    for (ip, is_served) in [("127.0.0.5", true), ("127.0.0.5", false), ("127.0.0.6", true)] {
+        assert_eq!(served(ip, "optional").await.is_some(), is_served, "{ip}");
+    }
+    secured.stop().await;
+}

@@ -1,0 +1,161 @@
+//! Certificates of listeners, clients and brokers.
+
+use super::{Secured, config, until};
+use crate::client::Connection;
+use crate::common::Running;
+use hyper_util::rt::TokioIo;
+use raftline_proto::access::Permission::Allow;
+use raftline_proto::peer::{Hello, PeerFrame, peer_client::PeerClient, peer_frame::Frame};
+use raftline_security::tls::{Duplex, client_config, connect};
+use std::os::unix::fs::PermissionsExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Trusts that authority, and shows that certificate and asks for that protocol unless they are empty.
+async fn dial(
+    secured: &Secured,
+    address: &str,
+    [authority, own, protocol]: [&str; 3],
+) -> std::io::Result<Box<dyn Duplex>> {
+    let [certificate, key] = ["pem", "key"].map(|kind| secured.path(&format!("{own}.{kind}")));
+    let mut config =
+        client_config(Some(&secured.path(authority)), (!own.is_empty()).then_some((&certificate, &key)))
+            .unwrap();
+    config.alpn_protocols.extend((!protocol.is_empty()).then(|| protocol.into()));
+    connect(address, Some(config.into())).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_listener_demands_what_its_scheme_says() {
+    let secured = Secured::start("--tls-principal-rules=RULE:CN=(A.*)/$1/L --http=sasl+tls://#").await;
+    secured.grant(Allow, "ann", "describe topic:t").await;
+    let open = async |listener, own| {
+        Connection::over(dial(&secured, &secured.kafka(listener), ["ca.pem", own, ""]).await.unwrap())
+    };
+    assert_eq!(open("mtls", "Ann").await.described("t").await.error_code, 0);
+    assert_eq!(open("optional", "Ann").await.described("t").await.error_code, 29);
+    for (listener, own) in [("mtls", ""), ("mtls", "other/Ann"), ("mtls", "node-1"), ("tls", "Ann")] {
+        assert!(!open(listener, own).await.is_served().await, "{listener} with `{own}`");
+    }
+    for listener in ["tls", "optional"] {
+        let mut connection = open(listener, "").await;
+        assert_eq!(
+            (
+                connection.show_password("ann", "pencil").await.error_code,
+                connection.described("t").await.error_code
+            ),
+            (0, 0)
+        );
+    }
+    for listener in ["tls", "mtls"] {
+        let mut plain = Connection::open(&secured.kafka(listener)).await;
+        plain.send(0, &kafka_protocol::messages::ApiVersionsRequest::default()).await;
+        plain.assert_closed().await;
+    }
+    assert!(dial(&secured, &secured.kafka("sasl"), ["ca.pem", "", ""]).await.is_err());
+    assert!(secured.http(&secured.bearer("root"), "GET /subjects", "").await.contains("needs TLS"));
+    for (own, status) in [("Ann", b"HTTP/1.1 200"), ("", b"HTTP/1.1 401")] {
+        let (mut stream, mut said) = (
+            dial(&secured, &secured.broker.http.as_ref().unwrap().0, ["ca.pem", own, ""]).await.unwrap(),
+            [0; 12],
+        );
+        stream.write_all(b"GET /subjects HTTP/1.1\r\n\r\n").await.unwrap();
+        stream.read_exact(&mut said).await.unwrap();
+        assert_eq!(&said, status);
+    }
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn certificates_are_replaced_while_connections_stay() {
+    let secured = Secured::start("").await;
+    let (address, expiry) =
+        (secured.kafka("optional"), r#"certificate_expiry_timestamp_seconds{file="server"}"#);
+    let health = async || secured.http(&secured.bearer("root"), "GET /health/ready", "").await;
+    let before = secured.metric(expiry).await;
+    assert!(!health().await.contains("certificate"));
+    std::fs::rename(secured.path("other/node-1.pem"), secured.path("node-1.pem")).unwrap();
+    until(async || health().await.contains("the former ones stay in use").then_some(())).await;
+    let mut earlier = Connection::over(dial(&secured, &address, ["ca.pem", "", ""]).await.unwrap());
+    std::fs::rename(secured.path("other/node-1.key"), secured.path("node-1.key")).unwrap();
+    until(async || dial(&secured, &address, ["other/ca.pem", "", ""]).await.ok()).await;
+    assert!(earlier.is_served().await);
+    assert_eq!(((before - secured.metric(expiry).await) / 86_400.0).round(), 362.0);
+    assert!(health().await.contains("node-1.pem expires within 3 days"));
+    assert!(!secured.http("", "GET /health/ready", "").await.contains("expires"), "a probe is not told");
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_is_believed_to_be_the_node_of_its_certificate_alone() {
+    let secured = Secured::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
+    let address = &secured.broker.address;
+    for (own, protocol, expected) in [
+        ("node-2", "raftline-brokers", "node 1 refuses node 3: its certificate is that of node 2"),
+        ("node-3", "raftline-brokers", "ProtocolVersion"),
+        ("Ann", "raftline-brokers", "Unauthenticated"),
+        ("", "raftline-brokers", "Unauthenticated"),
+        // Who signs for clients makes no brokers.
+        ("other/node-3", "h2", "Unauthenticated"),
+        ("other/node-3", "raftline-brokers", "tonic::transport::Error"),
+    ] {
+        let mut stream = dial(&secured, address, ["ca.pem", own, protocol]).await.ok();
+        let once =
+            tower::service_fn(move |_| std::future::ready(stream.take().map(TokioIo::new).ok_or("closed")));
+        let mut peer = PeerClient::new(
+            tonic::transport::Endpoint::from_static("http://broker").connect_with_connector_lazy(once),
+        );
+        let hello = Hello { from_node: 3, to_node: 1, cluster_name: "dev".into(), ..<_>::default() };
+        let verdict = async {
+            peer.control(tokio_stream::once(PeerFrame { frame: Some(Frame::Hello(hello)) }))
+                .await?
+                .into_inner()
+                .message()
+                .await
+        };
+        let said = format!("{:?}", verdict.await);
+        assert!(said.contains(expected), "`{own}` by {protocol}: {said}");
+    }
+    for (peer, tls, expected) in [
+        (2, "required", "that of node 1, not of node 2"),
+        (1, "plaintext", "node 1 refuses node 3: it shows no certificate"),
+    ] {
+        let own = raftline_broker::free_addresses::free_addresses(1).unwrap().remove(0);
+        let flags = format!(
+            "--node-id=3 --data-dir=@/{tls} --tls-cert=@/node-3.pem --tls-key=@/node-3.key --peer-tls={tls} --grpc={own} --acls=off --peer=3={own} --peer={peer}={address}"
+        );
+        let mut third = Running::start(config(&secured.path(""), &flags)).await;
+        until(async || {
+            format!("{:?}", third.client.node_status(raftline_proto::api::NodeStatusRequest::default()).await)
+                .contains(expected)
+                .then_some(())
+        })
+        .await;
+        third.stop().await.unwrap();
+    }
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_does_not_start_unsafely() {
+    let secured = Secured::start("").await;
+    std::fs::set_permissions(secured.path("node-3.key"), PermissionsExt::from_mode(0o644)).unwrap();
+    for (flags, expected) in [
+        ("--http=0.0.0.0:0", "--insecure-listen"),
+        ("--kafka=optional+mtls://0.0.0.0:0 --advertise-kafka=a:1", "--insecure-listen"),
+        ("--grpc=tls://0.0.0.0:0 --advertise-grpc=a:1 --acls=log", "--insecure-listen"),
+        ("--http=tls://0.0.0.0:0 --allow-everyone-if-no-acl-found=true", "--insecure-listen"),
+        // These get as far as the directory, which the other broker has.
+        ("--http=0.0.0.0:0 --insecure-listen", "/data"),
+        ("--http=sasl+tls://0.0.0.0:0", "/data"),
+        ("--tls-cert=@/node-3.pem --tls-key=@/node-3.key", "chmod 600"),
+        ("--tls-key=@/node-2.key", "no usable key"),
+        ("--node-id=2", "URI:raftline://dev/node/2"),
+    ] {
+        let said = Box::pin(raftline_broker::server::serve(config(&secured.path(""), flags), <_>::default()))
+            .await
+            .unwrap_err()
+            .to_string();
+        assert!(said.contains(expected), "{flags}: {said}");
+    }
+    secured.stop().await;
+}

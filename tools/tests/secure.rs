@@ -1,0 +1,234 @@
+//! Security as an operator meets it: switched on in a cluster under load, and the commands for it.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+mod common;
+
+use common::three::{PATIENCE, Three, until_said};
+use raftline_client::{Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig};
+use raftline_proto::access::ScramMechanism;
+use rustix::process::{Pid, Signal, kill_process};
+use std::io::{Read, Write};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::runtime::Runtime;
+use tokio::sync::watch;
+
+const PASSWORD: &str = "planted-password";
+const ADMIN: &str = "--ca-cert @/ca.pem --client-cert @/admin.pem";
+
+/// In a command line `@` is the folder of the certificates.
+struct Securing {
+    three: Three,
+    folder: PathBuf,
+}
+
+impl Securing {
+    fn start() -> Self {
+        let three = Three::start(1);
+        let securing = Self { folder: three.data_dir(1).with_file_name("certs"), three };
+        assert!(securing.say("cert dev --out @ --cluster health").contains("wrote"));
+        securing
+    }
+
+    /// All that the command prints; if it reads anything, that is the password.
+    fn say(&self, line: &str) -> String {
+        self.three.typing(&self.placed(line).split(' ').collect::<Vec<_>>(), PASSWORD)
+    }
+
+    fn placed(&self, line: &str) -> String {
+        line.replace('@', self.folder.to_str().unwrap())
+    }
+
+    fn signal(&self, node: usize, signal: Signal) {
+        kill_process(Pid::from_child(self.three.brokers[node - 1].as_ref().unwrap()), signal).unwrap();
+    }
+
+    fn flags(&self, node: usize, scheme: &str, more: &str) -> String {
+        self.placed(&format!(
+            "--grpc={scheme}://{} --kafka={scheme}://127.0.0.1:0 --http=127.0.0.1:0 --tls-ca=@/ca.pem --tls-cert=@/node-{node}.pem \
+             --tls-key=@/node-{node}.key --super-users=User:CN=admin --sasl-session-max-ms=3000 {more}",
+            self.three.addresses[node - 1]
+        ))
+    }
+
+    /// One broker after the other. Records are acknowledged while each is away, which takes both others.
+    fn roll(&mut self, load: &Load, (scheme, more): (&str, &str), asking: &str) {
+        for node in 1..=3 {
+            self.signal(node, Signal::TERM);
+            assert!(self.three.brokers[node - 1].take().unwrap().wait().unwrap().success());
+            load.goes_on();
+            self.three.start_one(node, &self.flags(node, scheme, more).split(' ').collect::<Vec<_>>());
+            until_said(r#""healthy":true"#, || self.say(format!("cluster health -o json {asking}").trim()));
+        }
+    }
+
+    /// What the first broker's listener answers to plain text, until it closes.
+    fn plainly(&self, listener: &str, request: &[u8], bytes_max: u64) -> String {
+        let address =
+            std::fs::read_to_string(self.three.data_dir(1).join(format!("{listener}.addr"))).unwrap();
+        let (mut stream, mut said) = (std::net::TcpStream::connect(address.trim()).unwrap(), Vec::new());
+        drop(stream.write_all(request).and_then(|()| stream.take(bytes_max).read_to_end(&mut said)));
+        String::from_utf8_lossy(&said).into_owned()
+    }
+
+    fn kafka_is_open(&self) -> bool {
+        !self.plainly("kafka", b"\0\0\0\x0e\0\x03\0\x01\0\0\0\0\0\0\0\0\0\0", 4).is_empty()
+    }
+}
+
+/// Sends rising numbers to `t` without a pause. None may fail.
+struct Load {
+    runtime: Runtime,
+    acknowledged: watch::Receiver<u32>,
+    ends: Arc<AtomicBool>,
+    task: tokio::task::JoinHandle<u32>,
+}
+
+impl Load {
+    fn start(three: &Three, config: ClientConfig, mut next: u32) -> Self {
+        let (runtime, (progress, acknowledged), ends) =
+            (Runtime::new().unwrap(), watch::channel(next), Arc::new(AtomicBool::new(false)));
+        let (addresses, is_over) = (three.addresses.clone(), Arc::clone(&ends));
+        let task = runtime.spawn(async move {
+            let producer =
+                Client::connect(addresses, config).await.unwrap().producer(ProducerConfig::default());
+            while !is_over.load(Ordering::Relaxed) {
+                producer.send(Record::to("t").value(next.to_string())).await.unwrap().await.unwrap();
+                next += 1;
+                progress.send_replace(next);
+            }
+            next
+        });
+        Self { runtime, acknowledged, ends, task }
+    }
+
+    fn goes_on(&self) {
+        let (mut acknowledged, before) = (self.acknowledged.clone(), *self.acknowledged.borrow());
+        self.runtime.block_on(async {
+            tokio::time::timeout(PATIENCE, acknowledged.wait_for(|now| *now > before + 20))
+                .await
+                .unwrap()
+                .map(drop)
+                .unwrap()
+        });
+    }
+
+    fn end(self) -> u32 {
+        self.ends.store(true, Ordering::Relaxed);
+        self.runtime.block_on(self.task).unwrap()
+    }
+}
+
+#[test]
+fn security_is_switched_on_under_load_and_no_secret_shows() {
+    let mut cluster = Securing::start();
+    let load = Load::start(&cluster.three, ClientConfig::default(), 0);
+    cluster.roll(&load, ("optional+sasl+tls", "--peer-tls=optional --acls=log"), "");
+    load.goes_on();
+    assert!(cluster.kafka_is_open());
+    until_said(r#""outcome":"would-be-denied","principal":"User:ANONYMOUS","resource":"topic:t""#, || {
+        cluster.say(&format!("consume __audit --until-end {ADMIN}"))
+    });
+
+    assert_eq!(cluster.say(&format!("user create ann --password-stdin {ADMIN}")), "created user ann\n");
+    assert!(
+        cluster.say(&format!("acl create ann write topic:t {ADMIN}")).contains("nothing is refused until")
+    );
+    let tls = Some(TlsConfig::from_files(Some(&cluster.folder.join("ca.pem")), None).unwrap());
+    let credentials = Some(Credentials::Scram {
+        user: "ann".into(),
+        password: Secret::new(PASSWORD),
+        mechanism: ScramMechanism::Sha512,
+    });
+    let load =
+        Load::start(&cluster.three, ClientConfig { tls, credentials, ..ClientConfig::default() }, load.end());
+    cluster.roll(&load, ("sasl+tls", "--peer-tls=required --acls=log"), ADMIN);
+    assert!(!cluster.kafka_is_open());
+    cluster.roll(&load, ("sasl+tls", "--acls=enforce"), ADMIN);
+    cluster.signal(1, Signal::HUP);
+    until_said("certificates reloaded", || cluster.three.log(1));
+    load.goes_on();
+    let expected: String = (0..load.end()).map(|number| format!("{number}\n")).collect();
+    assert!(
+        cluster.say(&format!("consume t --until-end {ADMIN}")) == expected,
+        "each record once, and in order"
+    );
+
+    cluster.three.kill(1);
+    let flags =
+        cluster.flags(1, "sasl+tls", "--acls=enforce --log-level=trace").replace("--http=", "--http=sasl://");
+    cluster.three.start_one(1, &flags.split(' ').collect::<Vec<_>>());
+    until_said(r#""healthy":true"#, || cluster.say(&format!("cluster health -o json {ADMIN}")));
+    let mut output = the_commands_do_what_they_say(&cluster);
+    // ann:planted-password
+    let basic = "YW5uOnBsYW50ZWQtcGFzc3dvcmQ";
+    for authorization in ["Bearer planted-token".to_owned(), format!("Basic {basic}=")] {
+        output += &cluster.plainly(
+            "http",
+            format!("GET /metrics HTTP/1.0\r\nAuthorization: {authorization}\r\n\r\n").as_bytes(),
+            u64::MAX,
+        );
+    }
+    output += &cluster.say(&format!("broker --print-config {flags}"));
+    output += &cluster.say(&format!("consume __audit --until-end {ADMIN}"));
+    output.extend((1..=3).map(|node| cluster.three.log(node)));
+    for there in
+        ["raftline_logins_total", "command line", r#""action":"set-credential""#, "TRACE", "loopback only"]
+    {
+        assert!(output.contains(there), "{there}");
+    }
+    let key = std::fs::read_to_string(cluster.folder.join("node-1.key")).unwrap();
+    for secret in [PASSWORD, "planted-token", basic, "Ticket ", key.lines().nth(2).unwrap()] {
+        assert_eq!(output.lines().find(|line| line.contains(secret)), None, "{secret}");
+    }
+}
+
+/// Gives all that they have printed.
+fn the_commands_do_what_they_say(cluster: &Securing) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, PASSWORD).unwrap();
+    let login =
+        |user| format!("--ca-cert @/ca.pem --username {user} --password-file {}", file.path().display());
+    let (ann, bob) = (&*login("ann"), &*login("bob"));
+    let steps = [
+        ("--timeout 10", "topic list", "needs TLS"),
+        ("--ca-cert @/ca.pem", "topic list", "needs a login"),
+        (ann, "consume t --until-end", "User:ann lacks the right `read` on topic:t"),
+        (ann, "cluster status", "error: User:ann lacks the right `describe` on cluster"),
+        (ADMIN, "cert dev --out @", "there already"),
+        (ADMIN, "user create bob", "password, shown only now"),
+        (ADMIN, "user create bob", "exists"),
+        (bob, "topic list", "wrong user name or password"),
+        (ADMIN, "user set-password bob --password-stdin --iterations 8192", "set the password"),
+        (ADMIN, "user list", "bob SCRAM-SHA-512 8192"),
+        (ADMIN, "acl create bob read topic:t group:g --prefixed", "allow User:bob read group g prefixed *"),
+        (bob, "produce t", "lacks the right"),
+        (ADMIN, "acl create * all topic:t --deny --host 10.0.0.0/8", "deny User:* all"),
+        (ADMIN, "acl create bob read topic:t*", "--prefixed"),
+        (
+            ADMIN,
+            "acl test bob describe topic:t",
+            "allowed: by the ACL `allow User:bob read on topic:t (prefixed) from *`",
+        ),
+        (ADMIN, "acl test bob read topic:t --host 10.1.1.1", "denied: by the ACL `deny User:* all"),
+        (ADMIN, "acl list --resource topic:tt", "HOST allow User:bob read topic t prefixed *"),
+        (ADMIN, "acl delete bob read topic:t", "there is no ACL"),
+        (ADMIN, "acl delete bob read topic:t --prefixed", "allow User:bob"),
+        (ADMIN, "acl test bob read topic:t", "denied: no ACL allows it"),
+        (ADMIN, "quota create --user bob --default client-id consumer_byte_rate=1MiB", "1048576"),
+        (ADMIN, "quota create --ip ::1 request_percentage=5", "not for an ip"),
+        (ADMIN, "quota list", "user=bob,client-id=<default> consumer_byte_rate"),
+        (ADMIN, "quota delete --user bob --default client-id", "consumer_byte_rate"),
+        (ADMIN, "quota list -o json", "[]"),
+        (ADMIN, "user delete bob", "deleted"),
+        (ADMIN, "user describe bob", "there is no user"),
+        (ADMIN, "acl create ann describe cluster", "kafka-cluster"),
+    ];
+    let said = steps.map(|(who, line, expected)| {
+        let said = cluster.say(&format!("{line} {who}"));
+        assert!(said.split_whitespace().collect::<Vec<_>>().join(" ").contains(expected), "{line}: {said}");
+        said
+    });
+    said.concat()
+}
