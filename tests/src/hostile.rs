@@ -4,7 +4,7 @@
 //! process that yields to all others: what they take of the processors is not the broker's.
 
 use std::io::{self, ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,10 +14,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 use kafka_protocol::protocol::Encodable;
+use raftline_broker::clock::Clock;
 use raftline_broker::limits::KAFKA_CLOSE_LINES_PER_SECOND;
+use raftline_broker::security::ListenerSecurity;
 use raftline_client::proto::ids::NodeId;
 use raftline_kafka::api::Api;
 use raftline_kafka::messages::shape;
+use raftline_security::Secret;
+use raftline_security::dev::{Authority, TokenIssuer};
 use support::{Random, frame, messages, mutate, sample};
 
 use crate::cluster::Cluster;
@@ -26,6 +30,10 @@ use crate::idle;
 #[allow(clippy::missing_docs_in_private_items, reason = "shared with the tests of raftline-kafka")]
 #[path = "../../broker/kafka/tests/support/mod.rs"]
 mod support;
+mod target;
+
+pub use target::HostileTarget;
+use target::TargetConnection;
 
 /// What to send.
 #[derive(Clone, Copy, Debug)]
@@ -38,6 +46,8 @@ pub struct Hostile {
     pub rate: u64,
     /// Where the damage comes from.
     pub seed: u64,
+    /// What the listener demands.
+    pub listener: ListenerSecurity,
 }
 
 /// Starts a broker and measures a connection to it, in turns: alone, beside sound requests, beside the hostile frames.
@@ -46,14 +56,20 @@ pub struct Hostile {
 /// The broker died, alarmed, filled its log, or took more memory than its bound.
 pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     let dir = tempfile::TempDir::with_prefix("raftline-hostile-")?;
-    let mut cluster = Cluster::prepare(program, "hostile", 1, dir.path(), &["--kafka", "127.0.0.1:0"]);
+    let flags = secure(dir.path(), hostile.listener)?;
+    let mut cluster = Cluster::prepare(
+        program,
+        "hostile",
+        1,
+        dir.path(),
+        &flags.iter().map(String::as_str).collect::<Vec<_>>(),
+    );
     cluster.start_all();
     let node = NodeId(1);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let address = std::fs::read_to_string(cluster.data_dir(node).join("kafka.addr"))?;
-    let address: SocketAddr = address.trim().parse().context("the Kafka listener's address")?;
-
+    client.admin().set_password(target::USER, &Secret::new(target::PASSWORD), 4096).await?;
+    let target = &HostileTarget::find(dir.path(), hostile.listener)?;
     let started = wall_clock();
     let rounds = hostile.frames.div_ceil(ROUND_FRAMES_MAX).max(1);
     let (mut alone, mut beside_sound, mut beside_hostile) =
@@ -62,18 +78,18 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     let mut before = None;
     for round in 0..rounds {
         let part = Hostile { frames: hostile.frames / rounds, seed: hostile.seed + round, ..hostile };
-        let meter = Meter::start(address)?;
+        let meter = Meter::start(target)?;
         tokio::time::sleep(QUIET).await;
         meter.stop(&mut alone)?;
-        let meter = Meter::start(address)?;
-        send_from_outside(address, part, Frames::Sound).await?;
+        let meter = Meter::start(target)?;
+        send_from_outside(target, part, Frames::Sound).await?;
         meter.stop(&mut beside_sound)?;
         if before.is_none() {
             before = Some(idle::memory(&cluster, node)?);
         }
-        let meter = Meter::start(address)?;
+        let meter = Meter::start(target)?;
         let begun = wall_clock();
-        closed += send_from_outside(address, part, Frames::Hostile).await?;
+        closed += send_from_outside(target, part, Frames::Hostile).await?;
         seconds += begun.elapsed().as_secs_f64();
         meter.stop(&mut beside_hostile)?;
     }
@@ -104,16 +120,51 @@ pub async fn run(program: &str, hostile: Hostile) -> anyhow::Result<()> {
     ensure!(closes > 0 && closed > 0, "the frames were not hostile");
     let lines_max = u64::from(KAFKA_CLOSE_LINES_PER_SECOND) * (started.elapsed().as_secs() + 2);
     ensure!(closes as u64 <= lines_max, "{closes} lines in the log, {lines_max} allowed");
+    let refusals =
+        log.lines().filter(|line| line.contains("event=") && line.contains(" WARN ")).count() as u64;
+    ensure!(refusals <= 100 * (started.elapsed().as_secs() / 60 + 1), "{refusals} refusals in the log");
     let status = cluster.stop(node);
     ensure!(status.success(), "the broker ended with {status}");
     println!("green");
     Ok(())
 }
 
+/// Writes what such a listener needs into the folder, and gives the broker's flags.
+fn secure(folder: &std::path::Path, listener: ListenerSecurity) -> anyhow::Result<Vec<String>> {
+    let file = |key, name| format!("--{key}={}", folder.join(name).display());
+    let mut flags = vec![format!("--kafka={listener}://127.0.0.1:0")];
+    if listener.needs_tls() {
+        Authority::create(folder, Clock::start().now().wall, 30)?.issue_node(
+            "hostile",
+            NodeId(1),
+            &["127.0.0.1".into()],
+        )?;
+        flags.extend([
+            file("tls-ca", "ca.pem"),
+            file("tls-cert", "node-1.pem"),
+            file("tls-key", "node-1.key"),
+        ]);
+    }
+    if listener.sasl {
+        std::fs::write(folder.join("jwks"), TokenIssuer::new("k").jwks())?;
+        flags.extend([
+            file("oauth-jwks", "jwks"),
+            "--oauth-issuer=i".into(),
+            "--oauth-audience=a".into(),
+            "--acls=log".into(),
+        ]);
+    }
+    Ok(flags)
+}
+
 /// Sends from a process of its own, which has a processor only when nobody else wants it, as though it were another machine.
 /// Returns how many connections the broker closed.
-async fn send_from_outside(address: SocketAddr, hostile: Hostile, frames: Frames) -> anyhow::Result<u64> {
-    let mut arguments = vec!["senders".to_owned(), address.to_string()];
+async fn send_from_outside(target: &HostileTarget, hostile: Hostile, frames: Frames) -> anyhow::Result<u64> {
+    let mut arguments = vec![
+        "senders".to_owned(),
+        target.folder.display().to_string(),
+        format!("--listener={}", hostile.listener),
+    ];
     let numbers = [
         ("--frames", hostile.frames),
         ("--connections", hostile.connections),
@@ -154,15 +205,15 @@ pub enum Frames {
 
 /// Sends all of it, and returns how many connections the other end closed.
 #[must_use]
-pub fn send(address: SocketAddr, hostile: Hostile, frames: Frames) -> u64 {
+pub fn send(target: &HostileTarget, hostile: Hostile, frames: Frames) -> u64 {
     let closed = Arc::new(AtomicU64::new(0));
     let each = hostile.frames / hostile.connections;
     let pause = Duration::from_nanos(1_000_000_000 * hostile.connections / hostile.rate.max(1));
     let senders: Vec<_> = (0..hostile.connections)
         .map(|nth| {
-            let closed = Arc::clone(&closed);
+            let (closed, target) = (Arc::clone(&closed), target.clone());
             thread::Builder::new().name(format!("hostile-{nth}")).spawn(move || {
-                let mut sender = Sender { address, stream: None, frames_left: 0, closed };
+                let mut sender = Sender { target, frames, stream: None, frames_left: 0, closed };
                 let mut rng = Random(hostile.seed.wrapping_mul(1 << 20) + nth);
                 let mut due = wall_clock();
                 for _ in 0..each {
@@ -242,8 +293,9 @@ fn hostile_bytes(rng: &mut Random) -> Vec<u8> {
 /// A connection that is made anew whenever the broker closes it, and whose answers are thrown away. Also after a few
 /// frames: behind a request that waits, such as for the other members of its group, nothing is looked at.
 struct Sender {
-    address: SocketAddr,
-    stream: Option<TcpStream>,
+    target: HostileTarget,
+    frames: Frames,
+    stream: Option<TargetConnection>,
     frames_left: usize,
     closed: Arc<AtomicU64>,
 }
@@ -259,10 +311,16 @@ impl Sender {
         }
         if self.stream.is_none() {
             self.frames_left = 1 + rng.below(FRAMES_MAX);
-            self.stream = TcpStream::connect(self.address).and_then(prepared).ok();
+            self.stream = match self.frames {
+                Frames::Sound => self.target.connect_well().ok(),
+                // A damaged login may have been cut off already.
+                Frames::Hostile => {
+                    self.target.connect_somehow(rng).or_else(|_| self.target.connect_well()).ok()
+                }
+            };
         }
         self.frames_left -= 1;
-        if let Some(stream) = &mut self.stream
+        if let Some(TargetConnection { stream, .. }) = &mut self.stream
             && stream.write_all(bytes).is_err()
         {
             self.stream = None;
@@ -271,17 +329,10 @@ impl Sender {
     }
 }
 
-fn prepared(stream: TcpStream) -> io::Result<TcpStream> {
-    stream.set_nodelay(true)?;
-    // A broker that waits for the rest of a frame is not waited for.
-    stream.set_write_timeout(Some(Duration::from_secs(5)))?;
-    Ok(stream)
-}
-
 /// Reads what is there, and sees whether the other end is still there.
-fn is_open(stream: &mut TcpStream) -> bool {
+fn is_open(TargetConnection { socket, stream }: &mut TargetConnection) -> bool {
     let mut answers = [0; 16 << 10];
-    if stream.set_nonblocking(true).is_err() {
+    if socket.set_nonblocking(true).is_err() {
         return false;
     }
     let open = loop {
@@ -291,7 +342,7 @@ fn is_open(stream: &mut TcpStream) -> bool {
             Err(error) => break error.kind() == ErrorKind::WouldBlock,
         }
     };
-    open && stream.set_nonblocking(false).is_ok()
+    open && socket.set_nonblocking(false).is_ok()
 }
 
 /// A well-behaved connection that asks for metadata again and again.
@@ -320,9 +371,8 @@ impl std::fmt::Display for Took {
 }
 
 impl Meter {
-    fn start(address: SocketAddr) -> io::Result<Self> {
-        let mut stream = TcpStream::connect(address).and_then(prepared)?;
-        stream.set_read_timeout(Some(Duration::from_secs(10)))?;
+    fn start(target: &HostileTarget) -> io::Result<Self> {
+        let mut connection = target.connect_well()?;
         let stop = Arc::new(AtomicBool::new(false));
         let stopped = Arc::clone(&stop);
         let asking = thread::Builder::new().name("meter".to_owned()).spawn(move || {
@@ -333,11 +383,7 @@ impl Meter {
             let request = [&size.to_be_bytes()[..], &request].concat();
             while !stopped.load(Ordering::Relaxed) {
                 let begun = wall_clock();
-                stream.write_all(&request)?;
-                let mut size = [0; 4];
-                stream.read_exact(&mut size)?;
-                let mut answer = vec![0; usize::try_from(i32::from_be_bytes(size)).unwrap_or(0)];
-                stream.read_exact(&mut answer)?;
+                connection.ask(&request)?;
                 took.push(begun.elapsed());
                 thread::sleep(Duration::from_millis(2));
             }

@@ -2,8 +2,8 @@
 //! end-to-end tests.
 #![forbid(unsafe_code)]
 
+use raftline_broker::security::ListenerSecurity;
 use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Parser, Subcommand};
 use raftline_tests::disturbed::{self, Deleting, Starved};
-use raftline_tests::hostile::{Frames, Hostile};
+use raftline_tests::hostile::{Frames, Hostile, HostileTarget};
 use raftline_tests::idle::Idle;
 use raftline_tests::interrupted;
 use raftline_tests::mutations::judge::{self, Choice};
@@ -64,8 +64,8 @@ enum Command {
     /// The senders of `hostile`: print how many connections were closed.
     #[command(hide = true)]
     Senders {
-        /// The broker's Kafka port.
-        address: SocketAddr,
+        /// Where the broker's files are.
+        folder: std::path::PathBuf,
         #[command(flatten)]
         what: HostileArgs,
         /// Send sound requests.
@@ -165,6 +165,9 @@ struct HostileArgs {
     /// Frames a second.
     #[arg(long, default_value_t = 5_000)]
     rate: u64,
+    /// The listener's scheme: plaintext, tls, sasl, sasl+tls, mtls.
+    #[arg(long, default_value = "plaintext", value_parser = |text: &str| ListenerSecurity::of_scheme(text).ok_or("no such scheme"))]
+    listener: ListenerSecurity,
     /// Repeats the same frames.
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -177,6 +180,7 @@ impl HostileArgs {
             connections: self.connections.max(1),
             rate: self.rate,
             seed: self.seed,
+            listener: self.listener,
         }
     }
 }
@@ -202,9 +206,10 @@ fn main() -> ExitCode {
         }
         Command::Hostile(args) => hostile(args.what()),
         Command::Mutations { names, drawn } => mutations(&names, drawn),
-        Command::Senders { address, what, sound } => {
+        Command::Senders { folder, what, sound } => {
+            let target = HostileTarget::find(&folder, what.listener).expect("the broker listens");
             let frames = if sound { Frames::Sound } else { Frames::Hostile };
-            println!("{}", raftline_tests::hostile::send(address, what.what(), frames));
+            println!("{}", raftline_tests::hostile::send(&target, what.what(), frames));
             ExitCode::SUCCESS
         }
         Command::Broker { arguments } => {
