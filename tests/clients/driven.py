@@ -8,6 +8,9 @@ with their bytes in Base64; what is null is not the same as what is empty. A ref
     consume  writes `count` records of one partition, from offset `start`
     member   is a consumer in a group: writes each value, a number, on a line, until SIGTERM makes it leave
     admin    makes the request `what`
+
+With the argument `login` it connects by TLS, trusting `ca`, and shows `cert` and `key`, or logs in by `mechanism` with `user`
+and `password`, or with `token`.
 """
 
 import base64

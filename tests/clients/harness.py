@@ -116,6 +116,11 @@ class Cluster:
         """The flags by which a broker finds the others."""
         return [f"--peer={peer}=127.0.0.1:{port}" for peer, port in self.peers(broker)]
 
+    def listeners(self, broker):
+        """The flags that say where a broker listens."""
+        doors = {"grpc": self.grpc, "kafka": self.kafka, "http": self.http}
+        return [f"--{door}=127.0.0.1:{ports[broker - 1]}" for door, ports in doors.items() if ports]
+
     def launcher(self):
         """The command that a broker is run by, if any."""
         return []
@@ -127,11 +132,9 @@ class Cluster:
             f"--node-id={broker}",
             "--cluster=clients",
             f"--data-dir={self.data_dir(broker)}",
-            f"--grpc=127.0.0.1:{self.grpc[broker - 1]}",
-            f"--kafka=127.0.0.1:{self.kafka[broker - 1]}",
+            *self.listeners(broker),
             "--shards=1",
             *self.finding(broker),
-            *(f"--http=127.0.0.1:{port}" for port in self.http[broker - 1 : broker]),
             *(f"--{name}={value}".replace("{broker}", str(broker)) for name, value in self.flags.items()),
         ]
         with open(self.log(broker), "ab") as log:
@@ -196,11 +199,13 @@ class Cluster:
         else:
             shutil.rmtree(self.directory, ignore_errors=True)
 
-    def cli(self, line, seconds=180):
+    def cli_command(self, line):
         brokers = ",".join(f"127.0.0.1:{self.grpc[broker - 1]}" for broker in self.processes)
-        command = [CLI, "--brokers", brokers, *line.split()]
+        return [CLI, "--brokers", brokers, *line.split()]
+
+    def cli(self, line, seconds=180):
         caught = {"stdout": subprocess.PIPE, "stderr": subprocess.STDOUT, "text": True}
-        return subprocess.run(command, env=plain_environment(), timeout=seconds, **caught)
+        return subprocess.run(self.cli_command(line), env=plain_environment(), timeout=seconds, **caught)
 
     def do(self, line):
         done = self.cli(line)
@@ -218,10 +223,13 @@ class Cluster:
 
     # The least of Kafka's protocol that is needed to know what to do.
 
+    def connect(self, broker):
+        return socket.create_connection(("127.0.0.1", self.kafka[broker - 1]), timeout=10)
+
     def ask(self, broker, key, version, body):
         """One request, and the answer's body."""
         request = struct.pack(">hhih", key, version, 7, -1) + body
-        with socket.create_connection(("127.0.0.1", self.kafka[broker - 1]), timeout=10) as connection:
+        with self.connect(broker) as connection:
             connection.sendall(struct.pack(">i", len(request)) + request)
             reader = connection.makefile("rb")
             header = reader.read(8)

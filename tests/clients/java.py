@@ -13,6 +13,7 @@ TOPICS = "org.apache.kafka.tools.TopicCommand"
 PRODUCER = "org.apache.kafka.tools.ConsoleProducer"
 CONSUMER = "org.apache.kafka.tools.consumer.ConsoleConsumer"
 CONFIGS = "kafka.admin.ConfigCommand"
+ACLS = "org.apache.kafka.tools.AclCommand"
 OFFSETS = "org.apache.kafka.tools.GetOffsetShell"
 GROUPS = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
 PRODUCER_PERFORMANCE = "org.apache.kafka.tools.ProducerPerformance"
@@ -50,15 +51,15 @@ def fetched_class_path(directory, *artifacts):
 
 
 class Java:
-    """The tools against one cluster."""
+    """The tools against one cluster. `login` are the arguments that `kafka-topics` needs there."""
 
-    def __init__(self, cluster):
+    def __init__(self, cluster, *login):
         self.cluster = cluster
         artifacts = [f"org.apache.kafka:{name}:{VERSION}" for name in ("kafka-tools", "kafka_2.13")]
         self.class_path = fetched_class_path(cluster.directory, *artifacts)
         # The classes that a first run loaded, laid out for the next ones: these start in half the time.
         self.archive = cluster.directory / "classes.jsa"
-        first = self.command(TOPICS, "--list")
+        first = self.command(TOPICS, "--list", *login)
         first.insert(1, f"-XX:ArchiveClassesAtExit={self.archive}")
         subprocess.run(first, capture_output=True, timeout=120)
 
@@ -70,13 +71,13 @@ class Java:
         checked(f"compile {source}", ["javac", "-nowarn", "-proc:none", "-cp", self.class_path, "-d", directory, source])
         return directory
 
-    def command(self, tool, *args, classes=None):
+    def command(self, tool, *args, classes=None, bootstrap=None):
         class_path = self.class_path if classes is None else f"{self.class_path}:{classes}"
         java = ["java", "-Xmx256m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-cp", class_path]
         if self.archive.exists() and classes is None:
             java += [f"-XX:SharedArchiveFile={self.archive}", "-Xshare:auto", "-Xlog:disable", "-Xlog:all=off"]
         java += ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", tool]
-        return [*java, "--bootstrap-server", self.cluster.bootstrap, *map(str, args)]
+        return [*java, "--bootstrap-server", bootstrap or self.cluster.bootstrap, *map(str, args)]
 
     def run(self, tool, *args, input=None, expected=None, text=True, seconds=120, classes=None):
         """Runs a tool to its end; returns what it wrote."""

@@ -33,6 +33,7 @@ const BATCH_BYTES_MAX = 500_000;
 const given = JSON.parse(process.argv[3]);
 const kafka = new Kafka({
   brokers: given.bootstrap,
+  ...(given.login ? loggingIn(given.login) : {}),
   logCreator: () => ({ namespace, level, log }) => {
     const { message, error = "" } = log;
     fs.writeSync(2, `${LEVELS[level]} ${namespace} ${message} ${error}\n`);
@@ -42,6 +43,13 @@ const kafka = new Kafka({
 const encoded = (bytes) => (bytes === null || bytes === undefined ? null : bytes.toString("base64"));
 const decoded = (text) => (text === null ? null : Buffer.from(text, "base64"));
 const tell = (answer) => fs.writeSync(1, JSON.stringify(answer) + "\n");
+
+function loggingIn({ ca, cert, key, mechanism, user, password, token }) {
+  const ssl = { ca: fs.readFileSync(ca) };
+  if (cert) return { ssl: { ...ssl, cert: fs.readFileSync(cert), key: fs.readFileSync(key) } };
+  const proof = token ? { oauthBearerProvider: async () => ({ value: token }) } : { username: user, password };
+  return { ssl, sasl: { mechanism, ...proof } };
+}
 
 async function produce() {
   const { topic, partition, codec, idempotent } = given;

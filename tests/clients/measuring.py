@@ -9,12 +9,14 @@ import json
 import math
 import os
 import re
+import subprocess
 import threading
 import time
 
 from harness import Cluster
 
 MIB, GIB = 1 << 20, 1 << 30
+ALL = "all functions"
 TICKS = os.sysconf("SC_CLK_TCK")
 # Flags for a log line whenever a group opens or changes its role.
 ROLES_LOGGED = {"log-level": "info,raftline_broker::engine::shard_thread=debug"}
@@ -124,6 +126,25 @@ def first_logged(cluster, brokers, pattern, since):
                 if at >= since:
                     found[match[1]] = min(at, found.get(match[1], at))
     return found
+
+
+class Counted(Cluster):
+    """Brokers under callgrind."""
+
+    def launcher(self):
+        return ["valgrind", "-q", "--tool=callgrind", "--compress-strings=no", f"--callgrind-out-file={self.directory}/counts.%p"]
+
+    def take_counts(self):
+        """For each function, what its calls have cost since this was asked last; for `ALL`, what everything has."""
+        for process in self.processes.values():
+            subprocess.run(["vgdb", f"--pid={process.pid}", "dump"], check=True, capture_output=True)
+        costs = collections.Counter()
+        for dump in self.directory.glob("counts.*.*"):
+            for function, cost in re.findall(r"^cfn=(.*)\ncalls=.*\n\S+ (\d+)", dump.read_text(), re.MULTILINE):
+                costs[function] += int(cost)
+            costs[ALL] += int(re.search(r"^totals: (\d+)", dump.read_text(), re.MULTILINE)[1])
+            dump.unlink()
+        return costs
 
 
 class Process:

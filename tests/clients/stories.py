@@ -16,13 +16,13 @@ class Member:
     Lines that are no number tell something else; `check` is given what it wrote to standard error, and how it ended.
     """
 
-    def __init__(self, cluster, command, check):
+    def __init__(self, cluster, command, check, stdin=subprocess.DEVNULL):
         number = next(NUMBERS)
         self.written = cluster.directory / f"member-{number}.out"
         self.said = cluster.directory / f"member-{number}.err"
         self.check = check
         with open(self.written, "wb") as out, open(self.said, "wb") as err:
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=err)
+            self.process = subprocess.Popen(command, stdin=stdin, stdout=out, stderr=err)
 
     def lines(self):
         """What it wrote; without the last line while that is not whole."""

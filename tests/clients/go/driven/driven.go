@@ -13,6 +13,7 @@ import (
 // Arguments are those of all commands. Zero: as the client has it by default.
 type Arguments struct {
 	Bootstrap      []string          `json:"bootstrap"`
+	Login          *Login            `json:"login"`
 	Newest         bool              `json:"newest"`
 	Topic          string            `json:"topic"`
 	Partition      int32             `json:"partition"`

@@ -45,6 +45,9 @@ func client(arguments driven.Arguments, options ...kgo.Opt) *kgo.Client {
 		kgo.SeedBrokers(arguments.Bootstrap...),
 		kgo.WithLogger(kgo.BasicLogger(os.Stderr, kgo.LogLevelWarn, nil)),
 	)
+	if arguments.Login != nil {
+		options = append(options, loggingIn(arguments.Login)...)
+	}
 	client, err := kgo.NewClient(options...)
 	if err != nil {
 		driven.Fail(err)

@@ -48,6 +48,9 @@ func config(arguments driven.Arguments) *sarama.Config {
 	if arguments.Newest {
 		config.Version = sarama.MaxVersion
 	}
+	if arguments.Login != nil {
+		logIn(config, arguments.Login)
+	}
 	return config
 }
 
