@@ -80,7 +80,8 @@ pub struct ProducerConfig {
     pub in_flight_bytes: usize,
     /// Batches of one partition under way at once, 1 to 5.
     pub in_flight_batches: usize,
-    /// From hand-over to the last attempt. Afterwards the ticket fails and says what is known of the outcome.
+    /// From hand-over to the last attempt. Afterwards the ticket fails and says what is known of the outcome. It begins anew whenever the
+    /// partition's broker acknowledges a batch that a quota has held up.
     pub delivery_timeout: Duration,
     /// Whether brokers recognise a retry.
     pub idempotence: Idempotence,

@@ -65,6 +65,9 @@ pub struct Produced {
     /// It was there already: a retry of an idempotent producer.
     #[prost(bool, tag = "4")]
     pub duplicate: bool,
+    /// How long the batch was held up by a quota, rounded up.
+    #[prost(uint32, tag = "5")]
+    pub throttle_ms: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchRequest {

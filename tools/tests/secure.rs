@@ -232,3 +232,11 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
     });
     said.concat()
 }
+
+#[test]
+fn a_producer_that_a_quota_holds_up_beyond_its_time_is_slow_and_does_not_fail() {
+    let broker = common::Broker::start();
+    broker.ok(&["topic", "create", "t"], b"");
+    broker.ok(&["quota", "create", "--default", "user", "producer_byte_rate=1MiB"], b"");
+    broker.ok(&["produce", "t", "--timeout", "4"], format!("{:1023}\n", 0).repeat(6 << 10).as_bytes());
+}

@@ -303,6 +303,13 @@ impl Lane {
         }
     }
 
+    /// Until then the broker was taking batches as fast as a quota lets it: to wait in line for that is no failure.
+    pub(crate) fn count_time_from(&mut self, throttled_at: Instant) {
+        for batch in &mut self.unsettled {
+            batch.deadline = batch.deadline.max(throttled_at + self.config.delivery_timeout);
+        }
+    }
+
     /// What waits for an identity will not get one.
     pub(crate) fn deny_identity(&mut self, refusal: &Refusal) {
         while self.wants_identity() && !self.is_empty() {

@@ -234,6 +234,9 @@ impl Sender {
         let entry = &mut self.lanes[index];
         match reply.result {
             Some(api::produce_reply::Result::Produced(produced)) => {
+                if produced.throttle_ms > 0 {
+                    self.stalls.throttled_at.insert(node, clock::monotonic());
+                }
                 entry.backoff.reset();
                 entry.stale_view = None;
                 entry.queue.note_usable(true);
@@ -361,7 +364,14 @@ impl Sender {
     /// Moves one lane on as far as it goes.
     fn pump(&mut self, index: usize, now: Instant) {
         let gathering_since = self.take_gathered(index, now);
-        self.lanes[index].lane.expire(now);
+        let Entry { lane, queue, .. } = &mut self.lanes[index];
+        if !self.stalls.throttled_at.is_empty()
+            && let Some((leader, _)) = self.cluster.view().leader(&queue.topic, queue.partition.0)
+            && let Some(at) = self.stalls.throttled_at.get(&leader)
+        {
+            lane.count_time_from(*at);
+        }
+        lane.expire(now);
         self.check_stall(index, now);
         if self.lanes[index].lane.wants_identity() {
             self.give_identity(index);

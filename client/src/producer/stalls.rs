@@ -19,6 +19,8 @@ const BUSY_INTERVAL: Duration = Duration::from_secs(3);
 pub(super) struct Stalls {
     answered_at: HashMap<NodeId, Instant>,
     refreshed_at: Option<Instant>,
+    /// When each broker last acknowledged a batch that a quota had held up.
+    pub(super) throttled_at: HashMap<NodeId, Instant>,
 }
 
 impl Stalls {

@@ -106,7 +106,13 @@ impl Partition {
     }
 
     fn produced(&self, base_offset: u64, duplicate: bool) -> api::Produced {
-        api::Produced { base_offset, term: self.term, durable_on: vec![self.leader], duplicate }
+        api::Produced {
+            base_offset,
+            term: self.term,
+            durable_on: vec![self.leader],
+            duplicate,
+            throttle_ms: 0,
+        }
     }
 
     /// The batches from the one that holds `from` on, back to back, at most `count`.

@@ -196,6 +196,9 @@ async fn ensure_topic(client: &Client, name: &str, args: &LoadArgs) -> anyhow::R
     match client.admin().create_topic(&topic).await {
         Ok(partitions) => Ok(partitions),
         Err(error) if error.code() == Some(ErrorCode::TopicExists) => partitions_of(client, name).await,
+        Err(error) if error.code() == Some(ErrorCode::NotAuthorized) => {
+            partitions_of(client, name).await.context(error)
+        }
         Err(error) => Err(error).context("the topic for the bench cannot be made"),
     }
 }

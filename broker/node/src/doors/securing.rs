@@ -217,7 +217,11 @@ impl AsyncRead for SecuredConnection {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, into)
+        match ready!(Pin::new(&mut self.stream).poll_read(context, into)) {
+            // Few clients take leave in TLS. Every protocol here has sizes, and notices by itself what is cut short.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
+            read => Poll::Ready(read),
+        }
     }
 }
 

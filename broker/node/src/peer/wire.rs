@@ -195,7 +195,10 @@ async fn read_some(
     silence.0.store(1, Ordering::Relaxed);
     let read = from.read_buf(into).await;
     silence.0.store(0, Ordering::Relaxed);
-    match read? {
+    // TLS has words of its own for an end without leave.
+    match read
+        .or_else(|error| if error.kind() == io::ErrorKind::UnexpectedEof { Ok(0) } else { Err(error) })?
+    {
         0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the peer")),
         _ => Ok(()),
     }

@@ -65,7 +65,7 @@ impl PeerConnector {
             (true, PeerTls::Optional) => tls::connect(address, None).await,
             (true, _) => Err(io::Error::new(
                 io::ErrorKind::ConnectionReset,
-                "it does not answer in TLS: does it have --peer-tls?",
+                "it does not answer in TLS: it has ended, or has no --peer-tls",
             )),
         }
     }

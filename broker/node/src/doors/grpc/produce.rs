@@ -55,6 +55,8 @@ struct InFlight {
     correlation_id: u64,
     topic: String,
     partition: u32,
+    /// How long it was held up by quotas.
+    throttled: Duration,
     /// Given back with the answer: the stream's own place.
     _held: Held,
 }
@@ -125,9 +127,15 @@ impl ProduceReader {
             .await
             .map_err(|Denied| errors::denied(&self.context))?;
         let (broker, context) = (Arc::clone(&self.broker), Arc::clone(&self.context));
-        broker.hold_up(broker.charge(&context, QuotaKind::Produce, request.batch.len())).await;
+        let for_bytes = broker.charge(&context, QuotaKind::Produce, request.batch.len());
+        broker.hold_up(for_bytes).await;
         broker.demand(&context, Operation::Write, Resource::topic(&request.topic))?;
-        broker.metered(&context, std::pin::pin!(self.submit(request, (place, admitted)))).await
+        broker
+            .metered(
+                &context,
+                std::pin::pin!(self.submit(request, (place, admitted), context.throttled + for_bytes)),
+            )
+            .await
     }
 
     /// Waits while refusals pile up that the client does not read.
@@ -139,7 +147,12 @@ impl ProduceReader {
         );
     }
 
-    async fn submit(&mut self, request: ProduceRequest, held: Held) -> Result<(), api::Error> {
+    async fn submit(
+        &mut self,
+        request: ProduceRequest,
+        held: Held,
+        throttled: Duration,
+    ) -> Result<(), api::Error> {
         let durability = durability(request.durability)?;
         let ProduceRequest { correlation_id, topic, partition, batch: bytes, timeout_ms, .. } = request;
         let named = PartitionName { topic: &topic, partition };
@@ -163,7 +176,7 @@ impl ProduceReader {
         });
         let tag = self.next_tag;
         self.next_tag += 1;
-        let in_flight = InFlight { correlation_id, topic, partition, _held: held };
+        let in_flight = InFlight { correlation_id, topic, partition, throttled, _held: held };
         self.flight.lock().insert(tag, in_flight);
         let sink = ReplySink::Stream { replies: self.decided.clone(), tag };
         let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
@@ -205,6 +218,7 @@ impl Replies {
                 term: produced.term.0,
                 durable_on: produced.durable_on.iter().map(|node| node.0).collect(),
                 duplicate: produced.duplicate,
+                throttle_ms: in_flight.throttled.as_micros().div_ceil(1000).try_into().unwrap_or(u32::MAX),
             }),
             Err(found) => ReplyResult::Error(errors::produce(place, &found)),
         };
@@ -334,6 +348,7 @@ mod tests {
         // One request has the stream's only place, and is never answered.
         let places = Arc::new(Semaphore::new(1));
         let in_flight = InFlight {
+            throttled: Duration::ZERO,
             correlation_id: 1,
             topic: "t".to_owned(),
             partition: 0,

@@ -17,11 +17,11 @@ use std::sync::Arc;
 
 pub(super) fn paths(paths: Paths) -> Paths {
     let at = |judge: fn(&Broker) -> Vec<String>| {
-        get(async move |State(broker): State<Arc<Broker>>, client: Asking| {
+        get(async move |State(broker): State<Arc<Broker>>, client: HealthClient| {
             told(&broker, &client, judge(&broker))
         })
     };
-    let safe_to_stop = get(async |State(broker): State<Arc<Broker>>, client: Asking| {
+    let safe_to_stop = get(async |State(broker): State<Arc<Broker>>, client: HealthClient| {
         told(&broker, &client, broker.not_safe_to_stop().await)
     });
     paths
@@ -34,7 +34,7 @@ pub(super) fn paths(paths: Paths) -> Paths {
         )
 }
 
-type Asking = Extension<Arc<RequestContext>>;
+type HealthClient = Extension<Arc<RequestContext>>;
 
 /// A probe without a login is told yes or no, and not why.
 fn told(broker: &Broker, client: &RequestContext, reasons: Vec<String>) -> impl IntoResponse + use<> {

@@ -58,10 +58,10 @@ pub(super) struct Decisions(RwLock<DecisionsBy>);
 struct DecisionsBy {
     acls: Arc<Acls>,
     /// By the hash of the question, so that asking allocates nothing.
-    known: foldhash::HashMap<u64, Remembered>,
+    known: foldhash::HashMap<u64, KnownDecision>,
 }
 
-struct Remembered {
+struct KnownDecision {
     principal: Arc<str>,
     address: Option<IpAddr>,
     operation: Operation,
@@ -238,7 +238,7 @@ impl Decisions {
             let resource = resource.map(|resource| (resource.resource_type, resource.name.into()));
             remembered.known.insert(
                 hash,
-                Remembered { principal: Arc::clone(principal), address, operation, resource, is_allowed },
+                KnownDecision { principal: Arc::clone(principal), address, operation, resource, is_allowed },
             );
         }
         is_allowed
