@@ -124,9 +124,9 @@ impl Connections {
 
 fn explained(error: io::Error) -> io::Error {
     match error.kind() {
-        _ if raftline_security::tls::is_unspoken(&error) => {
-            io::Error::other("it does not answer in TLS, which its listener may not have")
-        }
+        _ if raftline_security::tls::is_unspoken(&error) => io::Error::other(
+            "it does not answer in TLS, which its listener may not have, or it takes no more connections from here",
+        ),
         io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
         _ => error,
     }

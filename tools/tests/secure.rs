@@ -4,10 +4,12 @@
 mod common;
 
 use common::three::{PATIENCE, Three, until_said};
+use raftline_broker::free_addresses::free_addresses;
 use raftline_client::{Client, ClientConfig, Credentials, ProducerConfig, Record, Secret, TlsConfig};
 use raftline_proto::access::ScramMechanism;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{Read, Write};
+use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +29,7 @@ impl Securing {
     fn start() -> Self {
         let three = Three::start(1);
         let securing = Self { folder: three.data_dir(1).with_file_name("certs"), three };
-        assert!(securing.say("cert dev --out @ --cluster health").contains("wrote"));
+        assert!(securing.say("cert dev --out @ --cluster health --nodes 4").contains("wrote"));
         securing
     }
 
@@ -50,6 +52,30 @@ impl Securing {
              --tls-key=@/node-{node}.key --super-users=User:CN=admin --sasl-session-max-ms=3000 {more}",
             self.three.addresses[node - 1]
         ))
+    }
+
+    /// Clients are shown the first broker's certificate by all of them.
+    fn start_enforcing(&mut self, node: usize, place: &[String]) {
+        let flags = self
+            .flags(node, "sasl+tls", "--acls=enforce")
+            .replace("--tls-cert", "--peer-tls-cert")
+            .replace("--tls-key", "--peer-tls-key")
+            + &self.placed(" --tls-cert=@/node-1.pem --tls-key=@/node-1.key");
+        self.three.start_with(node, place, &flags.split(' ').collect::<Vec<_>>());
+    }
+
+    /// The super user repeats a command, and agrees to what it asks, until it says these words.
+    fn until(&self, line: &str, words: &str) -> String {
+        let line = self.placed(&format!("{line} {ADMIN}"));
+        until_said(words, || self.three.typing(&line.split(' ').collect::<Vec<_>>(), "accept data loss"))
+    }
+
+    fn until_audited(&self, action: &str, resource: &str) {
+        until_said(&format!(r#""{action}" "{resource}" "done""#), || {
+            let said = self.until("consume __audit --until-end", "action");
+            let events = said.lines().flat_map(str::parse::<serde_json::Value>);
+            events.map(|it| format!("{} {} {}\n", it["action"], it["resource"], it["outcome"])).collect()
+        });
     }
 
     /// One broker after the other. Records are acknowledged while each is away, which takes both others.
@@ -231,6 +257,65 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
         said
     });
     said.concat()
+}
+
+#[test]
+fn rights_outlast_a_join_a_recovery_and_a_restore_and_these_are_written_down() {
+    let mut cluster = Securing::start();
+    let mode = |cluster: &Securing| {
+        std::fs::metadata(cluster.three.data_dir(1)).unwrap().permissions().mode() & 0o777
+    };
+    assert_eq!(mode(&cluster), 0o700);
+    (1..=3).for_each(|node| cluster.three.kill(node));
+    std::fs::set_permissions(cluster.three.data_dir(1), PermissionsExt::from_mode(0o755)).unwrap();
+    let founders: Vec<_> =
+        (1..).zip(&cluster.three.addresses).map(|(node, at)| format!("--peer={node}={at}")).collect();
+    (1..=3).for_each(|node| cluster.start_enforcing(node, &founders));
+    cluster.until("cluster health -o json", r#""healthy":true"#);
+    assert_eq!(mode(&cluster), 0o750);
+    for line in [
+        "user create ann --password-stdin",
+        "acl create ann read topic:t",
+        "quota create --user ann request_percentage=50",
+    ] {
+        cluster.until(line, "ann");
+    }
+    let lists =
+        |cluster: &Securing| ["user list", "acl list", "quota list"].map(|line| cluster.until(line, "ann "));
+    let before = lists(&cluster);
+
+    cluster.three.addresses.extend(free_addresses(1).unwrap());
+    cluster.three.brokers.push(None);
+    cluster.start_enforcing(4, &[format!("--join={}", cluster.three.addresses[0])]);
+    cluster.until_audited("admit-broker", "broker:4");
+    cluster.until("cluster remove 4", "no part of the cluster");
+    cluster.until_audited("remove-broker", "broker:4");
+    for node in [2, 1] {
+        cluster.say(&format!("partition transfer t/0 --to {node} {ADMIN}"));
+    }
+    cluster.until_audited("transfer-leadership", "partition:t/0");
+    assert_eq!(cluster.until("consume __audit --until-end", "admit").matches("broker:3").count(), 0);
+
+    (2..=3).for_each(|node| cluster.three.kill(node));
+    cluster.until("cluster recover --to 1", "the metadata are recovered");
+    cluster.until("partition recover --all --to 1", "recovered: ");
+    cluster.until_audited("unsafe-recovery", "cluster");
+    cluster.until_audited("unsafe-recovery", "topic:t");
+    assert_eq!(lists(&cluster), before);
+
+    cluster.three.kill(1);
+    let directory = cluster.three.data_dir(1);
+    assert!(
+        cluster
+            .say(&format!("cluster restore {} --to @/new", directory.display()))
+            .contains("the flags for TLS")
+    );
+    std::fs::remove_dir_all(&directory).unwrap();
+    std::fs::rename(cluster.folder.join("new/node-1"), directory).unwrap();
+    assert_eq!(mode(&cluster), 0o700);
+    cluster.start_enforcing(1, &founders[..1]);
+    assert_eq!(lists(&cluster), before);
+    cluster.until_audited("remove-broker", "broker:4");
 }
 
 #[test]

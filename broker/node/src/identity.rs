@@ -7,8 +7,11 @@
 
 mod error;
 mod file;
+mod permissions;
 mod start;
 pub(crate) mod witness;
+
+pub(crate) use permissions::keep_others_out;
 
 use crate::ballast;
 pub use error::IdentityError;
@@ -22,6 +25,7 @@ pub use start::{Outdated, Recorded, Start};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read, Write};
+
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use witness::Note;
@@ -93,7 +97,7 @@ impl Identity {
         drawn: Incarnation,
         copies: Copies,
     ) -> Result<Self, IdentityError> {
-        std::fs::create_dir_all(directory).map_err(|error| io_error("create", directory, error))?;
+        permissions::create(directory).map_err(|error| io_error("create", directory, error))?;
         let lock = lock(directory)?;
         ballast::drop_if_tight(directory).map_err(|error| io_error("make room in", directory, error))?;
         let (mut facts, is_copy, formatted) = match file::read(directory)? {

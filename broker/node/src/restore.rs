@@ -14,6 +14,7 @@ use raftline_proto::metadata::{PartitionRecord, ReplicaChanges};
 use raftline_shard::coordinator::apply::apply;
 use raftline_shard::coordinator::recovery::unused_producer_id;
 use raftline_shard::coordinator::snapshots;
+use raftline_shard::image::access::Access;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 use raftline_storage::journal::{Redo, write_back};
@@ -156,15 +157,7 @@ impl Restore {
         let Some((old, (_, cluster_name))) = old.clone().zip(old.and_then(|old| old.cluster)) else {
             return Err(RestoreError::NoMetadata);
         };
-        // The brokers register anew.
-        let mut image = MetadataImage {
-            cluster: Some((id, cluster_name.clone())),
-            feature_level: FEATURE_LEVEL_MAX,
-            next_group: old.next_group,
-            next_producer: unused_producer_id(&old),
-            schemas: old.schemas.clone(),
-            ..MetadataImage::default()
-        };
+        let mut image = inherited(&old, (id, cluster_name.clone()));
         let mut partitions = Vec::new();
         let mut topics: Vec<TopicImage> = old.topics.iter().map(|topic| TopicImage::clone(topic)).collect();
         topics.sort_by(|left, right| left.name.cmp(&right.name));
@@ -181,6 +174,12 @@ impl Restore {
             image.topics.insert(Arc::new(topic));
         }
         Ok(Self { cluster_name, nodes, partitions, are_metadata_cut, metadata_passed_over, image })
+    }
+
+    /// Whether the old cluster had users, ACLs or quotas.
+    #[must_use]
+    pub fn has_access_records(&self) -> bool {
+        self.image.access != Access::default()
     }
 
     /// Where [`Restore::write`] puts a broker's data directory.
@@ -374,4 +373,27 @@ fn read_image<D: Disk>(log: &Log<D>) -> Option<MetadataImage> {
         }
     }
     Some(image)
+}
+
+/// What the new cluster has of the old one, but for the topics. Every field is named, so that a new one is not lost unseen.
+fn inherited(old: &MetadataImage, cluster: (ClusterId, String)) -> MetadataImage {
+    let new = MetadataImage::default();
+    MetadataImage {
+        cluster: Some(cluster),
+        feature_level: FEATURE_LEVEL_MAX,
+        next_group: old.next_group,
+        next_producer: unused_producer_id(old),
+        schemas: old.schemas.clone(),
+        access: old.access.clone(),
+        applied: new.applied,
+        term: new.term,
+        topics: new.topics,
+        deleted_groups: new.deleted_groups,
+        // The brokers register anew.
+        brokers: new.brokers,
+        broker_configs: new.broker_configs,
+        removed: new.removed,
+        coordinators: new.coordinators,
+        recoveries: new.recoveries,
+    }
 }

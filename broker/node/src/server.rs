@@ -186,7 +186,12 @@ pub async fn serve_behind(
 /// Takes the data directory, which no other process may have.
 fn claim(config: &Config) -> Result<Identity, IdentityError> {
     let drawn = Incarnation(rand::random());
-    Identity::claim_even(&config.data_dir, config.node, &config.cluster_name, drawn, config.copies)
+    let identity =
+        Identity::claim_even(&config.data_dir, config.node, &config.cluster_name, drawn, config.copies)?;
+    if config.security.tells_users_apart {
+        crate::identity::keep_others_out(&config.data_dir)?;
+    }
+    Ok(identity)
 }
 
 /// Gives the directory the configured number of shards, if that can be done now. Returns the number that it has.

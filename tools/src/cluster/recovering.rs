@@ -311,6 +311,7 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
     };
     let plan = format!(
         "The metadata go on with the copy on node {node}: topics, configs and schemas that it has not heard of are lost.\n\
+         So are such changes of users and ACLs: a password or a right that was taken away may hold again.\n\
          The data directories of node {} are given up for good, with all their replicas. Partitions without a leader: {}\n{}{unsure}",
         output::nodes(&nodes),
         losses.len(),

@@ -28,7 +28,7 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
     let mut lines: Vec<String> = restore.partitions.iter().map(line).collect();
     if restore.are_metadata_cut {
         lines.push(
-            "THE METADATA ARE CUT, since each copy is damaged: later topics, configs and schemas are missing"
+            "THE METADATA ARE CUT, since each copy is damaged: later topics, configs, schemas, users and ACLs are missing"
                 .to_owned(),
         );
     }
@@ -53,6 +53,9 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
                     directory.display()
                 )
             }));
+            if restore.has_access_records() {
+                lines.push("Add the flags for TLS, logins and ACLs that they had. Users, ACLs and quotas are as in the copies: what was taken away since holds again".to_owned());
+            }
         }
     }
     let partitions: Vec<Value> = restore.partitions.iter().map(document).collect();

@@ -70,7 +70,8 @@ impl Three {
         self.start_with(node, &place, &[]);
     }
 
-    fn start_with(&mut self, node: usize, place: &[String], more: &[&str]) {
+    /// `place` says where it finds the others.
+    pub fn start_with(&mut self, node: usize, place: &[String], more: &[&str]) {
         let log =
             std::fs::File::options().create(true).append(true).open(self.log_file(node)).expect("a log");
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftline"));

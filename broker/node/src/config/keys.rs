@@ -349,12 +349,15 @@ pub const KEYS: &[Key] = &[
         "Whether what no ACL allows is served, served and logged, or refused",
     ),
     unset("super-users", "User:NAME;…", "Who may do everything, whatever the ACLs say"),
-    one(
-        "allow-everyone-if-no-acl-found",
-        "BOOL",
-        "false",
-        "Leave a resource open for as long as no ACL covers it",
-    ),
+    Key {
+        arity: Arity::Switch,
+        ..one(
+            "allow-everyone-if-no-acl-found",
+            "",
+            "false",
+            "Leave a resource open for as long as no ACL covers it",
+        )
+    },
     unset(
         "audit",
         "BOOL",

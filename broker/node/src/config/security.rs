@@ -47,7 +47,8 @@ impl Reader<'_> {
         let acls = self
             .choice("acls", [("off", AclMode::Off), ("log", AclMode::Log), ("enforce", AclMode::Enforce)])?
             .unwrap_or_default();
-        let knows_users = listeners.iter().any(|listener| listener.sasl || listener.tls == TlsMode::Mutual);
+        let tells_users_apart = acls != AclMode::Off
+            || listeners.iter().any(|listener| listener.sasl || listener.tls == TlsMode::Mutual);
         let rules = self.text("tls-principal-rules")?.map(|rules| rules.parse()).transpose();
         let config = SecurityConfig {
             grpc,
@@ -64,7 +65,8 @@ impl Reader<'_> {
             acls,
             super_users: self.super_users()?,
             allows_without_acl: self.switch("allow-everyone-if-no-acl-found")?.unwrap_or_default(),
-            audits: self.switch("audit")?.unwrap_or(knows_users || acls != AclMode::Off),
+            tells_users_apart,
+            audits: self.switch("audit")?.unwrap_or(tells_users_apart),
             connections: ConnectionLimits {
                 count: self.by_listener("max-connections", kafka)?,
                 count_per_address: self.by_listener("max-connections-per-address", kafka)?,

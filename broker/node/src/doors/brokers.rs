@@ -3,6 +3,7 @@
 use crate::engine::view::NodeView;
 use crate::limits::ENDS_MAX;
 use crate::peer::{coordinate, forwarding, group_requests};
+use crate::services::audit::{self, changes};
 use crate::services::broker::Broker;
 use raftline_machines::consumer_groups::types::{GroupError, ListGroups};
 use raftline_proto::ids::{GroupId, Index, NodeId};
@@ -151,8 +152,18 @@ impl Forwarding for ForwardingService {
             let why = levels::raise_first(MOVES_LEVEL, image.feature_level);
             return Err(Status::failed_precondition(format!("brokers cannot join yet: {why}")));
         }
-        let admit = CoordinatorCommand::AdmitBroker { node: NodeId(node) };
-        let joined = match self.0.cluster.execute(admit, None).await {
+        let node = NodeId(node);
+        let is_new = !image.brokers.contains_key(&node)
+            && (image.was_removed(node) || !self.0.identity.members().contains(&node));
+        let change = || {
+            if is_new {
+                changes::one("admit-broker", format!("broker:{node}"), serde_json::json!({}))
+            } else {
+                Vec::new()
+            }
+        };
+        let admit = self.0.cluster.execute(CoordinatorCommand::AdmitBroker { node }, None);
+        let joined = match audit::recorded(change, admit, changes::decided).await {
             Ok(CoordinatorReply::Admitted(joined)) => joined,
             Ok(_) => return Err(Status::internal("an answer to something else")),
             Err(refused) => return Err(Status::unavailable(refused.text)),

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Read from a connection before its client has proved who it is.
 pub const UNPROVEN_BYTES_MAX: usize = 128 << 10;
-/// Connections of one address to one listener that have proved nothing yet; `--max-connections-per-address` may say fewer,
+/// Connections of one address to one listener that have proved nothing yet; `--max-connections-per-address` may say otherwise,
 pub const UNPROVEN_CONNECTIONS_MAX: u32 = 128;
 /// but a broker has to be able to make all of its own at once.
 pub const UNPROVEN_CONNECTIONS_MIN: u32 = 16;
@@ -59,7 +59,7 @@ pub const QUOTA_BUCKETS_MAX: usize = 100_000;
 /// A connection that would wait longer for its rate is closed (KIP-612).
 pub const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Events that wait for the audit topic. Refusals may take a quarter of the places.
+/// Events that wait for the audit topic. Refusals and failures may take a quarter of the places.
 pub const AUDIT_QUEUE_MAX: usize = 10_000;
 /// Of an event's details; what is longer is cut.
 pub const AUDIT_DETAILS_BYTES_MAX: usize = 8 << 10;
@@ -69,7 +69,9 @@ pub const AUDIT_BATCH_MAX: usize = 100;
 pub const AUDIT_WAIT: Duration = Duration::from_secs(1);
 /// So that those come to be written, too, that others have crowded out.
 pub const SAME_REFUSAL_EVERY: Duration = Duration::from_secs(600);
-/// Written in a minute,
-pub const REFUSALS_MAX: usize = 100;
-/// and of these for one principal at one address.
+/// Written in a minute for one principal at one address.
 pub const REFUSALS_OF_ONE_MAX: usize = 10;
+/// The same of changes that were allowed, and have failed.
+pub const FAILURES_OF_ONE_MAX: usize = 50;
+/// Of all together, so many times that are written.
+pub const REFUSAL_SHARES: usize = 10;

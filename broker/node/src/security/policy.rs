@@ -30,6 +30,8 @@ pub struct SecurityConfig {
     pub super_users: Vec<String>,
     /// Kafka's `allow.everyone.if.no.acl.found`.
     pub allows_without_acl: bool,
+    /// Whether there are ACLs, or a listener takes logins or the certificates of clients.
+    pub tells_users_apart: bool,
     /// Whether changes and refusals are written to `__audit`.
     pub audits: bool,
     pub connections: ConnectionLimits,

@@ -12,7 +12,9 @@ pub(crate) mod writer;
 use super::gate::{BROKERS, RequestContext};
 use crate::clock::Clock;
 use crate::engine::counts::Count;
-use crate::limits::security::{AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT};
+use crate::limits::security::{
+    AUDIT_DETAILS_BYTES_MAX, AUDIT_QUEUE_MAX, AUDIT_WAIT, FAILURES_OF_ONE_MAX, REFUSALS_OF_ONE_MAX,
+};
 use raftline_proto::ids::NodeId;
 use refusal_limit::RefusalLimit;
 use serde::Serialize;
@@ -30,6 +32,7 @@ pub(crate) struct AuditLog {
     /// Whether the last append has failed. Nobody waits for the next one then.
     is_stalled: AtomicBool,
     refusals: parking_lot::Mutex<RefusalLimit>,
+    failures: parking_lot::Mutex<RefusalLimit>,
     /// Events that found the queue full.
     pub(super) dropped: Count,
 }
@@ -96,10 +99,13 @@ impl ChangesUnderWay {
     /// Gives what ends when the last of them is committed.
     fn write(&mut self, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
         let mut written = None;
-        for change in self.changes.drain(..) {
+        for mut change in self.changes.drain(..) {
+            if outcome == Outcome::Failed && !self.log.admit_failure(&self.request, &mut change) {
+                continue;
+            }
             let event = self.log.event(&self.request, change, outcome);
             tracing::info!(%event, "audit");
-            written = self.log.enqueue(event, 0);
+            written = self.log.enqueue(event, outcome);
         }
         written
     }
@@ -114,9 +120,20 @@ impl Drop for ChangesUnderWay {
 impl AuditLog {
     pub(crate) fn new(config: &crate::security::SecurityConfig, node: NodeId, clock: Clock) -> Arc<Self> {
         let (queue, queued) = mpsc::channel(AUDIT_QUEUE_MAX);
-        let (is_stalled, refusals, dropped) = Default::default();
+        let (is_stalled, dropped) = Default::default();
+        let [refusals, failures] =
+            [REFUSALS_OF_ONE_MAX, FAILURES_OF_ONE_MAX].map(|max| RefusalLimit::new(max).into());
         let queue = config.audits.then_some(queue);
-        Arc::new(Self { queue, queued: Mutex::new(queued), node, clock, is_stalled, refusals, dropped })
+        Arc::new(Self {
+            queue,
+            queued: Mutex::new(queued),
+            node,
+            clock,
+            is_stalled,
+            refusals,
+            failures,
+            dropped,
+        })
     }
 
     /// What `work` changes is that client's doing. A task that it spawns needs this again.
@@ -145,7 +162,18 @@ impl AuditLog {
         let event =
             self.event(request, AuditedChange { action, resource: resource.to_owned(), details }, outcome);
         tracing::warn!(%event, "{}", if outcome == Outcome::WouldBeDenied { "would be denied" } else { "refused" });
-        self.enqueue(event, AUDIT_QUEUE_MAX / 4 * 3);
+        self.enqueue(event, outcome);
+    }
+
+    /// Whether it is to be written. To fail costs a client as little as to be refused.
+    fn admit_failure(&self, request: &RequestContext, change: &mut AuditedChange) -> bool {
+        let what = (&request.listener, change.action, &change.resource, change.details.to_string());
+        let left_out =
+            self.failures.lock().admit((&request.principal, request.ip()), what, self.clock.monotonic());
+        if let (Some(left_out @ 1..), Some(details)) = (left_out, change.details.as_object_mut()) {
+            details.insert("left_out".into(), left_out.into());
+        }
+        left_out.is_some()
     }
 
     /// Events that are not on their way into the topic yet.
@@ -180,7 +208,9 @@ impl AuditLog {
         event.to_string()
     }
 
-    fn enqueue(&self, json: String, places_kept: usize) -> Option<oneshot::Receiver<()>> {
+    fn enqueue(&self, json: String, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
+        let places_kept =
+            if matches!(outcome, Outcome::Done | Outcome::Unknown) { 0 } else { AUDIT_QUEUE_MAX / 4 * 3 };
         let (queue, (sender, written)) = (self.queue.as_ref()?, oneshot::channel());
         if queue.capacity() <= places_kept || queue.try_send(QueuedEvent { json, _written: sender }).is_err()
         {

@@ -31,6 +31,7 @@ pub(super) async fn set_user(
     context: &RequestContext,
     mut request: pb::SetUserRequest,
 ) -> Result<AdminReply, Error> {
+    broker.demand_credential(context, &request.name)?;
     let changes = ScramMechanism::ALL.iter().map(|&mechanism| {
         let made = request
             .credentials

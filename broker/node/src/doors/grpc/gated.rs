@@ -5,6 +5,7 @@ use super::errors;
 use super::fetch_body::with_own_body;
 use crate::doors::visitor::Visitor;
 use crate::limits::security::NAMING_REQUEST_BYTES_MAX;
+use crate::security::AclMode;
 use crate::services::access::rights::Right::{self, ByName, OnCluster, Public};
 use crate::services::broker::Broker;
 use crate::services::gate::{Admitted, Denied, GRPC, RequestContext, Work};
@@ -94,7 +95,11 @@ where
                 Ok(admitted) => admitted,
                 Err(refusal) => return Ok(refusal.into_http()),
             };
-            if right == ByName && context.api != "Produce" && &*context.listener == GRPC {
+            if broker.security.config.acls == AclMode::Enforce
+                && right == ByName
+                && context.api != "Produce"
+                && &*context.listener == GRPC
+            {
                 request = request.map(|body| Body::new(Limited::new(body, NAMING_REQUEST_BYTES_MAX)));
             }
             request.extensions_mut().insert(Arc::clone(&context));

@@ -19,8 +19,8 @@ pub(super) struct FrameBudget {
 
 pub(super) struct FrameShare {
     _permits: [Option<OwnedSemaphorePermit>; 2],
-    /// When all of the request has to be there, however steadily it trickles.
-    due: Instant,
+    /// When all of the request has to be there, however steadily it trickles. `None` where clients are trusted.
+    due: Option<Instant>,
 }
 
 impl FrameBudget {
@@ -42,7 +42,10 @@ impl FrameBudget {
         // At a MiB a second.
         FrameShare {
             _permits: [own, shared],
-            due: Instant::now() + KAFKA_FRAME_TIMEOUT + Duration::from_millis(kibibytes.into()),
+            due: self
+                .by_principal
+                .is_some()
+                .then(|| Instant::now() + KAFKA_FRAME_TIMEOUT + Duration::from_millis(kibibytes.into())),
         }
     }
 
@@ -60,7 +63,9 @@ impl FrameBudget {
 impl FrameShare {
     /// How long the next bytes may take.
     pub(super) fn patience(&self) -> Duration {
-        self.due.saturating_duration_since(Instant::now()).min(KAFKA_FRAME_TIMEOUT)
+        self.due
+            .map_or(Duration::MAX, |due| due.saturating_duration_since(Instant::now()))
+            .min(KAFKA_FRAME_TIMEOUT)
     }
 }
 

@@ -83,6 +83,10 @@ pub(super) async fn alter(
         (listener.broker.confirmed_access(&call.context).await.map_err(errors::refused), Vec::new());
     for (user, asked) in asked {
         let done = async {
+            listener
+                .broker
+                .demand_credential(&call.context, user)
+                .map_err(|denial| (ErrorCode::ClusterAuthorizationFailed, denial.0))?;
             let changes = changes(&access.clone()?, user, &asked)?;
             listener.broker.change_access(&call.context, &changes).await.map_err(errors::refused)
         };

@@ -46,8 +46,8 @@ impl Broker {
     pub(crate) fn admit_unproven(&self, client: &RequestContext) -> Option<ConnectionPermit> {
         const LIMIT: &str = "too many connections of this address have not logged in";
         let max = of_listener(&self.security.config.connections.count_per_address, client)
-            .unwrap_or(u32::MAX)
-            .clamp(UNPROVEN_CONNECTIONS_MIN, UNPROVEN_CONNECTIONS_MAX);
+            .unwrap_or(UNPROVEN_CONNECTIONS_MAX)
+            .max(UNPROVEN_CONNECTIONS_MIN);
         let mut permit =
             ConnectionPermit { counts: Arc::clone(&self.access.connections), counted: Vec::new() };
         if permit.count((Arc::clone(&client.listener), LIMIT, client.ip()), max) {

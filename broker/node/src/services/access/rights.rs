@@ -116,6 +116,21 @@ impl Broker {
         self.demand(request, Operation::IdempotentWrite, Resource::CLUSTER)
     }
 
+    /// Who gives a user a password can be that user, and no ACL is to make a super user.
+    pub(crate) fn demand_credential(&self, request: &RequestContext, user: &str) -> Result<(), Denial> {
+        if self.security.config.acls == AclMode::Off
+            || !self.is_super_user(&format!("User:{user}"))
+            || self.is_super_user(&request.principal)
+        {
+            return Ok(());
+        }
+        self.refuse_right(
+            request,
+            ("set-credential", &format!("user:{user}")),
+            format!("{user} is a super user: only a super user can change its password"),
+        )
+    }
+
     /// A bit for each that is allowed, by its code (KIP-430).
     pub(crate) fn operations(&self, request: &RequestContext, resource: Resource<'_>) -> i32 {
         let allowed = resource
@@ -137,9 +152,11 @@ impl Broker {
         if self.is_super_user(principal) {
             return Ground::SuperUser;
         }
-        if (operation, resource) == (Operation::AlterConfigs, Resource::topic(AUDIT.name)) {
-            // Its retention can erase it: that is not for whoever looks after all topics.
-            return self.ground(acls, (principal, address), Operation::Alter, Resource::CLUSTER);
+        if can_erase_audit(operation, resource) {
+            let on_cluster = self.ground(acls, (principal, address), Operation::Alter, Resource::CLUSTER);
+            if !on_cluster.allows() {
+                return on_cluster;
+            }
         }
         match acls.rule(principal, address, operation, resource) {
             Ruling::By(acl) => Ground::Acl(acl),
@@ -190,18 +207,32 @@ impl Broker {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Result<(), Denial> {
+        let more =
+            if can_erase_audit(operation, resource) { " together with `alter` on the cluster" } else { "" };
+        let why = format!(
+            "{} lacks the right `{operation}` on {resource}{more}: an administrator gives it by `raftline acl create`",
+            request.principal
+        );
+        self.refuse_right(request, (operation.name(), &resource.to_string()), why)
+    }
+
+    fn refuse_right(
+        &self,
+        request: &RequestContext,
+        asked: (&'static str, &str),
+        why: String,
+    ) -> Result<(), Denial> {
         let is_enforced = self.security.config.acls == AclMode::Enforce;
         self.metrics.count_denied(request);
         let outcome = if is_enforced { Outcome::Denied } else { Outcome::WouldBeDenied };
-        self.audit.refusal(request, (operation.name(), &resource.to_string()), outcome, "");
-        if !is_enforced {
-            return Ok(());
-        }
-        Err(Denial(format!(
-            "{} lacks the right `{operation}` on {resource}: an administrator gives it by `raftline acl create`",
-            request.principal
-        )))
+        self.audit.refusal(request, asked, outcome, "");
+        if is_enforced { Err(Denial(why)) } else { Ok(()) }
     }
+}
+
+/// By its retention. That is not for whoever looks after all topics, and needs `alter` on the cluster as well.
+fn can_erase_audit(operation: Operation, resource: Resource<'_>) -> bool {
+    (operation, resource) == (Operation::AlterConfigs, Resource::topic(AUDIT.name))
 }
 
 impl Decisions {

@@ -36,7 +36,7 @@ pub(crate) fn of_command(command: &CoordinatorCommand) -> Vec<AuditedChange> {
                 json!({ "partition": index.0, "replicas": ids(replicas), "witnesses": ids(witness) });
             one("move-partition", topic(name), details)
         }
-        Command::AdmitBroker { node } => one("admit-broker", broker(node), json!({})),
+
         Command::RemoveBroker { node, removal, .. } => {
             one("remove-broker", broker(node), json!({ "removal": format!("{removal:?}") }))
         }
@@ -51,7 +51,9 @@ pub(crate) fn of_command(command: &CoordinatorCommand) -> Vec<AuditedChange> {
         Command::RaiseFeatureLevel { level } => one("finalize-upgrade", "cluster", json!({ "level": level })),
         Command::ChangeSchemas { change, .. } => of_schemas(change),
         Command::ChangeAccess(changes) => changes.iter().flat_map(of_access).collect(),
-        Command::RegisterBroker(_)
+        // Brokers that belong to the cluster ask to be admitted, too: their door tells them apart.
+        Command::AdmitBroker { .. }
+        | Command::RegisterBroker(_)
         | Command::SettlePartition { .. }
         | Command::ReportReplica(_)
         | Command::AllocateProducerIds

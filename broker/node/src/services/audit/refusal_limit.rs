@@ -1,13 +1,14 @@
 //! Which refusals are written down. Anybody can cause them, and nobody is to hide those of others behind their own.
 
-use crate::limits::security::{REFUSALS_MAX, REFUSALS_OF_ONE_MAX, SAME_REFUSAL_EVERY};
+use crate::limits::security::{REFUSAL_SHARES, SAME_REFUSAL_EVERY};
 use raftline_proto::time::Monotonic;
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hash, RandomState};
 use std::time::Duration;
 
-#[derive(Default)]
 pub(super) struct RefusalLimit {
+    /// In a minute.
+    of_one_max: usize,
     hasher: RandomState,
     /// When, and the hashes of who and what; the newest first.
     written: VecDeque<(Monotonic, u64, u64)>,
@@ -15,15 +16,18 @@ pub(super) struct RefusalLimit {
 }
 
 impl RefusalLimit {
+    pub(super) fn new(of_one_max: usize) -> Self {
+        Self { of_one_max, hasher: RandomState::new(), written: VecDeque::new(), left_out: 0 }
+    }
+
     /// If it is to be written: how many were not since one was.
     pub(super) fn admit(&mut self, who: impl Hash, what: impl Hash, now: Monotonic) -> Option<u64> {
         let (who, what) = (self.hasher.hash_one(who), self.hasher.hash_one(what));
         let within = |time| self.written.partition_point(|(at, ..)| now.since(*at) < time);
         let (recent, remembered) = (within(Duration::from_mins(1)), within(SAME_REFUSAL_EVERY));
         self.written.truncate(remembered);
-        if recent >= REFUSALS_MAX
-            || self.written.range(..recent).filter(|(_, other, _)| *other == who).count()
-                >= REFUSALS_OF_ONE_MAX
+        if recent >= REFUSAL_SHARES * self.of_one_max
+            || self.written.range(..recent).filter(|(_, other, _)| *other == who).count() >= self.of_one_max
             || self.written.iter().any(|(_, other, said)| (*other, *said) == (who, what))
         {
             self.left_out += 1;
@@ -40,7 +44,7 @@ mod tests {
 
     #[test]
     fn each_has_its_share_and_what_was_crowded_out_comes_later() {
-        let mut limit = RefusalLimit::default();
+        let mut limit = RefusalLimit::new(10);
         let mut written = |who: u32, minute: u64| {
             (0..15).filter(|what| limit.admit(who, what, Monotonic(minute * 60_000_000)).is_some()).count()
         };

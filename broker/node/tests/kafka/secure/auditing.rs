@@ -2,9 +2,11 @@
 
 use super::administering::quota;
 use super::{Secured, until};
-use crate::client::Connection;
+use crate::client::{Connection, text};
 use crate::common::{batch, values};
 use crate::samples::samples;
+use kafka_protocol::messages::AlterUserScramCredentialsRequest;
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use raftline_proto::access::Permission::Allow;
 use raftline_proto::api;
 use serde_json::Value;
@@ -122,4 +124,39 @@ async fn refusals_are_written_down_and_bounded() {
         assert_eq!(secured.metric(r#"requests_denied_total{door="kafka"}"#).await, 600.0);
         secured.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failures_are_bounded_too() {
+    let secured = Secured::start("").await;
+    for nth in 0..200 {
+        let request = api::DeleteTopicRequest { name: format!("gone{nth}"), id: String::new() };
+        secured.grpc().delete_topic(secured.by("root", request)).await.unwrap();
+    }
+    let failures = events(&secured).await.into_iter().filter(|event| event["action"] == "delete-topic");
+    assert!((40..=100).contains(&failures.count()));
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_cluster_leaves_neither_the_audit_log_nor_the_super_users_open() {
+    let secured = Secured::start("--allow-everyone-if-no-acl-found").await;
+    let erase = async || {
+        let request = api::AlterTopicRequest { name: "__audit".into(), ..<_>::default() };
+        secured.grpc().alter_topic(secured.by("ann", request)).await
+    };
+    assert!(erase().await.unwrap_err().message().contains("together with `alter` on the cluster"));
+    secured.grant(Allow, "ann", "alter-configs topic:__audit").await;
+    erase().await.unwrap();
+    for (by, user, is_denied) in [("ann", "root", true), ("ann", "bob", false), ("root", "root", false)] {
+        let request = api::SetUserRequest { name: user.into(), ..<_>::default() };
+        assert_eq!(
+            secured.grpc().set_user(secured.by(by, request)).await.unwrap().get_ref().error.is_some(),
+            is_denied
+        );
+        let deletion = ScramCredentialDeletion::default().with_name(text(user)).with_mechanism(1);
+        let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion]);
+        assert_eq!(secured.connect(by).await.ask(0, &request).await.results[0].error_code == 31, is_denied);
+    }
+    secured.stop().await;
 }

@@ -502,7 +502,7 @@ async fn a_right_holds_from_its_hosts_and_until_it_is_taken_away() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_no_acl_covers_may_be_open_but_not_the_audit_log() {
-    let secured = Secured::start("--allow-everyone-if-no-acl-found=true").await;
+    let secured = Secured::start("--allow-everyone-if-no-acl-found").await;
     let mut ann = secured.connect("ann").await;
     assert_eq!((ann.described("t").await.error_code, ann.described("__audit").await.error_code), (0, 29));
     secured.grant(Allow, "bob", "write topic:t").await;

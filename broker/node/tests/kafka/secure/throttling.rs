@@ -3,7 +3,7 @@
 use super::administering::quota;
 use super::{Secured, until};
 use crate::client::{Connection, fetch, produce};
-use crate::common::batch;
+use crate::common::{PATIENCE, batch};
 use kafka_protocol::messages::MetadataRequest;
 use raftline_proto::api;
 use std::time::Duration;
@@ -88,6 +88,21 @@ async fn connections_are_bounded_by_listener_and_address() {
     secured.connect("root").await.ask(1, &quota("ip", "connection_creation_rate", 0.001)).await;
     for (ip, is_served) in [("127.0.0.5", true), ("127.0.0.5", false), ("127.0.0.6", true)] {
         assert_eq!(served(ip, "optional").await.is_some(), is_served, "{ip}");
+    }
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn strangers_spend_no_quota_and_who_has_no_right_little_memory() {
+    let secured = Secured::start("").await;
+    let request = api::MetadataRequest { topics: vec!["a".repeat(5 << 20)], ..<_>::default() };
+    let refusal = secured.grpc().metadata(secured.by("ann", request)).await.map(drop).unwrap_err();
+    assert!(refusal.message().contains("limit"), "{refusal}");
+    secured.connect("root").await.ask(1, &quota("user", "request_percentage", 1e-7)).await;
+    for _ in 0..3 {
+        assert!(
+            timeout(PATIENCE, secured.http("", "GET /health/live", "")).await.unwrap().contains("200 OK")
+        );
     }
     secured.stop().await;
 }

@@ -143,7 +143,7 @@ async fn a_broker_does_not_start_unsafely() {
         ("--http=0.0.0.0:0", "--insecure-listen"),
         ("--kafka=optional+mtls://0.0.0.0:0 --advertise-kafka=a:1", "--insecure-listen"),
         ("--grpc=tls://0.0.0.0:0 --advertise-grpc=a:1 --acls=log", "--insecure-listen"),
-        ("--http=tls://0.0.0.0:0 --allow-everyone-if-no-acl-found=true", "--insecure-listen"),
+        ("--http=tls://0.0.0.0:0 --allow-everyone-if-no-acl-found", "--insecure-listen"),
         // These get as far as the directory, which the other broker has.
         ("--http=0.0.0.0:0 --insecure-listen", "/data"),
         ("--http=sasl+tls://0.0.0.0:0", "/data"),
