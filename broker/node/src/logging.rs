@@ -16,18 +16,7 @@ pub fn filter(text: &str) -> Option<Targets> {
     let parts: Vec<&str> = text.split(',').map(str::trim).collect();
     let clear = parts.iter().all(|part| is_level(part) || part.contains(['=', ':', '_']));
     // The library takes a space for a part of the module's name.
-    parts.join(",").parse().ok().filter(|_| clear).map(without_headers)
-}
-
-/// At `trace` the library for HTTP/2 logs the values of headers, and so passwords and tokens.
-fn without_headers(filter: Targets) -> Targets {
-    let of_h2 =
-        filter.iter().map(|(target, _)| target).filter(|target| target.starts_with("h2")).chain(["h2"]);
-    let capped: Vec<_> = of_h2
-        .filter(|target| filter.would_enable(target, &tracing::Level::TRACE))
-        .map(|target| (target.to_owned(), LevelFilter::DEBUG))
-        .collect();
-    filter.with_targets(capped)
+    parts.join(",").parse().ok().filter(|_| clear)
 }
 
 /// The most that a filter lets through of any module: nothing looks at the rest.

@@ -490,6 +490,8 @@ async fn a_right_holds_from_its_hosts_and_until_it_is_taken_away() {
     assert_eq!(elsewhere.fetch(12, "t", 0, 0).await.error_code, 29);
 
     secured.grant(Deny, "*", "read topic:*").await;
+    // Before any new question, which has all answers forgotten anyway.
+    assert_eq!(ann.fetch(12, "t", 0, 0).await.error_code, 29);
     secured.connect("root").await.produce(9, "t", 0, batch(0, &["a"])).await;
     let next = m::FetchRequest::default().with_session_id(session.session_id).with_session_epoch(1);
     assert_eq!(only_fetched(ann.ask(12, &next).await).error_code, 29);
