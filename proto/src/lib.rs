@@ -34,6 +34,9 @@ pub const CLIENT_ID_HEADER: &str = "raftline-client-id";
 #[allow(clippy::pedantic, clippy::all)]
 pub mod api {
     include!("../generated/raftline.api.v1.rs");
+
+    /// The same as Protobuf describes it, for gRPC's reflection.
+    pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../generated/raftline.api.v1.binpb");
 }
 
 /// The peer transport, generated from `proto/peer.proto`.

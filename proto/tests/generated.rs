@@ -13,7 +13,7 @@ fn the_services_are_generated_from_what_is_described() {
     for entry in fs::read_dir(fresh.path()).unwrap() {
         let name = entry.unwrap().file_name();
         let [made, kept] = [fresh.path(), &generator::folder()]
-            .map(|folder| fs::read_to_string(folder.join(&name)).unwrap_or_default());
+            .map(|folder| fs::read(folder.join(&name)).unwrap_or_default());
         assert!(
             made == kept,
             "proto/generated/{} is out of date: cargo run -p raftline-proto --example generate",

@@ -21,6 +21,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
 pub use sources::{Origin, command};
 
@@ -121,6 +122,8 @@ pub enum LogFormat {
 pub enum Invocation {
     /// Run a broker.
     Run(Box<Config>),
+    /// Say whether a broker would start with it, and exit.
+    Check(Box<Config>),
     /// Print the configuration and exit.
     Print {
         /// A line for each key.
@@ -136,7 +139,7 @@ pub enum ConfigError {
     /// The command line does not parse, or asks for help; clap knows how to say it.
     #[error(transparent)]
     CommandLine(#[from] clap::Error),
-    /// The file cannot be read, or is not TOML.
+    /// The file cannot be read, or is not TOML or JSON.
     #[error("cannot read the configuration file {}: {reason}", path.display())]
     Unreadable { path: PathBuf, reason: String },
     /// The file has a key that does not exist.
@@ -184,10 +187,12 @@ fn parse_with(
 ) -> Result<Invocation, ConfigError> {
     let matches = command("raftlined").try_get_matches_from(args)?;
     let values = sources::gather(&matches, environment)?;
-    if matches.get_flag("print-config") {
-        return Ok(Invocation::Print { listing: values.listing(), refused: resolve(&values, cores).err() });
+    if let Some(format) = matches.get_one::<String>("print-config") {
+        let listing = if format == "json" { values.document() } else { values.listing() };
+        return Ok(Invocation::Print { listing, refused: resolve(&values, cores).err() });
     }
-    Ok(Invocation::Run(Box::new(resolve(&values, cores)?)))
+    let config = Box::new(resolve(&values, cores)?);
+    Ok(if matches.get_flag("check") { Invocation::Check(config) } else { Invocation::Run(config) })
 }
 
 /// A line for each variable of the environment that looks as if it were for Raftline and is none: it would be ignored,

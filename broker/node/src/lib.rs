@@ -37,12 +37,14 @@ pub mod shutdown;
 pub use services::gate;
 
 use config::{Config, ConfigError, Invocation};
+use sd_notify::NotifyState;
 use services::gate::OpenGate;
 use shutdown::Stop;
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
+use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs `raftlined` with this command line, its first item the program's name, until the broker is told to stop.
 /// Exit code 0 after a clean stop, 1 if the broker could not run or was refused by its cluster, 2 if the
@@ -56,6 +58,13 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     match parsed {
         Ok(Invocation::Run(config)) => run_broker(*config, &unread),
+        Ok(Invocation::Check(config)) => check(&config).map_or_else(
+            |error| {
+                complain(&error);
+                ExitCode::from(2)
+            },
+            |()| ExitCode::SUCCESS,
+        ),
         Ok(Invocation::Print { listing, refused }) => {
             let printed = std::io::stdout().write_all(listing.as_bytes());
             if let Some(refused) = refused {
@@ -79,6 +88,25 @@ fn complain(what: &dyn std::fmt::Display) {
     let _ = writeln!(std::io::stderr(), "raftlined: {what}");
 }
 
+fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let security = runtime.block_on(server::prepare(config))?;
+    security.warnings(clock::Clock::start().now().wall).iter().for_each(|warning| complain(warning));
+    Ok(writeln!(
+        std::io::stdout(),
+        "the configuration of node {} of cluster {} is valid; its ports and its data directory were not tried",
+        config.node,
+        config.cluster_name
+    )?)
+}
+
+/// Does nothing where systemd has not started this process.
+fn tell_systemd(state: &[NotifyState<'_>]) {
+    if let Err(error) = sd_notify::notify(state) {
+        tracing::warn!(%error, "systemd could not be told how the broker is");
+    }
+}
+
 fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     logging::start(config.log_format, &config.log_level);
     unread.iter().for_each(|line| tracing::warn!("{line}"));
@@ -99,8 +127,18 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     };
     let served = runtime.block_on(async {
         let asked = Stop::on_signals().map_err(server::ServeError::Signals)?;
+        // A reload must not end a broker that has nothing to reload. One for development ends with its terminal.
+        let _reloads = (!config.dev)
+            .then(|| signal(SignalKind::hangup()))
+            .transpose()
+            .map_err(server::ServeError::Signals)?;
         let greet = greeting::greet(&config);
-        server::serve_behind(Arc::new(OpenGate), config, asked, greet).await
+        tell_systemd(&[NotifyState::Status("starting: a new cluster waits for a majority of its brokers")]);
+        let ready = |ready: &server::Ready| {
+            greet(ready);
+            tell_systemd(&[NotifyState::Ready, NotifyState::Status(&format!("serving at {}", ready.grpc))]);
+        };
+        server::serve_behind(Arc::new(OpenGate), config, asked, ready).await
     });
     // What still runs (a connection that did not end in time) has nothing left to talk to.
     runtime.shutdown_background();
@@ -108,7 +146,9 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(reason = %error, "the broker stops");
-            ExitCode::FAILURE
+            let is_misconfigured =
+                matches!(error, server::ServeError::Exposed { .. } | server::ServeError::Security(_));
+            if is_misconfigured { ExitCode::from(2) } else { ExitCode::FAILURE }
         }
     }
 }

@@ -133,8 +133,7 @@ pub async fn serve_behind(
     config.data_dir = std::path::absolute(&config.data_dir)
         .map_err(|error| io("resolve the data directory's path", error))?;
     let clock = Clock::start();
-    listeners::check_exposure(&config).await?;
-    let security = Arc::new(Security::load(config.security.clone(), &config.cluster_name, config.node)?);
+    let security = Arc::new(prepare(&config).await?);
     let _reloading = security.keep_current().map_err(ServeError::Signals)?;
     security.warnings(clock.now().wall).iter().for_each(|warning| tracing::warn!("{warning}"));
     let identity = Arc::new(claim(&config)?);
@@ -181,6 +180,12 @@ pub async fn serve_behind(
     stop_engine(engine).await;
     leave(&identity, is_right).await;
     ended
+}
+
+/// All of a start that changes nothing, and so may be tried beside a broker that runs.
+pub(crate) async fn prepare(config: &Config) -> Result<Security, ServeError> {
+    listeners::check_exposure(config).await?;
+    Ok(Security::load(config.security.clone(), &config.cluster_name, config.node)?)
 }
 
 /// Takes the data directory, which no other process may have.

@@ -8,9 +8,11 @@ pub fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("generated")
 }
 
-/// Writes a file for each package.
+/// Writes a file for each package, and the descriptors of the client API.
 pub fn generate(into: &Path) -> Result<(), Box<dyn Error>> {
     let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("proto");
+    let api = protox::Compiler::new([&sources])?.open_file("api.proto")?.encode_file_descriptor_set();
+    std::fs::write(into.join("raftline.api.v1.binpb"), api)?;
     let descriptors = protox::compile(["api.proto", "peer.proto"], [&sources])?;
     tonic_prost_build::configure().bytes(".").btree_map(".").out_dir(into).compile_fds(descriptors)?;
     Ok(())

@@ -46,7 +46,8 @@ impl Key {
 }
 
 /// Variables that one of the two programs reads and that set no key.
-const OTHER_VARIABLES: [&str; 13] = [
+const OTHER_VARIABLES: [&str; 14] = [
+    "RAFTLINE_CONTEXT",
     "RAFTLINE_CONFIG",
     "RAFTLINE_BROKERS",
     "RAFTLINE_LOG",
@@ -81,24 +82,8 @@ const PREFIX: &str = "RAFTLINE_";
 
 /// The name that may have been meant: the one with the fewest letters to change, if those are no more than a third.
 fn nearest<'a>(spelled: &str, names: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let (changes, best) = names.map(|name| (distance(name, spelled), name)).min()?;
+    let (changes, best) = names.map(|name| (strsim::levenshtein(name, spelled), name)).min()?;
     (changes <= (spelled.chars().count() / 3).max(1)).then_some(best)
-}
-
-/// Levenshtein's edit distance; names are short, so the quadratic way does.
-fn distance(left: &str, right: &str) -> usize {
-    let right: Vec<char> = right.chars().collect();
-    let mut row: Vec<usize> = (0..=right.len()).collect();
-    for (i, l) in left.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, r) in right.iter().enumerate() {
-            let replaced = diagonal + usize::from(l != *r);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[right.len()]
 }
 
 const fn one(name: &'static str, value: &'static str, default: &'static str, help: &'static str) -> Key {

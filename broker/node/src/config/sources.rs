@@ -55,6 +55,17 @@ impl Values {
         self.0.get(name)
     }
 
+    /// The listing in JSON, by key.
+    pub fn document(&self) -> String {
+        let entries = KEYS.iter().map(|key| {
+            let found = self.get(key.name);
+            let (value, origin) =
+                found.map(|it| (super::security::shown(&it.texts), it.origin.to_string())).unzip();
+            (key.name, serde_json::json!({ "value": value, "origin": origin }))
+        });
+        format!("{}\n", entries.collect::<serde_json::Value>())
+    }
+
     /// One line a key: name, value, origin.
     pub fn listing(&self) -> String {
         let mut text = String::new();
@@ -82,13 +93,23 @@ pub fn command(name: &'static str) -> Command {
             Arg::new("config")
                 .long("config")
                 .value_name("FILE")
-                .help("Read the same keys from this TOML file"),
+                .help("Read the same keys from this file: TOML, or JSON if it ends in .json"),
         )
         .arg(
             Arg::new("print-config")
                 .long("print-config")
-                .action(ArgAction::SetTrue)
+                .value_name("FORMAT")
+                .value_parser(["text", "json"])
+                .num_args(..=1)
+                .default_missing_value("text")
                 .help("Print every key, its value and where it came from, and exit"),
+        )
+        .arg(
+            Arg::new("check")
+                .long("check")
+                .action(ArgAction::SetTrue)
+                .conflicts_with("print-config")
+                .help("Check the keys and the certificates, and exit: with 0 if they would do"),
         );
     for key in KEYS {
         let mut help = key.help.to_owned();
@@ -172,12 +193,12 @@ fn from_environment(
 }
 
 fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
-    let text = std::fs::read_to_string(path)
-        .map_err(|error| ConfigError::Unreadable { path: path.to_owned(), reason: error.to_string() })?;
-    let table: toml::Table = text.parse().map_err(|error: toml::de::Error| ConfigError::Unreadable {
-        path: path.to_owned(),
-        reason: error.to_string(),
-    })?;
+    let unreadable = |reason: String| ConfigError::Unreadable { path: path.to_owned(), reason };
+    let text = std::fs::read_to_string(path).map_err(|error| unreadable(error.to_string()))?;
+    let table: toml::Table = match path.extension().is_some_and(|extension| extension == "json") {
+        true => serde_json::from_str(&text).map_err(|error| unreadable(error.to_string()))?,
+        false => toml::from_str(&text).map_err(|error| unreadable(error.to_string()))?,
+    };
     for (name, value) in table {
         let Some(key) = Key::find(&name) else {
             return Err(ConfigError::UnknownKey {

@@ -14,7 +14,7 @@ fn parse(args: &[&str], environment: &[(&str, &str)]) -> Result<Invocation, Conf
 
 fn config(args: &[&str], environment: &[(&str, &str)]) -> Config {
     match parse(args, environment).unwrap() {
-        Invocation::Run(config) => *config,
+        Invocation::Run(config) | Invocation::Check(config) => *config,
         Invocation::Print { listing, .. } => panic!("printed {listing}"),
     }
 }
@@ -58,7 +58,7 @@ fn a_flag_wins_over_environment_over_file_over_default() {
 fn listing(args: &[&str], environment: &[(&str, &str)]) -> (String, Option<String>) {
     match parse(args, environment).unwrap() {
         Invocation::Print { listing, refused } => (listing, refused.map(|error| error.to_string())),
-        Invocation::Run(_) => panic!("not printed"),
+        Invocation::Run(_) | Invocation::Check(_) => panic!("not printed"),
     }
 }
 

@@ -161,6 +161,12 @@ fn grpc(
     let health = HealthServer::new(HealthService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
     let logins =
         AuthenticationServer::new(LoginService(Arc::clone(broker))).max_decoding_message_size(of_strangers);
+    let reflection = tonic_reflection::server::Builder::configure()
+        .register_encoded_file_descriptor_set(raftline_proto::api::FILE_DESCRIPTOR_SET)
+        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
+        .build_v1()
+        .expect("the descriptors are a compiler's")
+        .max_decoding_message_size(of_strangers);
     let forwarding = ForwardingServer::new(ForwardingService(Arc::clone(broker)))
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -183,6 +189,7 @@ fn grpc(
         .add_service(Gated::for_clients(service, Arc::clone(broker)))
         .add_service(Gated::for_clients(health, Arc::clone(broker)))
         .add_service(Gated::for_clients(logins, Arc::clone(broker)))
+        .add_service(Gated::for_clients(reflection, Arc::clone(broker)))
         .add_service(Gated::for_brokers(peers, Arc::clone(broker)))
         .add_service(Gated::for_brokers(forwarding, Arc::clone(broker)))
         .serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned())

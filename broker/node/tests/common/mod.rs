@@ -46,7 +46,7 @@ pub struct Running {
 pub fn configured(args: &[&str]) -> Config {
     let args = std::iter::once("raftlined").chain(args.iter().copied()).map(OsString::from);
     match config::parse(args).unwrap() {
-        Invocation::Run(config) => *config,
+        Invocation::Run(config) | Invocation::Check(config) => *config,
         Invocation::Print { listing, .. } => panic!("printed {listing}"),
     }
 }

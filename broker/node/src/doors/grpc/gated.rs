@@ -156,8 +156,8 @@ fn patience(value: &str) -> Option<Duration> {
 /// These are let in to begin. What goes by them then: of the native API each request, or each answer, is let in by itself.
 const STREAMS: [&str; 6] = ["Authenticate", "Produce", "Subscribe", "Watch", "Bulk", "Control"];
 
-/// The methods of `api.proto` and of gRPC's health service, what work they make, and what they need.
-const METHODS: [(&str, Work, Right); 47] = [
+/// The methods of `api.proto` and of gRPC's health and reflection services, what work they make, and what they need.
+const METHODS: [(&str, Work, Right); 48] = [
     ("Produce", Work::Produce, ByName),
     ("Fetch", Work::Fetch, ByName),
     ("Subscribe", Work::Fetch, ByName),
@@ -205,6 +205,7 @@ const METHODS: [(&str, Work, Right); 47] = [
     ("Authenticate", Work::Describe, Public),
     ("Check", Work::Describe, Public),
     ("Watch", Work::Describe, Public),
+    ("ServerReflectionInfo", Work::Describe, OnCluster(Describe)),
 ];
 
 /// The methods of `peer.proto`. No ACL gives or takes them: they are for brokers, who may name anything.
@@ -228,14 +229,14 @@ mod tests {
 
     #[test]
     fn every_method_that_is_described_is_let_in_by_its_name() {
-        // As the health service's own description has them.
-        let health = ["Check", "Watch"];
+        // As gRPC's own descriptions have them.
+        let standard = ["Check", "Watch", "ServerReflectionInfo"];
         let api = include_str!("../../../../../proto/proto/api.proto");
         let peer = include_str!("../../../../../proto/proto/peer.proto");
         for (text, methods) in [(api, METHODS.as_slice()), (peer, METHODS_OF_BROKERS.as_slice())] {
             let described =
                 text.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
-            let known = methods.iter().map(|(name, ..)| *name).filter(|name| !health.contains(name));
+            let known = methods.iter().map(|(name, ..)| *name).filter(|name| !standard.contains(name));
             assert!(described.eq(known), "the table and the description differ");
         }
     }

@@ -205,3 +205,28 @@ async fn quotas_are_set_and_found_in_every_version() {
     }
     secured.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_api_describes_itself_to_who_may_describe_the_cluster() {
+    use tonic_reflection::pb::v1::server_reflection_request::MessageRequest::ListServices;
+    use tonic_reflection::pb::v1::{
+        ServerReflectionRequest, server_reflection_client::ServerReflectionClient,
+    };
+    let secured = Secured::start("").await;
+    let endpoint =
+        tonic::transport::Endpoint::try_from(format!("http://{}", secured.broker.address)).unwrap();
+    let mut client = ServerReflectionClient::new(endpoint.connect().await.unwrap());
+    let list = || {
+        tokio_stream::once(ServerReflectionRequest {
+            message_request: Some(ListServices("".into())),
+            ..<_>::default()
+        })
+    };
+    let mut ask =
+        async |request| client.server_reflection_info(request).await.map_err(|status| status.code());
+    assert_eq!(ask(tonic::Request::new(list())).await.unwrap_err(), tonic::Code::Unauthenticated);
+    assert_eq!(ask(secured.by("ann", list())).await.unwrap_err(), tonic::Code::PermissionDenied);
+    let said = format!("{:?}", ask(secured.by("root", list())).await.unwrap().get_mut().message().await);
+    assert!(said.contains("raftline.api.v1.Broker") && !said.contains("peer"), "{said}");
+    secured.stop().await;
+}
