@@ -3,8 +3,8 @@
 use crate::login::LoginArgs;
 use crate::output::{OutputFormat, print, print_json};
 use crate::{
-    acl, bench, broker, cert, cluster, consume, demo, group, log, partition, patience, produce, quota,
-    schema, topic, user,
+    acl, bench, broker, cert, cluster, consume, context, demo, dev, generate, group, log, partition,
+    patience, produce, quota, schema, topic, user,
 };
 use anyhow::anyhow;
 use clap::{Args, Parser, Subcommand};
@@ -36,6 +36,9 @@ pub struct Common {
         default_value = "127.0.0.1:9192"
     )]
     pub brokers: Vec<String>,
+    /// The cluster and login of this context (see `raftline context`). Of the environment only RAFTLINE_PASSWORD counts then.
+    #[arg(long, global = true, value_name = "NAME", env = "RAFTLINE_CONTEXT")]
+    pub context: Option<String>,
     /// How results are printed; diagnostics always go to stderr.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub output: OutputFormat,
@@ -95,8 +98,10 @@ impl Common {
                 "no broker answered ({tried}): is the cluster up? --brokers or RAFTLINE_BROKERS say where it is, \
                  `raftline broker --dev` starts one of a single node"
             ),
-            ConnectError::NotAuthenticated { tried } => anyhow!("{tried}: --ca-cert says whom to trust; --client-cert, --username or --token-file say who you are"),
-other => other.into(),
+            ConnectError::NotAuthenticated { tried } => anyhow!(
+                "{tried}: --ca-cert says whom to trust; --client-cert, --username or --token-file say who you are"
+            ),
+            other => other.into(),
         })
     }
 }
@@ -114,6 +119,11 @@ fn parse_timeout(text: &str) -> Result<f64, String> {
 pub enum Command {
     /// Show a three-broker cluster survive `kill -9` of a leader without losing a record.
     Demo(demo::DemoArgs),
+    /// Run a cluster on this machine, for development, until Ctrl-C.
+    Dev(dev::DevArgs),
+    /// Keep clusters by name, and choose the one that commands talk to.
+    #[command(subcommand)]
+    Context(context::ContextCommand),
     /// Make, list, describe, change and delete topics.
     #[command(subcommand)]
     Topic(topic::TopicCommand),
@@ -151,6 +161,9 @@ pub enum Command {
     /// Read the files of a broker that is stopped (or running: nothing is changed).
     #[command(subcommand)]
     Log(log::LogCommand),
+    /// Print alert rules, a dashboard, a configuration file, completions or manual pages.
+    #[command(subcommand)]
+    Generate(generate::GenerateCommand),
     /// Run a broker in this process: the same as `raftlined`.
     Broker(broker::BrokerArgs),
 }

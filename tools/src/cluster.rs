@@ -1,4 +1,4 @@
-//! `raftline cluster`: status, health ([`health`], of one broker `one`), nodes, upgrades ([`upgrade`]), replicas that go to a broker or leave it
+//! `raftline cluster`: status, health ([`health`], of one broker `one`, over time `watching`), nodes, upgrades ([`upgrade`]), replicas that go to a broker or leave it
 //! (`placing` says which, [`shifting`] moves them), brokers that go for good (`removing`).
 
 pub mod catching_up;
@@ -10,10 +10,11 @@ mod removing;
 mod restoring;
 pub mod shifting;
 pub mod upgrade;
+mod watching;
 
 use crate::cli::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
-use crate::{NOT_HEALTHY, patience, time};
+use crate::{patience, time};
 use clap::Subcommand;
 use health::Health;
 use raftline_client::proto::api::{Dropped, MetadataReply, NodeStatusReply, ReplicaStatus};
@@ -44,12 +45,7 @@ pub enum ClusterCommand {
     /// The cluster at a glance.
     Status,
     /// Whether all is well: exit code 0 if so, 10 if not, and why. Warnings do not count.
-    Health {
-        /// Only this broker, by its node id: whether its process turns, serves clients, and could be stopped now without
-        /// harm (which does not count for the exit code).
-        #[arg(long, value_name = "NODE")]
-        broker: Option<u32>,
-    },
+    Health(watching::HealthArgs),
     /// Every broker: address, version, disk, what it leads.
     Nodes,
     /// Give a broker that has joined its share of the replicas, with all that they hold.
@@ -192,8 +188,7 @@ async fn ask_nodes(admin: &Admin, metadata: MetadataReply, until: Instant) -> an
 /// No broker answered.
 pub async fn run(common: &Common, command: ClusterCommand) -> anyhow::Result<ExitCode> {
     let done = match command {
-        ClusterCommand::Health { broker: None } => return health(common).await,
-        ClusterCommand::Health { broker: Some(node) } => return one::health(common, NodeId(node)).await,
+        ClusterCommand::Health(args) => return watching::run(common, &args).await,
         ClusterCommand::Add { node, no_wait } => shifting::run(common, Shift::Add, node, no_wait).await,
         ClusterCommand::Drain { node, no_wait } => shifting::run(common, Shift::Drain, node, no_wait).await,
         ClusterCommand::Cancel { node } => shifting::run(common, Shift::Cancel, node, false).await,
@@ -254,36 +249,6 @@ async fn trust_clock(common: &Common, node: NodeId) -> anyhow::Result<ExitCode> 
 async fn snapshot(common: &Common) -> anyhow::Result<()> {
     common.client().await?.admin().snapshot_metadata().await?;
     removing::tell(common, &json!({ "done": true }), "a snapshot of the metadata is committed")
-}
-
-/// A cluster that cannot be reached, or does not answer in time, is not healthy either.
-async fn health(common: &Common) -> anyhow::Result<ExitCode> {
-    // Time is left to say who has said nothing.
-    let until = common.deadline() - common.left() / 6;
-    let looked = patience::within(common, async { look(&common.client().await?.admin(), until).await }).await;
-    let looked = looked.unwrap_or_else(|| {
-        Err(anyhow::anyhow!(
-            "the brokers have not said how they are within --timeout {} s: see in their logs whether they hang, and \
-             whether the network between here and {} is well",
-            common.timeout,
-            common.brokers.join(", ")
-        ))
-    });
-    let unreached = |error| Health { problems: vec![format!("{error:#}")], ..Health::default() };
-    let Health { problems, warnings } = looked.map_or_else(unreached, |sight| Health::of(&sight));
-    let healthy = problems.is_empty();
-    match common.output {
-        OutputFormat::Json => {
-            print_json(&json!({ "healthy": healthy, "problems": problems, "warnings": warnings }))?;
-        }
-        OutputFormat::Text => {
-            let mut text = if healthy { "healthy\n".to_owned() } else { "not healthy:\n".to_owned() };
-            text.extend(problems.iter().map(|problem| format!("  {problem}\n")));
-            text.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
-            print(&text)?;
-        }
-    }
-    Ok(if healthy { ExitCode::SUCCESS } else { ExitCode::from(NOT_HEALTHY) })
 }
 
 /// `topic/partition`, or what group 0 is.

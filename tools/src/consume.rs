@@ -1,20 +1,24 @@
-//! `raftline consume`: prints records; in `group`, as a member of a consumer group; `range`, where it begins and ends.
+//! `raftline consume`: prints records; in `group`, as a member of a consumer group; `range`, where it begins and ends;
+//! `topics`, what is read; `decoder`, bytes as text.
 
+mod decoder;
 mod group;
 mod range;
+mod topics;
 
 use crate::cli::Common;
-use crate::clock;
+
 use crate::format::{self, Format, record_json};
 use crate::output::OutputFormat;
 use crate::patience::{self, Source};
 use crate::schema::codec::SchemaReader;
 use crate::time;
-use anyhow::bail;
+use anyhow::Context as _;
 use clap::Args;
-use raftline_client::proto::ids::{Offset, PartitionIndex};
+use decoder::Decoder;
+use raftline_client::proto::ids::Offset;
 use raftline_client::proto::time::Timestamp;
-use raftline_client::{Client, ConsumedRecord, Consumer, ConsumerConfig, OutOfRange, StartAt};
+use raftline_client::{ConsumeError, ConsumedRecord, Consumer, ConsumerConfig, OutOfRange, StartAt};
 use range::{End, starts};
 use std::io::{self, Write};
 use tokio::time::Instant;
@@ -22,18 +26,22 @@ use tokio::time::Instant;
 /// Records to stdout.
 #[derive(Debug, Args)]
 pub struct ConsumeArgs {
-    topic: String,
-    /// Only this partition. May be repeated [default: all].
-    #[arg(long, short, value_name = "P")]
-    partition: Vec<u32>,
+    #[command(flatten)]
+    topics: topics::TopicsArgs,
     /// As a member of this consumer group: shares the partitions with its other members, goes on where the group
     /// stopped, and notes how far it got. Every record is printed at least once.
     #[arg(long, short, value_name = "GROUP", conflicts_with = "partition")]
     group: Option<String>,
-    /// Where to start: `start`, `end`, an offset, or `@TIME` (@2026-11-22T08:30:00Z, @-15m, @ seconds or ms since 1970).
+    /// Where to start: `start`, `end`, an offset, or `@TIME` (@2026-11-22T08:30:00Z, @-15m, '2 hours ago', @ seconds or ms since 1970).
     /// With --group: in partitions of which the group has read nothing yet.
     #[arg(long, value_name = "WHERE", default_value = "start", value_parser = parse_start, allow_hyphen_values = true)]
     from: StartAt,
+    /// Start so many offsets before the end of each partition.
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["from", "group"])]
+    last: Option<u64>,
+    /// Stop in each partition before this offset, or the first record as late as `@TIME`, or at what was its end when this started.
+    #[arg(long, value_name = "WHERE", value_parser = parse_start, allow_hyphen_values = true, conflicts_with = "group")]
+    until: Option<StartAt>,
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
@@ -46,22 +54,28 @@ pub struct ConsumeArgs {
     /// With --schema: leave records out that no schema reads, and say so on stderr, instead of stopping there.
     #[arg(long, requires = "schema")]
     skip_unreadable: bool,
+    /// How keys are made text.
+    #[arg(long, value_enum, value_name = "DECODER")]
+    key_decoder: Option<Decoder>,
+    /// How values are made text; see --schema, too.
+    #[arg(long, value_enum, value_name = "DECODER", conflicts_with = "schema")]
+    value_decoder: Option<Decoder>,
     #[arg(long, short, value_name = "FORMAT", value_parser = Format::parse, default_value = "%s\\n", help = format::HELP)]
     format: Format,
 }
 
-/// Reads `--from`.
+/// Reads `--from` and `--until`. Only a time that is a number needs its `@`.
 fn parse_start(text: &str) -> Result<StartAt, String> {
     match text {
         "start" => Ok(StartAt::Start),
         "end" => Ok(StartAt::End),
-        _ => match text.strip_prefix('@') {
-            Some(time) => time::parse(time, clock::wall_ms()).map(|ms| StartAt::Timestamp(Timestamp(ms))),
-            None => text.parse().map(|offset| StartAt::Offset(Offset(offset))).map_err(|_| {
-                format!(
-                    "`{text}` is no place to start: write start, end, an offset, or @TIME (for example @-15m)"
-                )
-            }),
+        _ => match (text.parse(), time::parse_flag(text)) {
+            (Ok(offset), _) => Ok(StartAt::Offset(Offset(offset))),
+            (_, Ok(ms)) => Ok(StartAt::Timestamp(Timestamp(ms))),
+            (_, Err(why)) if text.contains(['@', ':']) => Err(why),
+            _ => Err(format!(
+                "`{text}` is no place: write start, end, an offset, or @TIME (for example @-15m), or see --last"
+            )),
         },
     }
 }
@@ -77,12 +91,12 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
     }
     let admin = client.admin();
     let places = async {
-        let partitions = partitions(&client, &args).await?;
-        let starts = starts(&admin, &args.topic, &partitions, args.from).await?;
+        let matched = args.topics.find(&admin).await?;
+        let starts = starts(&admin, &matched.partitions(), &args).await?;
         let ends = End::find(&admin, &args, &starts).await?;
-        Ok((partitions, starts, ends))
+        Ok((matched, starts, ends))
     };
-    let (partitions, starts, mut ends) = patience::bounded(common, places).await?;
+    let (mut matched, starts, mut ends) = patience::bounded(common, places).await?;
     if args.number == Some(0) || ends.as_ref().is_some_and(End::reached) {
         return Ok(());
     }
@@ -91,26 +105,41 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
     for (partition, start) in &starts {
         let unread = ends.as_ref().is_none_or(|ends| ends.missing.contains_key(partition));
         if unread {
-            consumer.assign(args.topic.as_str(), *partition, *start);
+            consumer.assign(partition.topic.clone(), partition.partition, *start);
         }
     }
     let mut schemas = args.schema.then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
     let first = if let StartAt::Offset(first) = args.from { first } else { Offset::ZERO };
     let mut printer = Printer::new(common, &mut args);
     let (mut printed, mut since) = (0, common.began);
+    let mut changes = args.topics.watch(&admin, matched.clone());
     loop {
         let source = || match &ends {
-            Some(ends) => Source::Rest(args.topic.clone(), ends.missing.keys().copied().collect()),
-            None => Source::Partitions(args.topic.clone(), partitions.clone()),
+            Some(ends) => Source::Rest(ends.missing.keys().cloned().collect()),
+            None => Source::Partitions(matched.partitions()),
         };
-        let record = tokio::select! {
-            record = next(&mut consumer, &mut printer) => record?,
-            error = patience::out_of_reach(common, &admin, since, source) => {
-                return Err(error);
+        let next = tokio::select! {
+            next = next(&mut consumer, &mut printer, ends.as_ref()) => next,
+            Some(now) = changes.recv(), if ends.is_none() => {
+                matched.follow(now, &mut consumer);
+                since = Instant::now();
+                continue;
             }
+            error = patience::out_of_reach(common, &admin, since, source) => return Err(error),
         };
         since = Instant::now();
+        if let (Err(error), None) = (&next, &ends)
+            && let Some(ConsumeError::OffsetOutOfRange { topic, .. }) = error.downcast_ref()
+            && let Ok(now) = args.topics.look(&admin).await
+            && matched.follow(now, &mut consumer).contains(topic.as_str())
+        {
+            continue;
+        }
+        let Some(record) = next? else { return Ok(()) };
         let wanted = ends.as_mut().is_none_or(|ends| ends.note(&record));
+        if !wanted {
+            consumer.unassign(&record.topic, record.partition);
+        }
         // A partition that ended before the wanted offset may grow up to it.
         if wanted && record.offset >= first {
             let record = match &mut schemas {
@@ -118,7 +147,7 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
                 None => Some(record),
             };
             if let Some(record) = record {
-                printer.print(&record)?;
+                printer.print(record)?;
                 printed += 1;
             }
         }
@@ -129,38 +158,34 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
     }
 }
 
-/// The next record. What was printed is shown before waiting for more.
-async fn next(consumer: &mut Consumer, printer: &mut Printer) -> anyhow::Result<ConsumedRecord> {
+/// The next record; `None` if compaction has left none before the ends. What was printed is shown before waiting for more.
+async fn next(
+    consumer: &mut Consumer,
+    printer: &mut Printer,
+    ends: Option<&End>,
+) -> anyhow::Result<Option<ConsumedRecord>> {
     if let Some(record) = consumer.try_next()? {
-        return Ok(record);
+        return Ok(Some(record));
     }
     printer.flush()?;
-    Ok(consumer.next().await?)
+    while !ends.is_some_and(|ends| ends.is_passed_by(consumer)) {
+        if let Ok(record) = tokio::time::timeout(LOOK_AGAIN, consumer.next()).await {
+            return Ok(Some(record?));
+        }
+    }
+    Ok(None)
 }
 
-async fn partitions(client: &Client, args: &ConsumeArgs) -> anyhow::Result<Vec<PartitionIndex>> {
-    let metadata = client.admin().cluster(vec![args.topic.clone()]).await?;
-    let Some(topic) = metadata.topics.into_iter().find(|topic| topic.name == args.topic) else {
-        bail!("the broker says nothing about topic `{}`", args.topic);
-    };
-    if let Some(error) = topic.error {
-        bail!("{}", error.message);
-    }
-    let count = u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX);
-    if args.partition.is_empty() {
-        return Ok((0..count).map(PartitionIndex).collect());
-    }
-    if let Some(absent) = args.partition.iter().find(|partition| **partition >= count) {
-        bail!("topic `{}` has no partition {absent}: it has {count}, numbered from 0", args.topic);
-    }
-    Ok(args.partition.iter().copied().map(PartitionIndex).collect())
-}
+/// How often a reader that waits looks whether it has got to the end, or the others of its group have.
+const LOOK_AGAIN: std::time::Duration = std::time::Duration::from_millis(200);
 
 struct Printer {
     format: Format,
     json: bool,
     /// Values are JSON, and stand in the document as such.
     has_schemas: bool,
+    /// Of keys and of values.
+    decoders: [Option<Decoder>; 2],
     out: Vec<u8>,
 }
 
@@ -168,15 +193,30 @@ impl Printer {
     fn new(common: &Common, args: &mut ConsumeArgs) -> Self {
         let format = std::mem::take(&mut args.format);
         let json = common.output == OutputFormat::Json;
-        Self { format, json, has_schemas: args.schema, out: Vec::new() }
+        Self {
+            format,
+            json,
+            has_schemas: args.schema,
+            decoders: [args.key_decoder, args.value_decoder],
+            out: Vec::new(),
+        }
     }
-}
 
-impl Printer {
-    fn print(&mut self, record: &ConsumedRecord) -> io::Result<()> {
+    fn print(&mut self, mut record: ConsumedRecord) -> anyhow::Result<()> {
         const FLUSH_AT: usize = 256 << 10;
+        let ConsumedRecord { topic, partition, offset, key, value, .. } = &mut record;
+        for (decoder, (name, bytes)) in self.decoders.into_iter().zip([("key", key), ("value", value)]) {
+            if let (Some(decoder), Some(bytes)) = (decoder, bytes) {
+                let misfit = || {
+                    format!(
+                        "the {name} at offset {offset} of {topic}/{partition} does not fit --{name}-decoder: `hex` shows any"
+                    )
+                };
+                *bytes = decoder.decode(bytes).with_context(misfit)?.into();
+            }
+        }
         if self.json {
-            let mut document = record_json(record);
+            let mut document = record_json(&record);
             if self.has_schemas
                 && let Some(value) =
                     record.value.as_deref().and_then(|value| serde_json::from_slice(value).ok())
@@ -186,9 +226,12 @@ impl Printer {
             serde_json::to_writer(&mut self.out, &document).map_err(io::Error::other)?;
             self.out.push(b'\n');
         } else {
-            self.format.print(record, &mut self.out);
+            self.format.print(&record, &mut self.out);
         }
-        if self.out.len() >= FLUSH_AT { self.flush() } else { Ok(()) }
+        if self.out.len() >= FLUSH_AT {
+            self.flush()?;
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {

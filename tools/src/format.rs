@@ -1,6 +1,8 @@
 //! How `raftline consume -f` prints a record: kcat's format strings.
 
 use crate::lines::LINE_BYTES_MAX;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
 use raftline_client::ConsumedRecord;
 use serde_json::{Value, json};
 
@@ -107,6 +109,17 @@ fn part_of(letter: char) -> Option<Part> {
     })
 }
 
+/// Reads a delimiter, with the escapes of a format string.
+///
+/// # Errors
+/// It is empty, or has an escape that is not known.
+pub fn parse_delimiter(text: &str) -> Result<Bytes, String> {
+    match Format::parse(&text.replace('%', "%%")).map(|mut format| format.parts.pop()) {
+        Ok(Some(Part::Text(delimiter))) => Ok(delimiter.into()),
+        _ => Err(r"expected some text; \n \r \t \0 \\ and \xHH are as in C".into()),
+    }
+}
+
 fn escaped(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
     match rest.next() {
         Some('n') => Ok(b'\n'),
@@ -169,26 +182,10 @@ fn put_bytes(document: &mut Value, name: &str, bytes: Option<&[u8]>) {
     match bytes.map(std::str::from_utf8) {
         None => document[name] = Value::Null,
         Some(Ok(text)) => document[name] = text.into(),
-        Some(Err(_)) => document[format!("{name}_base64")] = base64(bytes.unwrap_or_default()).into(),
-    }
-}
-
-/// RFC 4648, with padding.
-fn base64(bytes: &[u8]) -> String {
-    const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for group in bytes.chunks(3) {
-        let byte = |at: usize| u32::from(group.get(at).copied().unwrap_or(0));
-        let bits = byte(0) << 16 | byte(1) << 8 | byte(2);
-        for (position, shift) in [18, 12, 6, 0].into_iter().enumerate() {
-            if position <= group.len() {
-                text.push(char::from(ALPHABET[(bits >> shift & 63) as usize]));
-            } else {
-                text.push('=');
-            }
+        Some(Err(_)) => {
+            document[format!("{name}_base64")] = BASE64_STANDARD.encode(bytes.unwrap_or_default()).into()
         }
     }
-    text
 }
 
 #[cfg(test)]
@@ -243,6 +240,5 @@ mod tests {
         assert_eq!(document["key"], Value::Null);
         assert_eq!(document["value_base64"], "dmH/bHVl");
         assert_eq!(document["headers"][1]["value"], "2");
-        assert_eq!([base64(b""), base64(b"f"), base64(b"fo"), base64(b"foo")], ["", "Zg==", "Zm8=", "Zm9v"]);
     }
 }

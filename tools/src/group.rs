@@ -1,27 +1,34 @@
-//! `raftline group`: consumer groups, how far they are, and where they go on.
+//! `raftline group`: consumer groups, how far they are, and where they go on (`offsets`).
+
+mod offsets;
 
 use crate::cli::Common;
-use crate::clock;
+
 use crate::cluster::formed;
 use crate::output::{self, OutputFormat, print, print_json, table};
-use crate::time;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use raftline_client::proto::api::{ConsumerGroupInfo, ConsumerGroupMember, TopicPartitions};
 use raftline_client::proto::ids::{Offset, PartitionIndex};
-use raftline_client::proto::time::Timestamp;
-use raftline_client::{Admin, GroupDescription, GroupPartition, OffsetReset, StartAt, TopicPartition};
+use tokio::task::JoinSet;
+use tokio::time::timeout_at;
+
+use raftline_client::{Admin, GroupDescription, GroupPartition, TopicPartition};
 use serde_json::{Value, json};
 
 /// What to do with consumer groups.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// Name all groups of the cluster.
+    /// Name all groups of the cluster, with their members and lag.
     List(ListArgs),
     /// Show a group's members, and how far it is in every partition.
     Describe { group: String },
-    /// Set where a group without members goes on in a topic.
-    Reset(ResetArgs),
+    /// Set where a group without members goes on.
+    Reset(offsets::ResetArgs),
+    /// Print a group's offsets as lines of TOPIC,PARTITION,OFFSET, as kafka-consumer-groups does.
+    Export { group: String },
+    /// Give a group without members the offsets that `export` has printed.
+    Import(offsets::ImportArgs),
     /// Delete a group without members and its offsets, or its offsets in one topic only.
     Delete(DeleteArgs),
 }
@@ -32,49 +39,14 @@ pub struct ListArgs {
     /// Only groups in this state. May be repeated.
     #[arg(long, value_name = "STATE", ignore_case = true, value_parser = STATES)]
     state: Vec<String>,
+    /// Do not ask for members and lag, which takes some questions for each group.
+    #[arg(long)]
+    no_lag: bool,
 }
 
 /// The states that a group can be in.
 const STATES: [&str; 7] =
     ["Stable", "Empty", "Assigning", "Reconciling", "PreparingRebalance", "CompletingRebalance", "Dead"];
-
-/// Where a group goes on.
-#[derive(Debug, Args)]
-pub struct ResetArgs {
-    group: String,
-    #[arg(long, value_name = "TOPIC")]
-    topic: String,
-    /// Only this partition. May be repeated [default: all].
-    #[arg(long, short, value_name = "P")]
-    partition: Vec<u32>,
-    #[command(flatten)]
-    to: To,
-    /// Show what would change, and change nothing.
-    #[arg(long)]
-    dry_run: bool,
-    /// Make the group, if there is none of this name yet.
-    #[arg(long)]
-    new: bool,
-}
-
-/// One of these.
-#[derive(Debug, Args)]
-#[group(required = true, multiple = false)]
-pub struct To {
-    /// With the first record that is there.
-    #[arg(long)]
-    to_earliest: bool,
-    /// With what comes next.
-    #[arg(long)]
-    to_latest: bool,
-    /// With this offset.
-    #[arg(long, value_name = "OFFSET")]
-    to_offset: Option<u64>,
-    /// With the first record of this time or later: 2026-11-22T08:30:00Z, -15m (s, m, h, d ago), or seconds or
-    /// milliseconds since 1970.
-    #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
-    to_time: Option<i64>,
-}
 
 /// What to delete.
 #[derive(Debug, Args)]
@@ -83,22 +55,6 @@ pub struct DeleteArgs {
     /// Only the offsets in this topic; the group stays.
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-}
-
-/// A time, with or without the `@` that `consume --from` has before it.
-fn parse_time(text: &str) -> Result<i64, String> {
-    time::parse(text.strip_prefix('@').unwrap_or(text), clock::wall_ms())
-}
-
-impl To {
-    fn place(&self) -> StartAt {
-        match (self.to_offset, self.to_time) {
-            (Some(offset), _) => StartAt::Offset(Offset(offset)),
-            (None, Some(ms)) => StartAt::Timestamp(Timestamp(ms)),
-            (None, None) if self.to_earliest => StartAt::Start,
-            (None, None) => StartAt::End,
-        }
-    }
 }
 
 /// Runs the command.
@@ -110,7 +66,9 @@ pub async fn run(common: &Common, command: GroupCommand) -> anyhow::Result<()> {
     match command {
         GroupCommand::List(args) => list(common, &admin, args).await,
         GroupCommand::Describe { group } => describe(common, &admin, &group).await,
-        GroupCommand::Reset(args) => reset(common, &admin, args).await,
+        GroupCommand::Reset(args) => offsets::reset(common, &admin, args).await,
+        GroupCommand::Export { group } => offsets::export(common, &admin, &group).await,
+        GroupCommand::Import(args) => Box::pin(offsets::import(common, &admin, args)).await,
         GroupCommand::Delete(args) => delete(common, &admin, args).await,
     }
 }
@@ -120,20 +78,53 @@ async fn list(common: &Common, admin: &Admin, args: ListArgs) -> anyhow::Result<
     if groups.is_empty() {
         formed(&admin.cluster(Vec::new()).await?)?;
     }
-    if common.output == OutputFormat::Json {
-        let documents: Vec<Value> = groups.iter().map(group_json).collect();
-        return Ok(print_json(&documents)?);
+    let mut described = vec![None; groups.len()];
+    if !args.no_lag {
+        // Of very many, or with a coordinator that is away, the names are told all the same.
+        let until = common.deadline() - common.left() / 4;
+        let _ = timeout_at(until, describe_each(admin, &groups, &mut described)).await;
     }
-    let row = |group: &ConsumerGroupInfo| {
-        vec![
+    let (mut rows, mut documents) = (Vec::new(), Vec::new());
+    for (group, described) in groups.iter().zip(&described) {
+        let members = described.as_ref().map(|described| described.members.len() as u64);
+        // A part of the lag would pass for the whole.
+        let is_whole = |it: &&GroupDescription| it.partitions.iter().all(|partition| partition.end.is_some());
+        let lag = described.as_ref().filter(is_whole).and_then(total_lag);
+        let mut document = group_json(group);
+        (document["members"], document["lag"]) = (json!(members), json!(lag));
+        documents.push(document);
+        let [members, lag] = [members, lag].map(|count| count.map_or("-".into(), |count| count.to_string()));
+        rows.push(vec![
             group.group.clone(),
             group.state.clone(),
             group.r#type.clone(),
             group.coordinator_node.to_string(),
-        ]
-    };
-    let rows: Vec<Vec<String>> = groups.iter().map(row).collect();
-    Ok(print(&table(&["GROUP", "STATE", "TYPE", ">COORDINATOR"], &rows))?)
+            members,
+            lag,
+        ]);
+    }
+    common.tell(
+        &table(&["GROUP", "STATE", "TYPE", ">COORDINATOR", ">MEMBERS", ">LAG"], &rows),
+        &documents.into(),
+    )
+}
+
+/// Fills in those that can be described, as the answers come.
+async fn describe_each(
+    admin: &Admin,
+    groups: &[ConsumerGroupInfo],
+    described: &mut [Option<GroupDescription>],
+) {
+    const AT_ONCE: usize = 16;
+    let (mut waiting, mut asked) = (groups.iter().enumerate(), JoinSet::new());
+    loop {
+        for (place, group) in waiting.by_ref().take(AT_ONCE - asked.len()) {
+            let (admin, name) = (admin.clone(), group.group.clone());
+            asked.spawn(async move { (place, admin.describe_group(&name).await) });
+        }
+        let Some(Ok((place, answer))) = asked.join_next().await else { return };
+        described[place] = answer.ok();
+    }
 }
 
 async fn describe(common: &Common, admin: &Admin, group: &str) -> anyhow::Result<()> {
@@ -141,34 +132,6 @@ async fn describe(common: &Common, admin: &Admin, group: &str) -> anyhow::Result
     match common.output {
         OutputFormat::Json => Ok(print_json(&describe_json(&described))?),
         OutputFormat::Text => Ok(print(&describe_text(&described))?),
-    }
-}
-
-async fn reset(common: &Common, admin: &Admin, args: ResetArgs) -> anyhow::Result<()> {
-    let ResetArgs { group, topic, partition, to, dry_run, new } = args;
-    if !new {
-        // A group springs into being with its first offset: a name that is mistyped here would do nothing else.
-        admin.group_members(&group).await.map_err(|error| match error.code() {
-            Some(raftline_client::ErrorCode::GroupNotFound) => {
-                anyhow::anyhow!("{error}; to prepare a group that is yet to come, add --new")
-            }
-            _ => error.into(),
-        })?;
-    }
-    let partitions: Vec<PartitionIndex> = partition.into_iter().map(PartitionIndex).collect();
-    let resets = admin.plan_reset(&group, &topic, &partitions, to.place()).await?;
-    if !dry_run {
-        let offsets = resets.iter().map(|reset| (reset.partition.clone(), reset.to)).collect();
-        admin.commit_offsets(&group, &offsets).await?;
-    }
-    match common.output {
-        OutputFormat::Json => {
-            let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
-            let document =
-                json!({ "group": group, "topic": topic, "reset": !dry_run, "partitions": partitions });
-            Ok(print_json(&document)?)
-        }
-        OutputFormat::Text => Ok(print(&reset_text(&group, &resets, dry_run))?),
     }
 }
 
@@ -320,30 +283,4 @@ fn member_json(member: &ConsumerGroupMember) -> Value {
         "assignment": topics(&member.assignment),
         "target": topics(&member.target),
     })
-}
-
-fn reset_json(reset: &OffsetReset) -> Value {
-    json!({
-        "partition": reset.partition.partition.0,
-        "from_offset": reset.from.map(Offset::get),
-        "to_offset": reset.to.get(),
-    })
-}
-
-fn reset_text(group: &str, resets: &[OffsetReset], dry_run: bool) -> String {
-    let row = |reset: &OffsetReset| {
-        vec![
-            reset.partition.topic.to_string(),
-            reset.partition.partition.to_string(),
-            reset.from.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
-            reset.to.to_string(),
-        ]
-    };
-    let rows: Vec<Vec<String>> = resets.iter().map(row).collect();
-    let table = table(&["TOPIC", ">PARTITION", ">FROM", ">TO"], &rows);
-    if dry_run {
-        format!("group {group} would go on here; nothing was changed, as --dry-run says:\n\n{table}")
-    } else {
-        format!("group {group} goes on here:\n\n{table}")
-    }
 }

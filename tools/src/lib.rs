@@ -4,7 +4,7 @@
 //! exit code is 0 only on success, 1 on failure, 2 for a command line that makes no sense, 10 for a cluster that is
 //! not healthy, and for what `acl test` finds denied.
 //!
-//! In reading order: [`cli`] (the grammar), then the commands by name; [`output`], [`mod@format`], [`time`] and [`lines`]
+//! In reading order: [`cli`] (the grammar), then the commands by name; [`output`], [`mod@format`], [`time`], [`lines`] and [`processes`]
 //! serve several of them.
 #![forbid(unsafe_code)]
 
@@ -16,8 +16,11 @@ pub mod cli;
 pub mod clock;
 pub mod cluster;
 pub mod consume;
+pub mod context;
 pub mod demo;
+pub mod dev;
 pub mod format;
+pub mod generate;
 pub mod group;
 pub mod lines;
 pub mod log;
@@ -25,15 +28,17 @@ pub mod login;
 pub mod output;
 pub mod partition;
 pub mod patience;
+pub mod processes;
 pub mod produce;
 pub mod quota;
 pub mod schema;
+mod stops;
 pub mod time;
 pub mod topic;
 pub mod user;
 
 use anyhow::Context as _;
-use clap::Parser;
+use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use cli::{Cli, Command, Common};
 use partition::PartitionCommand;
 use std::io::{self, IsTerminal, Write};
@@ -47,11 +52,11 @@ pub const NOT_HEALTHY: u8 = 10;
 /// Runs the command that the process was started with.
 #[must_use]
 pub fn run() -> ExitCode {
-    let cli = match Cli::try_parse() {
+    let matches = Cli::command().get_matches();
+    let Cli { common, command } = match parse(&matches) {
         Ok(cli) => cli,
-        Err(error) => error.exit(),
+        Err(error) => return fail(&error),
     };
-    let Cli { common, command } = cli;
     if let Command::Broker(args) = command {
         return broker::run(args);
     }
@@ -65,13 +70,26 @@ pub fn run() -> ExitCode {
         Ok(runtime) => runtime,
         Err(error) => return fail(&anyhow::Error::new(error).context("cannot start the runtime")),
     };
-    let result = runtime.block_on(dispatch(common, command));
+    let result = runtime.block_on(dispatch(common, command, &matches));
     // A task that still waits for a broker must not hold the exit up.
     runtime.shutdown_background();
     result.unwrap_or_else(|error| fail(&error))
 }
 
-async fn dispatch(common: Common, command: Command) -> anyhow::Result<ExitCode> {
+/// What talks to a cluster is read a second time, with its context's flags as defaults.
+fn parse(matches: &ArgMatches) -> anyhow::Result<Cli> {
+    use Command::{Broker, Cert, Context, Demo, Dev, Generate, Log};
+    let cli = Cli::from_arg_matches(matches)?;
+    if matches!(cli.command, Broker(_) | Cert(_) | Context(_) | Demo(_) | Dev(_) | Generate(_) | Log(_)) {
+        return Ok(cli);
+    }
+    let Some(grammar) = context::grammar(&cli.common, matches)? else { return Ok(cli) };
+    let mut cli = Cli::from_arg_matches(&grammar.get_matches())?;
+    cli.common.login.is_of_context = true;
+    Ok(cli)
+}
+
+async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
     match command {
         Command::Demo(args) => demo::run(&common, args).await,
         // Copying takes as long as there is to copy, and people may think. Each question on the way is bounded.
@@ -86,6 +104,10 @@ async fn dispatch(common: Common, command: Command) -> anyhow::Result<ExitCode> 
         Command::Consume(args) => consume::run(&common, args).await.map(|()| ExitCode::SUCCESS),
         Command::Cluster(command) => cluster::run(&common, command).await,
         Command::Partition(command) => asked(&common, partition::run(&common, command)).await,
+        // Its time begins once the input is read.
+        Command::Group(command @ group::GroupCommand::Import(_)) => {
+            group::run(&common, command).await.map(|()| ExitCode::SUCCESS)
+        }
         Command::Group(command) => asked(&common, group::run(&common, command)).await,
         Command::Schema(command) => asked(&common, schema::run(&common, command)).await,
         Command::Bench(command) => bench::run(&common, command).await.map(|()| ExitCode::SUCCESS),
@@ -93,6 +115,9 @@ async fn dispatch(common: Common, command: Command) -> anyhow::Result<ExitCode> 
         Command::Acl(command) => patience::bounded(&common, acl::run(&common, command)).await,
         Command::Quota(command) => asked(&common, quota::run(&common, command)).await,
         Command::Cert(command) => cert::run(&common, command).map(|()| ExitCode::SUCCESS),
+        Command::Context(command) => context::run(&common, command, matches).map(|()| ExitCode::SUCCESS),
+        Command::Dev(args) => dev::run(&common, args).await.map(|()| ExitCode::SUCCESS),
+        Command::Generate(command) => generate::run(command).map(|()| ExitCode::SUCCESS),
         Command::Log(command) => log::run(&common, command),
         Command::Broker(_) => unreachable!("run before the runtime was made"),
     }

@@ -1,4 +1,4 @@
-//! Lines as bytes: split on `\n` and nothing else, whatever they hold, up to a bound.
+//! Lines as bytes: split on `\n`, or another delimiter, and nothing else, whatever they hold, up to a bound.
 
 use bytes::{Bytes, BytesMut};
 use std::io::{self, Read};
@@ -10,6 +10,8 @@ pub const LINE_BYTES_MAX: usize = raftline_client::proto::limits::BATCH_BYTES_MA
 #[derive(Debug)]
 pub struct Lines<R> {
     source: R,
+    /// Invariant: not empty.
+    delimiter: Bytes,
     buffer: BytesMut,
     /// Bytes at the buffer's start that are known to hold no line's end.
     searched: usize,
@@ -19,7 +21,13 @@ pub struct Lines<R> {
 impl<R: Read> Lines<R> {
     /// Lines of `source`, which needs no buffer of its own.
     pub fn new(source: R) -> Self {
-        Self { source, buffer: BytesMut::new(), searched: 0, ended: false }
+        Self::ending_in(Bytes::from_static(b"\n"), source)
+    }
+
+    /// The same with another delimiter, which is not empty.
+    pub fn ending_in(delimiter: Bytes, source: R) -> Self {
+        assert!(!delimiter.is_empty());
+        Self { source, delimiter, buffer: BytesMut::new(), searched: 0, ended: false }
     }
 
     fn fill(&mut self) -> io::Result<()> {
@@ -48,13 +56,13 @@ impl<R: Read> Iterator for Lines<R> {
 
     fn next(&mut self) -> Option<io::Result<Bytes>> {
         loop {
-            if let Some(found) = self.buffer[self.searched..].iter().position(|byte| *byte == b'\n') {
-                let mut line = self.buffer.split_to(self.searched + found + 1);
+            if let Some(found) = memchr::memmem::find(&self.buffer[self.searched..], &self.delimiter) {
+                let mut line = self.buffer.split_to(self.searched + found + self.delimiter.len());
                 line.truncate(self.searched + found);
                 self.searched = 0;
                 return Some(Ok(line.freeze()));
             }
-            self.searched = self.buffer.len();
+            self.searched = self.buffer.len().saturating_sub(self.delimiter.len() - 1);
             if self.ended {
                 self.searched = 0;
                 return (!self.buffer.is_empty()).then(|| Ok(self.buffer.split().freeze()));
@@ -100,6 +108,15 @@ mod tests {
         check(b"a\r\nb\n", &[b"a\r", b"b"]);
         check(b"a\n\nlast", &[b"a", b"", b"last"]);
         check(b"\xff\xfe\0\n\x0b\x0c\xe2\x80\xa8", &[b"\xff\xfe\0", b"\x0b\x0c\xe2\x80\xa8"]);
+    }
+
+    #[test]
+    fn a_delimiter_may_arrive_in_parts() {
+        for step in 1..5 {
+            let lines: Vec<_> =
+                Lines::ending_in("-->".into(), Slow(b"a--->-->b\n--", step)).flatten().collect();
+            assert_eq!(lines, ["a-", "", "b\n--"]);
+        }
     }
 
     #[test]

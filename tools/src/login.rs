@@ -35,6 +35,9 @@ pub struct LoginArgs {
     /// Log in with the JWT in this file, which may be renewed meanwhile; RAFTLINE_TOKEN may hold one instead.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
+    /// A context has said where the brokers are: a token in the environment may be another cluster's.
+    #[arg(skip)]
+    pub(crate) is_of_context: bool,
 }
 
 const HEADING: &str = "Security";
@@ -76,6 +79,8 @@ impl LoginArgs {
                 read_secret(&file).map_err(|error| error.to_string())
             }))));
         }
-        Ok(variable("RAFTLINE_TOKEN").map(|token| Credentials::Token(Arc::new(move || Ok(token.clone())))))
+        Ok(variable("RAFTLINE_TOKEN")
+            .filter(|_| !self.is_of_context)
+            .map(|token| Credentials::Token(Arc::new(move || Ok(token.clone())))))
     }
 }

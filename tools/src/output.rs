@@ -1,5 +1,6 @@
 //! What goes to stdout: one JSON document, or text for people.
 
+use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 use std::io::{self, Write};
 
@@ -33,35 +34,59 @@ pub fn print(text: &str) -> io::Result<()> {
     stdout.flush()
 }
 
-/// Rows under headings, in columns as wide as needed. Columns whose heading begins with `>` stand to the right.
+/// Rows under headings. Columns whose heading begins with `>` stand to the right. On a terminal it is made to fit, if it can; in a pipe
+/// each row is one line.
 pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
-    let mut lines = vec![headings.iter().map(|heading| heading.trim_start_matches('>').to_owned()).collect()];
-    lines.extend(rows.iter().cloned());
-    let width = |column: usize| lines.iter().map(|line| line[column].chars().count()).max().unwrap_or(0);
-    let widths: Vec<usize> = (0..headings.len()).map(width).collect();
+    table_within(console::Term::stdout().size_checked().map(|(_, width)| width), headings, rows)
+}
+
+/// Only the last column is wrapped, beside the others or beneath them: half of an address or an id is of no use.
+fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> String {
+    const PROSE_WIDTH_MIN: usize = 30;
+    let names: Vec<String> = headings.iter().map(|heading| heading.trim_start_matches('>').into()).collect();
+    let lines = || std::iter::once(&names).chain(rows);
+    let widest = |text: &str| text.lines().map(console::measure_text_width).max().unwrap_or(0);
+    let whole = aligned(headings, lines());
+    let Some(width) = width.map(usize::from).filter(|width| *width < widest(&whole)) else { return whole };
+    let last = headings.len() - 1;
+    let front = aligned(&headings[..last], lines());
+    let Some(room) = width.checked_sub(widest(&front)).filter(|_| front.lines().count() == lines().count())
+    else {
+        return whole;
+    };
+    let is_beside = room >= PROSE_WIDTH_MIN;
+    let indent = if is_beside { widest(&front) + 2 } else { 4 };
     let mut text = String::new();
-    for line in &lines {
-        let cells = line.iter().zip(&widths).zip(headings);
-        let cells = cells.map(|((cell, width), heading)| {
-            if heading.starts_with('>') { format!("{cell:>width$}") } else { format!("{cell:<width$}") }
-        });
-        text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
-        text.push('\n');
+    for (front, line) in front.lines().zip(lines()) {
+        let mut parts = wrapped(&line[last], width.saturating_sub(indent)).into_iter();
+        let first = is_beside.then(|| parts.next()).flatten().unwrap_or_default();
+        text.extend([format!("{front:indent$}{first}").trim_end(), "\n"]);
+        text.extend(parts.map(|part| format!("{:indent$}{part}\n", "")));
     }
     text
 }
 
+/// As many columns as there are headings.
+fn aligned<'a>(headings: &[&str], lines: impl Iterator<Item = &'a Vec<String>>) -> String {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING).add_rows(lines.map(|line| &line[..headings.len()]));
+    for (column, heading) in table.column_iter_mut().zip(headings) {
+        let side = if heading.starts_with('>') { CellAlignment::Right } else { CellAlignment::Left };
+        column.set_padding((0, 2)).set_cell_alignment(side);
+    }
+    table.trim_fmt() + "\n"
+}
+
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut cell = Table::new();
+    cell.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
+    cell.set_width(width.try_into().unwrap_or(u16::MAX)).add_row([text]);
+    cell.trim_fmt().lines().map(|line| line.trim().to_owned()).collect()
+}
+
 /// A size with a unit that leaves few digits.
 pub fn bytes(bytes: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut unit = 0;
-    #[allow(clippy::cast_precision_loss, reason = "for people")]
-    let mut value = bytes as f64;
-    while value >= 1024.0 && unit + 1 < UNITS.len() {
-        value /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{bytes} B") } else { format!("{value:.1} {}", UNITS[unit]) }
+    bytesize::ByteSize(bytes).to_string()
 }
 
 /// A count with thousands apart.
@@ -98,6 +123,18 @@ mod tests {
     fn tables_line_up() {
         let rows = vec![vec!["a".into(), "1".into()], vec!["long".into(), "100".into()]];
         assert_eq!(table(&["NAME", ">COUNT"], &rows), "NAME  COUNT\na         1\nlong    100\n");
+    }
+
+    #[test]
+    fn tables_fit_and_lose_nothing() {
+        let rows = [vec!["123456789012345678".into(), "word ".repeat(30)]];
+        for width in [32, 60] {
+            let text = table_within(Some(width), &[">OFFSET", "MEANING"], &rows);
+            assert!(text.lines().all(|line| line.len() <= width.into()), "{text}");
+            assert!(text.contains(&rows[0][0]) && text.matches("word").count() == 30, "{text}");
+        }
+        assert_eq!(table_within(Some(10), &["A", "B"], &rows), table_within(None, &["A", "B"], &rows));
+        assert_eq!(table_within(None, &["A", "B"], &rows).lines().count(), 2);
     }
 
     #[test]

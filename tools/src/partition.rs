@@ -11,9 +11,9 @@ use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::topic::is_under_replicated;
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use raftline_client::Admin;
 use raftline_client::proto::api::{PartitionInfo, ReplicaStatus};
-use raftline_client::proto::ids::{NodeId, PartitionIndex};
+use raftline_client::proto::ids::{NodeId, Offset, PartitionIndex};
+use raftline_client::{Admin, StartAt, TopicPartition};
 use serde_json::{Value, json};
 use std::str::FromStr;
 use std::time::Duration;
@@ -348,6 +348,18 @@ async fn lookup(admin: &Admin, wanted: &PartitionArg) -> anyhow::Result<Partitio
         bail!("{}", error.message);
     }
     find(&sight, wanted)
+}
+
+/// The first offset of each partition, and the one after its last.
+///
+/// # Errors
+/// One is not there, or has no leader.
+pub async fn offset_ranges(
+    admin: &Admin,
+    partitions: &[TopicPartition],
+) -> anyhow::Result<Vec<(Offset, Offset)>> {
+    let firsts = admin.offsets(partitions, StartAt::Start).await?;
+    Ok(firsts.into_iter().zip(admin.offsets(partitions, StartAt::End).await?).collect())
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@
 
 use crate::cli::Common;
 use anyhow::{anyhow, bail};
-use raftline_client::proto::ids::PartitionIndex;
-use raftline_client::{Admin, AdminError, StartAt};
+
+use raftline_client::{Admin, AdminError, StartAt, TopicPartition};
 use std::future::Future;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -47,30 +47,30 @@ const LOOK_MIN: Duration = Duration::from_millis(100);
 
 /// Whom a command that waits for records depends on.
 pub enum Source {
-    /// The leaders of these partitions of a topic, for records that are yet to come.
-    Partitions(String, Vec<PartitionIndex>),
+    /// The leaders of these partitions, for records that are yet to come.
+    Partitions(Vec<TopicPartition>),
     /// The same, for records that are there.
-    Rest(String, Vec<PartitionIndex>),
+    Rest(Vec<TopicPartition>),
     /// The coordinator of this consumer group, and the leaders of the partitions that its member here reads.
-    Group(String, String, Vec<PartitionIndex>),
+    Group(String, Vec<TopicPartition>),
 }
 
 impl Source {
     /// Asks all of them. A refusal is an answer, too: whoever waits hears of it by itself.
     async fn ask(self, admin: Admin) -> Result<(), String> {
         let mut asked = JoinSet::new();
-        let (topic, partitions) = match self {
-            Self::Group(group, topic, partitions) => {
+        let partitions = match self {
+            Self::Group(group, partitions) => {
                 let admin = admin.clone();
                 asked.spawn(async move {
                     (format!("group `{group}`"), admin.group_members(&group).await.map(drop))
                 });
-                (topic, partitions)
+                partitions
             }
-            Self::Partitions(topic, partitions) | Self::Rest(topic, partitions) => (topic, partitions),
+            Self::Partitions(partitions) | Self::Rest(partitions) => partitions,
         };
-        for partition in partitions {
-            let (admin, topic) = (admin.clone(), topic.clone());
+        for TopicPartition { topic, partition } in partitions {
+            let admin = admin.clone();
             asked.spawn(async move {
                 let end = admin.offset(&topic, partition, StartAt::End).await;
                 (format!("{topic}/{partition}"), end.map(drop))
@@ -99,8 +99,8 @@ pub async fn out_of_reach(
     let mut answered = false;
     loop {
         tokio::time::sleep_until(since + timeout / 2).await;
-        if let (true, Source::Rest(topic, partitions)) = (answered, source()) {
-            let places: Vec<String> = partitions.iter().map(|of| format!("{topic}/{of}")).collect();
+        if let (true, Source::Rest(partitions)) = (answered, source()) {
+            let places: Vec<String> = partitions.iter().map(ToString::to_string).collect();
             return anyhow!(
                 "no record came for --timeout {} s, though {} should have more: `raftline cluster health` says what is \
                  wrong",

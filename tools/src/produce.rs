@@ -1,25 +1,29 @@
-//! `raftline produce`: every line of stdin (or of files) becomes a record.
+//! `raftline produce`: every line of stdin (or of files) becomes a record. `input` has where lines come from, `template` makes some up,
+//! `shape` and `json` say what record a line is.
+
+mod input;
+mod json;
+mod shape;
+mod template;
 
 use crate::cli::Common;
 use crate::clock;
-use crate::lines::Lines;
+
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::patience;
 use crate::schema::codec::Codec;
-use crate::topic::parse_config;
+
 use anyhow::Context as _;
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use raftline_client::proto::ids::PartitionIndex;
+
 use raftline_client::{
-    Compression, DeliveryError, Durability, Idempotence, MissingTopic, Producer, ProducerConfig, Record,
+    Compression, Delivery, DeliveryError, Durability, Idempotence, MissingTopic, Producer, ProducerConfig,
     Ticket,
 };
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
-use std::fs::File;
-use std::io::{self, Read};
-use std::path::PathBuf;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -28,23 +32,16 @@ use tokio::sync::mpsc;
 #[derive(Debug, Args)]
 pub struct ProduceArgs {
     topic: String,
-    /// Files to read instead of stdin; `-` is stdin.
-    files: Vec<PathBuf>,
-    /// The partition [default: by the key, or in turns without one].
-    #[arg(long, short, value_name = "P")]
-    partition: Option<u32>,
-    /// What stands before the first SEPARATOR of a line is its key. A line without one has no key.
-    #[arg(long, short = 'K', value_name = "SEPARATOR")]
-    key_separator: Option<String>,
+    #[command(flatten)]
+    input: input::InputArgs,
+    #[command(flatten)]
+    shape: shape::ShapeArgs,
     /// When a record counts as stored.
     #[arg(long, value_enum, default_value_t)]
     acks: Acks,
     /// How batches are packed.
     #[arg(long, short = 'z', value_enum, default_value_t)]
     compression: Packing,
-    /// A header of every record. May be repeated.
-    #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = parse_config)]
-    headers: Vec<(String, String)>,
     /// Lines are JSON, and are written by the latest schema of this subject, with its id in front.
     #[arg(long, value_name = "SUBJECT")]
     schema: Option<String>,
@@ -57,6 +54,9 @@ pub struct ProduceArgs {
     /// Do not have retries recognised: a record whose answer was lost fails instead.
     #[arg(long)]
     no_idempotence: bool,
+    /// Say of each record where it is stored, as soon as it is [default: where lines are typed].
+    #[arg(long)]
+    report: bool,
 }
 
 /// When a record counts as stored.
@@ -107,9 +107,6 @@ impl From<Packing> for Compression {
     }
 }
 
-/// Lines read ahead of the producer.
-const LINES_AHEAD: usize = 1024;
-
 /// Runs the command.
 ///
 /// # Errors
@@ -131,8 +128,9 @@ pub async fn run(common: &Common, args: ProduceArgs) -> anyhow::Result<()> {
     };
     let codec = patience::bounded(common, codec).await?;
     let began = clock::monotonic();
-    let mut lines = read_in_background(args.files.clone())?;
-    let mut settled = SettledLines::default();
+    let mut lines = args.input.read_in_background()?;
+    let report = (args.report || args.input.is_typed()).then_some(common.output);
+    let mut settled = SettledLines { report, ..SettledLines::default() };
     let mut tickets = VecDeque::new();
     let result = send_all((&args, codec.as_ref()), &producer, &mut lines, &mut tickets, &mut settled).await;
     // What was handed over before a failure is settled all the same, and counted.
@@ -177,77 +175,47 @@ async fn send_all(
 ) -> anyhow::Result<()> {
     let topic: Arc<str> = Arc::from(args.topic.as_str());
     let mut number = 0;
-    while let Some(line) = lines.recv().await {
+    while settled.failure.is_none() {
+        let line = tokio::select! {
+            biased;
+            line = lines.recv() => line,
+            Some((line, outcome)) = oldest(tickets) => {
+                settled.note(line, outcome);
+                continue;
+            }
+        };
+        let Some(line) = line else { break };
         number += 1;
         let line = line.with_context(|| format!("line {number}"))?;
+        if args.shape.skips(&line) {
+            continue;
+        }
         settled.bytes += line.len() as u64;
-        let record = record_of(args, &topic, line);
-        let record = match (codec, record.value) {
-            (Some(codec), Some(value)) => {
-                let written = codec.encode(&value).with_context(|| {
-                    format!("line {number} was not sent: it does not fit the schema; those before it were")
-                })?;
-                Record { value: Some(written.into()), ..record }
-            }
-            (_, value) => Record { value, ..record },
-        };
+        let record = args
+            .shape
+            .record(&topic, line, codec)
+            .with_context(|| format!("line {number} was not sent, those before it were"))?;
         let ticket = producer.send(record).await.with_context(|| format!("line {number} was not sent"))?;
         tickets.push_back((number, ticket));
         while let Some(outcome) = tickets.front().and_then(|(_, ticket)| ticket.outcome_now()) {
             let Some((line, _)) = tickets.pop_front() else { break };
             settled.note(line, outcome);
         }
-        if settled.failure.is_some() {
-            return Ok(());
-        }
     }
     Ok(())
 }
 
-fn record_of(args: &ProduceArgs, topic: &Arc<str>, line: Bytes) -> Record {
-    let mut record = Record::to(topic.clone());
-    record.partition = args.partition.map(PartitionIndex);
-    for (name, value) in &args.headers {
-        record = record.header(name, value.clone().into_bytes());
-    }
-    let split = args.key_separator.as_ref().filter(|separator| !separator.is_empty()).and_then(|separator| {
-        let found = line.windows(separator.len()).position(|window| window == separator.as_bytes())?;
-        Some((line.slice(..found), line.slice(found + separator.len()..)))
-    });
-    match split {
-        Some((key, value)) => record.key(key).value(value),
-        None => record.value(line),
-    }
-}
-
-/// Reads on a thread of its own: stdin blocks.
-fn read_in_background(files: Vec<PathBuf>) -> anyhow::Result<mpsc::Receiver<io::Result<Bytes>>> {
-    let files = if files.is_empty() { vec![PathBuf::from("-")] } else { files };
-    let mut sources: Vec<Box<dyn Read + Send>> = Vec::new();
-    for file in files {
-        if file.as_os_str() == "-" {
-            sources.push(Box::new(io::stdin()));
-        } else {
-            let opened = File::open(&file).with_context(|| format!("cannot read {}", file.display()))?;
-            sources.push(Box::new(opened));
-        }
-    }
-    let (sender, receiver) = mpsc::channel(LINES_AHEAD);
-    let read = move || {
-        for line in sources.into_iter().flat_map(Lines::new) {
-            // Nobody wants more lines after a failure.
-            if sender.blocking_send(line).is_err() {
-                return;
-            }
-        }
-    };
-    std::thread::Builder::new().name("lines".into()).spawn(read).context("cannot start a thread")?;
-    Ok(receiver)
+/// Waits for the first ticket, and takes it out. Dropping this loses nothing.
+async fn oldest(tickets: &mut VecDeque<(u64, Ticket)>) -> Option<(u64, Result<Delivery, DeliveryError>)> {
+    let outcome = (&mut tickets.front_mut()?.1).await;
+    Some((tickets.pop_front()?.0, outcome))
 }
 
 /// What became of the records so far.
 #[derive(Debug, Default)]
 struct SettledLines {
+    /// How each one is told of, if at all.
+    report: Option<OutputFormat>,
     records: u64,
     bytes: u64,
     failed: u64,
@@ -263,7 +231,7 @@ struct Range {
 }
 
 impl SettledLines {
-    fn note(&mut self, line: u64, outcome: Result<raftline_client::Delivery, DeliveryError>) {
+    fn note(&mut self, line: u64, outcome: Result<Delivery, DeliveryError>) {
         match outcome {
             Ok(delivery) => {
                 self.records += 1;
@@ -273,6 +241,19 @@ impl SettledLines {
                 range.records += 1;
                 range.first = range.first.min(offset);
                 range.last = range.last.max(offset);
+                let partition = delivery.partition.get();
+                let told = self.report.map(|format| match format {
+                    OutputFormat::Text => {
+                        print(&format!("line {line} is stored in partition {partition}, offset {offset}\n"))
+                    }
+                    OutputFormat::Json => {
+                        print_json(&json!({ "line": line, "partition": partition, "offset": offset }))
+                    }
+                });
+                if matches!(told, Some(Err(_))) {
+                    // The records are wanted even if nobody reads about them.
+                    self.report = None;
+                }
             }
             Err(error) => {
                 self.failed += 1;

@@ -119,8 +119,6 @@ fn rate(text: &str) -> Result<(QuotaKind, QuotaRate), String> {
     const EXPECTED: &str =
         "expected KEY=RATE, such as producer_byte_rate=1048576 or consumer_byte_rate=10MiB";
     let (key, rate) = text.split_once('=').ok_or(EXPECTED)?;
-    let mut units = [("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("", 1)].into_iter();
-    let rate = units
-        .find_map(|(suffix, unit)| Some(rate.strip_suffix(suffix)?.parse::<f64>().ok()? * f64::from(unit)));
+    let rate = rate.parse().ok().or_else(|| Some(rate.parse::<bytesize::ByteSize>().ok()?.as_u64() as f64));
     Ok((key.parse()?, QuotaRate::new(rate.ok_or(EXPECTED)?)?))
 }

@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use raftline_client::proto::api::{ConfigEntry, PartitionInfo, TopicInfo};
 use raftline_client::proto::ids::PartitionIndex;
 use raftline_client::{Admin, ErrorCode, NewTopic, StartAt};
+use raftline_shard::coordinator::configs::CONFIG_KEYS;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,6 +28,11 @@ pub enum TopicCommand {
     Describe {
         /// Its name, as `raftline topic list` tells it.
         name: String,
+    },
+    /// Show what a topic can be told: defaults, what is taken, and what it means.
+    Configs {
+        /// Show what holds for this topic instead. Without one no cluster is asked.
+        name: Option<String>,
     },
     /// Change configs, or add partitions.
     Alter(AlterArgs),
@@ -48,7 +54,7 @@ pub struct CreateArgs {
     /// How many replicas of each partition [default: the cluster's].
     #[arg(long, short, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
-    /// A config entry; `raftline topic describe` lists those there are. May be repeated.
+    /// A config entry; `raftline topic configs` lists those there are. May be repeated.
     #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
     /// Succeed if the topic is there already.
@@ -99,14 +105,19 @@ pub fn parse_config(text: &str) -> Result<(String, String), String> {
 /// # Errors
 /// What the cluster says.
 pub async fn run(common: &Common, command: TopicCommand) -> anyhow::Result<()> {
-    let admin = common.client().await?.admin();
+    let admin = async { anyhow::Ok(common.client().await?.admin()) };
     match command {
-        TopicCommand::Create(args) => create(common, &admin, args).await,
-        TopicCommand::List => list(common, &admin).await,
-        TopicCommand::Describe { name } => describe(common, &admin, &name).await,
-        TopicCommand::Alter(args) => alter(common, &admin, args).await,
+        TopicCommand::Configs { name: None } => list_config_keys(common),
+        TopicCommand::Configs { name: Some(name) } => {
+            let configs = admin.await?.describe_topic(&name).await?.configs;
+            common.tell(&configs_text(&configs), &configs.iter().map(config_json).collect())
+        }
+        TopicCommand::Create(args) => create(common, &admin.await?, args).await,
+        TopicCommand::List => list(common, &admin.await?).await,
+        TopicCommand::Describe { name } => describe(common, &admin.await?, &name).await,
+        TopicCommand::Alter(args) => alter(common, &admin.await?, args).await,
         TopicCommand::Delete { name } => {
-            admin.delete_topic(&name).await?;
+            admin.await?.delete_topic(&name).await?;
             done(common, json!({ "topic": name, "deleted": true }), &format!("topic {name} is deleted"))
         }
     }
@@ -259,20 +270,28 @@ fn describe_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>], configs: &[Co
         .collect();
     let headings =
         [">PARTITION", ">LEADER", ">TERM", "REPLICAS", "IN SYNC", ">FROM OFFSET", ">UP TO", ">GROUP"];
-    let rows_of_configs: Vec<Vec<String>> = configs
-        .iter()
-        .map(|config| {
-            let set = if config.is_default { "" } else { "set" };
-            vec![config.name.clone(), config.value.clone(), set.into(), config.documentation.clone()]
-        })
-        .collect();
-    format!(
-        "topic {} ({})\n\n{}\n{}",
-        topic.name,
-        topic.id,
-        table(&headings, &rows),
-        table(&["CONFIG", "VALUE", "", "MEANING"], &rows_of_configs)
-    )
+    format!("topic {} ({})\n\n{}\n{}", topic.name, topic.id, table(&headings, &rows), configs_text(configs))
+}
+
+fn configs_text(configs: &[ConfigEntry]) -> String {
+    let rows = configs.iter().map(|config| {
+        let set = if config.is_default { "" } else { "set" };
+        vec![config.name.clone(), config.value.clone(), set.into(), config.documentation.clone()]
+    });
+    table(&["CONFIG", "VALUE", "", "MEANING"], &rows.collect::<Vec<_>>())
+}
+
+/// Those of this version, with the defaults of a topic of three replicas.
+fn list_config_keys(common: &Common) -> anyhow::Result<()> {
+    let told = CONFIG_KEYS.iter().map(|key| {
+        let (default, values, meaning) =
+            (key.default_for(&BTreeMap::new(), 3), key.values.text(), key.documentation);
+        let document =
+            json!({ "name": key.name, "default": default, "values": values, "documentation": meaning });
+        (vec![key.name.to_owned(), default, format!("{meaning} Takes {values}.")], document)
+    });
+    let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
+    common.tell(&table(&["CONFIG", "DEFAULT", "MEANING"], &rows), &documents.into())
 }
 
 async fn alter(common: &Common, admin: &Admin, args: AlterArgs) -> anyhow::Result<()> {

@@ -186,6 +186,17 @@ fn security_is_switched_on_under_load_and_no_secret_shows() {
         cluster.flags(1, "sasl+tls", "--acls=enforce --log-level=trace").replace("--http=", "--http=sasl://");
     cluster.three.start_one(1, &flags.split(' ').collect::<Vec<_>>());
     until_said(r#""healthy":true"#, || cluster.say(&format!("cluster health -o json {ADMIN}")));
+    for (flags, said) in
+        [("context create c --ca-cert @/ca.pem", "is made"), ("topic list --context c", "needs a login")]
+    {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"));
+        command.args(cluster.placed(flags).split(' ')).args(["--brokers", &cluster.three.addresses[0]]);
+        let told = command
+            .env("XDG_CONFIG_HOME", &cluster.folder)
+            .env("RAFTLINE_TOKEN", "of-another-cluster")
+            .output();
+        assert!(format!("{told:?}").contains(said), "{told:?}");
+    }
     let mut output = the_commands_do_what_they_say(&cluster);
     // ann:planted-password
     let basic = "YW5uOnBsYW50ZWQtcGFzc3dvcmQ";

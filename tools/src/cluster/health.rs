@@ -20,6 +20,13 @@ pub struct Health {
     pub warnings: Vec<String>,
 }
 
+/// The health of a cluster or of a broker, ready to be printed.
+pub(super) struct HealthReport {
+    pub(super) is_healthy: bool,
+    pub(super) text: String,
+    pub(super) document: serde_json::Value,
+}
+
 /// Entries that a replica may be behind without being called so: under load a few are always on the way. Of one that is
 /// behind by fewer its leader says after ten seconds that it is not in sync.
 const LAG_ENTRIES: u64 = 1000;
@@ -71,6 +78,17 @@ impl Health {
             own.map(move |warning| format!("node {node}: {warning}"))
         });
         Self { problems, warnings: warnings.into_iter().flatten().chain(told).collect() }
+    }
+
+    pub(super) fn report(self) -> HealthReport {
+        let Self { problems, warnings } = self;
+        let is_healthy = problems.is_empty();
+        let mut text = if is_healthy { "healthy\n" } else { "not healthy:\n" }.to_owned();
+        text.extend(problems.iter().map(|problem| format!("  {problem}\n")));
+        text.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
+        let document =
+            serde_json::json!({ "healthy": is_healthy, "problems": problems, "warnings": warnings });
+        HealthReport { is_healthy, text, document }
     }
 
     /// What is wrong with one broker and its replicas, by what it says itself.

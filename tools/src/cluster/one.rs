@@ -1,18 +1,16 @@
 //! `raftline cluster health --broker`: one broker, for whoever is about to stop it or waits for it to come back.
 
-use super::health::Health;
-use crate::NOT_HEALTHY;
+use super::health::{Health, HealthReport};
 use crate::cli::Common;
-use crate::output::{OutputFormat, print, print_json};
+
 use crate::patience;
 use raftline_client::AdminError;
 use raftline_client::proto::api::NodeStatusReply;
 use raftline_client::proto::ids::NodeId;
 use serde_json::json;
-use std::process::ExitCode;
 
 /// A broker that does not answer is not healthy; one that there is not is an error.
-pub(super) async fn health(common: &Common, node: NodeId) -> anyhow::Result<ExitCode> {
+pub(super) async fn health(common: &Common, node: NodeId) -> anyhow::Result<HealthReport> {
     let asked = async {
         // Where it is the only one that is named, nobody else can say that it is away.
         let client = match common.client().await {
@@ -25,22 +23,19 @@ pub(super) async fn health(common: &Common, node: NodeId) -> anyhow::Result<Exit
         }
     };
     let judged = Judged::of(patience::bounded(common, asked).await?);
-    match common.output {
-        OutputFormat::Json => print_json(&json!({
-            "node": node.get(),
-            "healthy": judged.is_healthy(),
-            "live": judged.not_live.is_empty(),
-            "ready": judged.not_ready.is_empty(),
-            "safe_to_stop": judged.not_safe_to_stop.is_empty(),
-            "not_live": judged.not_live,
-            "not_ready": judged.not_ready,
-            "warnings": judged.warnings,
-            "not_safe_to_stop": judged.not_safe_to_stop,
-            "problems": judged.problems,
-        }))?,
-        OutputFormat::Text => print(&judged.text(node))?,
-    }
-    Ok(if judged.is_healthy() { ExitCode::SUCCESS } else { ExitCode::from(NOT_HEALTHY) })
+    let document = json!({
+        "node": node.get(),
+        "healthy": judged.is_healthy(),
+        "live": judged.not_live.is_empty(),
+        "ready": judged.not_ready.is_empty(),
+        "safe_to_stop": judged.not_safe_to_stop.is_empty(),
+        "not_live": judged.not_live,
+        "not_ready": judged.not_ready,
+        "warnings": judged.warnings,
+        "not_safe_to_stop": judged.not_safe_to_stop,
+        "problems": judged.problems,
+    });
+    Ok(HealthReport { is_healthy: judged.is_healthy(), text: judged.text(node), document })
 }
 
 #[derive(Debug, Default)]

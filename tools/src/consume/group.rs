@@ -1,14 +1,14 @@
 //! `raftline consume --group`: as a member of a consumer group, which notes how far it got.
 
 use super::range::{End, starts};
-use super::{ConsumeArgs, Printer, partitions};
+use super::{ConsumeArgs, LOOK_AGAIN, Printer};
 use crate::cli::Common;
 use crate::clock;
 use crate::patience::{self, Source};
 use crate::schema::codec::SchemaReader;
 use anyhow::{Context as _, anyhow};
 use raftline_client::proto::api::CommittedOffset;
-use raftline_client::proto::ids::{Offset, PartitionIndex};
+use raftline_client::proto::ids::Offset;
 use raftline_client::{
     Admin, Client, ConsumeError, ConsumedRecord, GroupConsumeError, GroupConsumer, GroupConsumerConfig,
     StartAt, TopicPartition,
@@ -16,9 +16,9 @@ use raftline_client::{
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
-use std::sync::Arc;
+
+use crate::stops::Stops;
 use std::time::{Duration, Instant};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Prints records until told to stop; then commits and leaves, so that the next member goes on exactly here.
 ///
@@ -32,34 +32,39 @@ pub(super) async fn run(
 ) -> anyhow::Result<()> {
     let admin = client.admin();
     let places = async {
-        let all = partitions(client, &args).await?;
+        let all = args.topics.find(&admin).await?.partitions();
         // Wherever the group stands: all that is there counts.
-        let from_start = all.iter().map(|partition| (*partition, StartAt::Start)).collect();
+        let from_start = all.iter().map(|partition| (partition.clone(), StartAt::Start)).collect();
         let end = End::find(&admin, &args, &from_start).await?;
         Ok((all, end))
     };
     let (all, end) = patience::bounded(common, places).await?;
-    let mut until = end.map(|end| Until::new(common, admin.clone(), group, &args.topic, end));
+    let mut until = end.map(|end| Until::new(common, admin.clone(), group, end));
+    let topics: BTreeSet<&str> = all.iter().map(|partition| &*partition.topic).collect();
     if args.number == Some(0) {
         return Ok(());
     }
     if let StartAt::Offset(_) = args.from
-        && admin.committed_offsets(group, &[]).await?.iter().all(|committed| committed.topic != args.topic)
+        && admin
+            .committed_offsets(group, &[])
+            .await?
+            .iter()
+            .all(|committed| !topics.contains(&*committed.topic))
     {
         // For what it says.
-        starts(&admin, &args.topic, &all, args.from).await?;
+        starts(&admin, &all, &args).await?;
     }
     let config = GroupConsumerConfig {
         start: args.from,
         join_timeout: Some(common.left()),
         ..GroupConsumerConfig::default()
     };
-    let mut consumer = client.group_consumer(group, [args.topic.as_str()], config);
+    let mut consumer = client.group_consumer(group, topics, config);
     let mut printer = Printer::new(common, &mut args);
     let mut schemas = args.schema.then(|| SchemaReader::new(client.admin(), args.skip_unreadable));
     let mut stops = Stops::new()?;
-    let own = Own::new(common, group, &args.topic);
-    let source = || Source::Group(group.to_owned(), args.topic.clone(), own.partitions.borrow().clone());
+    let own = Own::new(common, group, &args.topics.to_string());
+    let source = || Source::Group(group.to_owned(), own.partitions.borrow().clone());
     let (mut printed, mut since) = (0, common.began);
     let ended = loop {
         let next = tokio::select! {
@@ -88,10 +93,10 @@ pub(super) async fn run(
             None => record,
         };
         // At once: a record whose text is still in here when this process is killed may have been committed.
-        if let Err(error) = printer.print(&record).and_then(|()| printer.flush()) {
+        if let Err(error) = printer.print(record).and_then(|()| Ok(printer.flush()?)) {
             // Nobody saw this one. Why it was not printed is said; whether the rest was committed comes second.
             let _ = consumer.close_without_last().await;
-            return Err(error.into());
+            return Err(error);
         }
         printed += 1;
         if args.number == Some(printed) {
@@ -99,7 +104,7 @@ pub(super) async fn run(
         }
     };
     let closed = tokio::time::timeout(common.timeout(), consumer.close()).await;
-    ended.map_err(|error| explained(error, group, &args.topic))?;
+    ended.map_err(|error| explained(error, group))?;
     Ok(closed.with_context(|| {
         format!(
             "the group's coordinator did not answer the last commit within --timeout {} s: what was read since the one \
@@ -138,7 +143,7 @@ async fn next(
 
 /// The partitions that this member reads. One that has none waits for the others, and says so.
 struct Own {
-    partitions: RefCell<Vec<PartitionIndex>>,
+    partitions: RefCell<Vec<TopicPartition>>,
     idle: RefCell<Notice>,
 }
 
@@ -151,8 +156,10 @@ impl Own {
     }
 
     fn note(&self, assignment: Option<&BTreeSet<TopicPartition>>) {
-        let partitions = assignment.into_iter().flatten().map(|of| of.partition);
-        self.partitions.replace(partitions.collect());
+        let partitions = assignment.into_iter().flatten();
+        if !partitions.clone().eq(&*self.partitions.borrow()) {
+            self.partitions.replace(partitions.cloned().collect());
+        }
         self.idle.borrow_mut().is_so(assignment.is_some_and(BTreeSet::is_empty));
     }
 }
@@ -195,13 +202,10 @@ struct Until {
 }
 
 impl Until {
-    fn new(common: &Common, admin: Admin, group: &str, topic: &str, end: End) -> Self {
+    fn new(common: &Common, admin: Admin, group: &str, End { missing }: End) -> Self {
         let text =
             format!("all is read here: waiting for the other members of group `{group}` to commit the rest");
         let others_are_late = Notice::new(common, text);
-        let topic: Arc<str> = topic.into();
-        let of = |(partition, end)| (TopicPartition::new(topic.clone(), partition), end);
-        let missing = end.missing.into_iter().map(of).collect();
         Self { admin, group: group.to_owned(), missing, news: true, asked: None, others_are_late }
     }
 
@@ -245,34 +249,12 @@ impl Until {
 }
 
 /// What a person does about it.
-fn explained(error: GroupConsumeError, group: &str, topic: &str) -> anyhow::Error {
+fn explained(error: GroupConsumeError, group: &str) -> anyhow::Error {
     match error {
-        GroupConsumeError::Consume(error @ ConsumeError::OffsetOutOfRange { .. }) => anyhow!(
+        GroupConsumeError::Consume(ref error @ ConsumeError::OffsetOutOfRange { ref topic, .. }) => anyhow!(
             "{error}: `raftline group reset {group} --topic {topic} --to-earliest` has the group go on with what is \
              there"
         ),
         other => other.into(),
     }
 }
-
-/// Ctrl-C and SIGTERM.
-struct Stops {
-    interrupt: Signal,
-    terminate: Signal,
-}
-
-impl Stops {
-    fn new() -> std::io::Result<Self> {
-        Ok(Self { interrupt: signal(SignalKind::interrupt())?, terminate: signal(SignalKind::terminate())? })
-    }
-
-    async fn asked(&mut self) {
-        tokio::select! {
-            _ = self.interrupt.recv() => {}
-            _ = self.terminate.recv() => {}
-        }
-    }
-}
-
-/// How often a member that waits looks whether the others have got to the end.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);

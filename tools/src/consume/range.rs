@@ -1,11 +1,11 @@
 //! Where reading begins and ends in each partition.
 
 use super::ConsumeArgs;
-use raftline_client::proto::ids::{Offset, PartitionIndex};
-use raftline_client::{Admin, ConsumeError, ConsumedRecord, StartAt, TopicPartition};
+use crate::partition::offset_ranges;
+use raftline_client::proto::ids::Offset;
+use raftline_client::{Admin, ConsumeError, ConsumedRecord, Consumer, StartAt, TopicPartition};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
-use std::sync::Arc;
 
 /// Where to begin in each partition. Partitions are of different length: one that does not have the offset that was asked
 /// for is read from the nearest that it has, and named on stderr.
@@ -14,23 +14,25 @@ use std::sync::Arc;
 /// None of the partitions has the offset, or one has no leader.
 pub(super) async fn starts(
     admin: &Admin,
-    topic: &str,
-    partitions: &[PartitionIndex],
-    from: StartAt,
-) -> anyhow::Result<BTreeMap<PartitionIndex, StartAt>> {
-    let StartAt::Offset(asked) = from else {
-        return Ok(partitions.iter().map(|partition| (*partition, from)).collect());
+    partitions: &[TopicPartition],
+    args: &ConsumeArgs,
+) -> anyhow::Result<BTreeMap<TopicPartition, StartAt>> {
+    let ranges =
+        async { anyhow::Ok(partitions.iter().cloned().zip(offset_ranges(admin, partitions).await?)) };
+    if let Some(count) = args.last {
+        let start =
+            |first: Offset, end: Offset| StartAt::Offset(first.max(Offset(end.get().saturating_sub(count))));
+        return Ok(ranges.await?.map(|(partition, (first, end))| (partition, start(first, end))).collect());
+    }
+    let StartAt::Offset(asked) = args.from else {
+        return Ok(partitions.iter().map(|partition| (partition.clone(), args.from)).collect());
     };
-    let places = places(topic, partitions);
-    let firsts = admin.offsets(&places, StartAt::Start).await?;
-    let ends = admin.offsets(&places, StartAt::End).await?;
-    let ranges = partitions.iter().copied().zip(firsts.into_iter().zip(ends));
     let (inside, outside): (Vec<_>, Vec<_>) =
-        ranges.partition(|(_, (first, end))| (*first..=*end).contains(&asked));
+        ranges.await?.partition(|(_, (first, end))| (*first..=*end).contains(&asked));
     if inside.is_empty()
         && let Some((partition, (start, high_watermark))) = outside.iter().max_by_key(|(_, (_, end))| *end)
     {
-        let (topic, partition) = (topic.to_owned(), *partition);
+        let (topic, partition) = (partition.topic.to_string(), partition.partition);
         let (start, high_watermark) = (*start, *high_watermark);
         return Err(ConsumeError::OffsetOutOfRange { topic, partition, asked, start, high_watermark }.into());
     }
@@ -39,7 +41,7 @@ pub(super) async fn starts(
         // If stderr is gone, the records are still worth printing.
         let _ = writeln!(
             io::stderr(),
-            "{topic}/{partition} {how} offset {asked}: it has {first} up to {end} (exclusive)"
+            "{partition} {how} offset {asked}: it has {first} up to {end} (exclusive)"
         );
     }
     let nearest = |(partition, (first, end))| (partition, StartAt::Offset(asked.clamp(first, end)));
@@ -50,7 +52,7 @@ pub(super) async fn starts(
 #[derive(Debug)]
 pub(super) struct End {
     /// The offset after the last record to read.
-    pub(super) missing: BTreeMap<PartitionIndex, Offset>,
+    pub(super) missing: BTreeMap<TopicPartition, Offset>,
 }
 
 impl End {
@@ -58,41 +60,49 @@ impl End {
     pub(super) async fn find(
         admin: &Admin,
         args: &ConsumeArgs,
-        starts: &BTreeMap<PartitionIndex, StartAt>,
+        starts: &BTreeMap<TopicPartition, StartAt>,
     ) -> anyhow::Result<Option<Self>> {
-        if !args.until_end {
+        if !args.until_end && args.until.is_none() {
             return Ok(None);
         }
-        let partitions: Vec<PartitionIndex> = starts.keys().copied().collect();
-        let ends = admin.offsets(&places(&args.topic, &partitions), StartAt::End).await?;
+        let partitions: Vec<TopicPartition> = starts.keys().cloned().collect();
+        let mut ends = admin.offsets(&partitions, StartAt::End).await?;
+        if let Some(until) = args.until {
+            ends = ends
+                .into_iter()
+                .zip(admin.offsets(&partitions, until).await?)
+                .map(|(end, until)| end.min(until))
+                .collect();
+        }
         let mut missing = BTreeMap::new();
         for ((partition, from), end) in starts.iter().zip(ends) {
-            if admin.offset(&args.topic, *partition, *from).await? < end {
-                missing.insert(*partition, end);
+            if admin.offset(&partition.topic, partition.partition, *from).await? < end {
+                missing.insert(partition.clone(), end);
             }
         }
-        if missing.is_empty() && matches!(args.from, StartAt::Timestamp(_)) {
+        if missing.is_empty() && matches!(args.from, StartAt::Timestamp(_)) && args.until.is_none() {
             // If stderr is gone, the outcome is the same.
-            let _ = writeln!(io::stderr(), "{}: no record is as late as that", args.topic);
+            let _ = writeln!(io::stderr(), "{}: no record is as late as that", args.topics);
         }
         Ok(Some(Self { missing }))
     }
 
     /// Whether the record lies before the end.
     pub(super) fn note(&mut self, record: &ConsumedRecord) -> bool {
-        let Some(end) = self.missing.get(&record.partition).copied() else { return false };
+        let partition = TopicPartition::new(record.topic.clone(), record.partition);
+        let Some(end) = self.missing.get(&partition).copied() else { return false };
         if record.offset.next() >= end {
-            self.missing.remove(&record.partition);
+            self.missing.remove(&partition);
         }
         record.offset < end
+    }
+
+    /// A consumer passes batches without records, too.
+    pub(super) fn is_passed_by(&self, consumer: &Consumer) -> bool {
+        self.missing.iter().all(|(of, end)| consumer.position(&of.topic, of.partition) >= Some(*end))
     }
 
     pub(super) fn reached(&self) -> bool {
         self.missing.is_empty()
     }
-}
-
-fn places(topic: &str, partitions: &[PartitionIndex]) -> Vec<TopicPartition> {
-    let topic: Arc<str> = topic.into();
-    partitions.iter().map(|partition| TopicPartition::new(topic.clone(), *partition)).collect()
 }

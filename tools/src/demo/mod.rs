@@ -1,11 +1,11 @@
 //! `raftline demo`: three broker processes, real input, `kill -9` of a leader in the middle, and a reckoning.
 //!
-//! In reading order: this file (the conductor), [`processes`], [`input`], [`load`] (writing), [`verify`] (reading back
+//! In reading order: this file (the conductor),  [`input`], [`load`] (writing), [`verify`] (reading back
 //! and comparing), [`story`] (what is said).
 
 pub mod input;
 pub mod load;
-pub mod processes;
+
 pub mod story;
 pub mod verify;
 
@@ -14,11 +14,11 @@ use crate::clock;
 use crate::cluster;
 use crate::log::diff;
 use crate::output::{OutputFormat, bytes as size, count, print_json};
+use crate::processes::Processes;
 use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::Args;
 use load::{Fate, Load, PartitionHistory};
-use processes::Processes;
 use raftline_client::proto::ids::PartitionIndex;
 use raftline_client::{Client, NewTopic, ProducerConfig};
 use std::collections::BTreeSet;

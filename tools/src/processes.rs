@@ -1,4 +1,4 @@
-//! Broker processes in a temporary folder: started from this very executable, killed whatever happens.
+//! Broker processes for `demo` and `dev`: started from this very executable, killed whatever happens.
 
 use anyhow::{Context as _, bail};
 use raftline_broker::free_addresses::free_addresses;
@@ -13,11 +13,12 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// A cluster of processes. Dropping it kills them and removes the folder.
+/// A cluster of processes. Dropping it kills them and removes a temporary folder.
 pub struct Processes {
     folder: Option<TempDir>,
     path: PathBuf,
     cluster: String,
+    flags: Vec<Vec<String>>,
     addresses: Vec<String>,
     /// Holds [`HTTP`] for node 1, if nobody had it: whoever else starts a demo finds it taken.
     http: Option<UdpSocket>,
@@ -37,28 +38,58 @@ fn free_http() -> Option<UdpSocket> {
 static RUNNING: Mutex<Vec<u32>> = Mutex::new(Vec::new());
 
 impl Processes {
-    /// Starts `count` brokers.
+    /// Starts `count` brokers on free ports.
     ///
     /// # Errors
     /// The folder cannot be made, or a process cannot be started.
     pub fn start(count: u32) -> anyhow::Result<Self> {
+        let addresses = free_addresses(count as usize).context("cannot find free ports")?;
+        let (http, mut flags) = (free_http(), vec![Vec::new(); addresses.len()]);
+        flags[0].extend(http.as_ref().map(|_| format!("--http={HTTP}")));
+        let mut processes = Self::start_at("demo", None, addresses.into_iter().zip(flags).collect())?;
+        processes.http = http;
+        Ok(processes)
+    }
+
+    /// Starts a broker for each gRPC address, with its further flags. A folder that is given stays.
+    ///
+    /// # Errors
+    /// As [`Processes::start`].
+    pub fn start_at(
+        name: &str,
+        kept: Option<PathBuf>,
+        nodes: Vec<(String, Vec<String>)>,
+    ) -> anyhow::Result<Self> {
         kill_on_panic();
-        let folder = tempfile::Builder::new().prefix("raftline-demo-").tempdir();
-        let folder = folder.context("cannot make a temporary folder")?;
-        let path = folder.path().to_owned();
-        let mut processes = Self {
-            cluster: path.file_name().map_or("demo".into(), |name| name.to_string_lossy().into_owned()),
-            folder: Some(folder),
-            path,
-            addresses: free_addresses(count as usize).context("cannot find free ports")?,
-            http: free_http(),
-            children: Vec::new(),
+        let (cluster, path, folder) = match kept {
+            Some(path) => {
+                std::fs::create_dir_all(&path).with_context(|| format!("cannot make {}", path.display()))?;
+                (name.to_owned(), path, None)
+            }
+            None => {
+                let folder = TempDir::with_prefix(format!("raftline-{name}-"))
+                    .context("cannot make a temporary folder")?;
+                (
+                    folder.path().file_name().unwrap_or_default().display().to_string(),
+                    folder.path().to_owned(),
+                    Some(folder),
+                )
+            }
         };
-        for node in 1..=count {
+        let (addresses, flags) = nodes.into_iter().unzip();
+        let mut processes =
+            Self { folder, path, cluster, addresses, flags, http: None, children: Vec::new() };
+        for node in (1..).take(processes.addresses.len()) {
             let child = processes.spawn(node)?;
             processes.children.push(Some(child));
         }
         Ok(processes)
+    }
+
+    /// The process id of a node, while it runs.
+    pub fn pid(&mut self, node: u32) -> Option<u32> {
+        let child = self.children[node as usize - 1].as_mut()?;
+        matches!(child.try_wait(), Ok(None)).then(|| child.id())
     }
 
     /// Where everything is.
@@ -129,7 +160,7 @@ impl Processes {
             if let Ok(client) = Client::connect(self.addresses.clone(), config.clone()).await {
                 let metadata = client.admin().cluster(vec!["!".into()]).await?;
                 let alive = metadata.brokers.iter().filter(|broker| broker.alive).count();
-                if alive == self.addresses.len() && metadata.coordinator_node.is_some() {
+                if alive >= self.addresses.len() && metadata.coordinator_node.is_some() {
                     return Ok(client);
                 }
             }
@@ -165,9 +196,7 @@ impl Processes {
         command.args(["--node-id", &node.to_string(), "--cluster", &self.cluster]);
         command.arg("--data-dir").arg(self.data_dir(node));
         command.args(["--grpc", &self.addresses[node as usize - 1]]);
-        if node == 1 && self.http.is_some() {
-            command.args(["--http", HTTP]);
-        }
+        command.args(&self.flags[node as usize - 1]);
         for (index, address) in self.addresses.iter().enumerate() {
             command.args(["--peer", &format!("{}={address}", index + 1)]);
         }
@@ -175,7 +204,7 @@ impl Processes {
             .stdin(Stdio::null())
             .stdout(log.try_clone().context("cannot write a broker's log")?)
             .stderr(log);
-        // A group of its own: Ctrl-C in the terminal is for the demo, which then ends its brokers.
+        // A group of its own: Ctrl-C in the terminal is for this process, which then ends its brokers.
         command.process_group(0);
         let child = command.spawn().context("cannot start a broker process")?;
         RUNNING.lock().unwrap_or_else(PoisonError::into_inner).push(child.id());

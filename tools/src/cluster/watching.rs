@@ -1,0 +1,106 @@
+//! `raftline cluster health`: asked once, until all is well, or on and on.
+
+use super::health::{Health, HealthReport};
+use super::{look, one};
+use crate::cli::Common;
+use crate::{NOT_HEALTHY, clock, patience, time};
+use clap::Args;
+use raftline_client::proto::ids::NodeId;
+use serde_json::json;
+use std::process::ExitCode;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Whose health, and for how long.
+#[derive(Clone, Debug, Args)]
+pub struct HealthArgs {
+    /// Only this broker, by its node id: whether its process turns, serves clients, and could be stopped now without
+    /// harm (which does not count for the exit code).
+    #[arg(long, value_name = "NODE")]
+    broker: Option<u32>,
+    /// Ask again until all is well, or --timeout is over.
+    #[arg(long)]
+    wait: bool,
+    /// Ask every second until Ctrl-C, and print each change with its time.
+    #[arg(long, conflicts_with = "wait")]
+    watch: bool,
+}
+
+pub(super) async fn run(common: &Common, args: &HealthArgs) -> anyhow::Result<ExitCode> {
+    // A file that is missing here says nothing of the cluster.
+    common.login.client_config()?;
+    let report = match args {
+        HealthArgs { watch: true, .. } => return watch(common, args).await,
+        HealthArgs { wait: true, .. } => wait(common, args).await?,
+        _ => ask(common, args).await?,
+    };
+    common.tell(&report.text, &report.document)?;
+    Ok(if report.is_healthy { ExitCode::SUCCESS } else { ExitCode::from(NOT_HEALTHY) })
+}
+
+/// Gives the last answer.
+async fn wait(common: &Common, args: &HealthArgs) -> anyhow::Result<HealthReport> {
+    let mut last = ask(&anew(common), args).await;
+    // An error may pass, too: a broker that has not joined yet is unknown.
+    while !last.as_ref().is_ok_and(|report| report.is_healthy) {
+        let again = async {
+            sleep(PAUSE / 4).await;
+            ask(&anew(common), args).await
+        };
+        let Ok(answer) = timeout_at(common.deadline(), again).await else { break };
+        last = answer;
+    }
+    last
+}
+
+async fn watch(common: &Common, args: &HealthArgs) -> anyhow::Result<ExitCode> {
+    let mut told = None;
+    loop {
+        let HealthReport { text, mut document, .. } = match ask(&anew(common), args).await {
+            Err(error) if told.is_some() => unreached(error).report(),
+            answer => answer?,
+        };
+        if told.as_ref() != Some(&text) {
+            let now = clock::wall_ms();
+            document["time_ms"] = json!(now);
+            common.tell(&format!("{} {text}", time::shown(now)), &document)?;
+            told = Some(text);
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// One of many questions has a time of its own: a broker that is silent at first must not use up all of a long wait.
+fn anew(common: &Common) -> Common {
+    Common { began: Instant::now(), timeout: common.timeout.min(QUESTION_SECONDS_MAX), ..common.clone() }
+}
+
+async fn ask(common: &Common, args: &HealthArgs) -> anyhow::Result<HealthReport> {
+    match args.broker {
+        Some(node) => one::health(common, NodeId(node)).await,
+        None => Ok(of_cluster(common).await.report()),
+    }
+}
+
+/// A cluster that cannot be reached, or does not answer in time, is not healthy either.
+async fn of_cluster(common: &Common) -> Health {
+    // Time is left to say who has said nothing.
+    let until = common.deadline() - common.left() / 6;
+    let looked = patience::within(common, async { look(&common.client().await?.admin(), until).await }).await;
+    let looked = looked.unwrap_or_else(|| {
+        Err(anyhow::anyhow!(
+            "the brokers have not said how they are within --timeout {} s: see in their logs whether they hang, and \
+             whether the network between here and {} is well",
+            common.timeout,
+            common.brokers.join(", ")
+        ))
+    });
+    looked.map_or_else(unreached, |sight| Health::of(&sight))
+}
+
+fn unreached(error: anyhow::Error) -> Health {
+    Health { problems: vec![format!("{error:#}")], ..Health::default() }
+}
+
+const PAUSE: Duration = Duration::from_secs(1);
+const QUESTION_SECONDS_MAX: f64 = 10.0;

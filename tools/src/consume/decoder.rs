@@ -1,0 +1,37 @@
+//! Keys and values that are no text. Numbers are big-endian, and are named as Kafka's serializers are.
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+
+#[derive(Clone, Copy, Debug, clap::ValueEnum)]
+pub(super) enum Decoder {
+    Hex,
+    Base64,
+    /// Signed, of 2 bytes, big-endian as all numbers.
+    Short,
+    /// Signed, of 4 bytes.
+    Integer,
+    /// Signed, of 8 bytes.
+    Long,
+    /// IEEE 754, of 4 bytes.
+    Float,
+    /// IEEE 754, of 8 bytes.
+    Double,
+    /// Of 16 bytes.
+    Uuid,
+}
+
+impl Decoder {
+    /// `None` if there are more or fewer bytes than it reads.
+    pub(super) fn decode(self, bytes: &[u8]) -> Option<String> {
+        Some(match self {
+            Self::Hex => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+            Self::Base64 => BASE64_STANDARD.encode(bytes),
+            Self::Short => i16::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Self::Integer => i32::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Self::Long => i64::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Self::Float => f32::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Self::Double => f64::from_be_bytes(bytes.try_into().ok()?).to_string(),
+            Self::Uuid => uuid::Uuid::from_slice(bytes).ok()?.to_string(),
+        })
+    }
+}

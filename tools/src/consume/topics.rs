@@ -1,0 +1,139 @@
+//! Which partitions `raftline consume` reads.
+
+use anyhow::{bail, ensure};
+use clap::Args;
+use raftline_client::proto::api::MetadataReply;
+use raftline_client::proto::ids::PartitionIndex;
+use raftline_client::{Admin, Consumer, StartAt, TopicPartition};
+use regex::RegexSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, Write};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct TopicsArgs {
+    /// One or more; `-f '%t %s\n'` tells their records apart.
+    #[arg(required = true, value_name = "TOPIC")]
+    names: Vec<String>,
+    /// The topics are regular expressions for whole names; those that begin with `__` are left out. Topics that are made later are
+    /// read, too, but not with --group.
+    #[arg(long, short)]
+    regex: bool,
+    /// Only this partition. May be repeated [default: all].
+    #[arg(long, short, value_name = "P", conflicts_with = "regex")]
+    partition: Vec<u32>,
+}
+
+/// The partitions at one moment.
+#[derive(Clone)]
+pub(super) struct Matched {
+    topic_ids: BTreeMap<TopicPartition, String>,
+    /// Of the metadata: another broker may know less.
+    applied: u64,
+}
+
+impl TopicsArgs {
+    /// At least one.
+    pub(super) async fn find(&self, admin: &Admin) -> anyhow::Result<Matched> {
+        let found = self.look(admin).await?;
+        ensure!(
+            !found.topic_ids.is_empty(),
+            "no topic's whole name is like `{self}`, leaving out `__…`: see `raftline topic list`"
+        );
+        Ok(found)
+    }
+
+    pub(super) async fn look(&self, admin: &Admin) -> anyhow::Result<Matched> {
+        let (MetadataReply { topics, applied, .. }, mut topic_ids) =
+            (self.metadata(admin).await?, BTreeMap::new());
+        for topic in topics {
+            if let Some(error) = topic.error {
+                bail!("{}", error.message);
+            }
+            let (name, count) = (Arc::<str>::from(topic.name), u32::try_from(topic.partitions.len())?);
+            if let Some(absent) = self.partition.iter().find(|partition| **partition >= count) {
+                bail!("topic `{name}` has no partition {absent}: it has {count}, numbered from 0");
+            }
+            let wanted =
+                (0..count).filter(|index| self.partition.is_empty() || self.partition.contains(index));
+            topic_ids.extend(
+                wanted.map(|index| {
+                    (TopicPartition::new(name.clone(), PartitionIndex(index)), topic.id.clone())
+                }),
+            );
+        }
+        Ok(Matched { topic_ids, applied })
+    }
+
+    /// Tells when partitions or topics have come or gone.
+    pub(super) fn watch(&self, admin: &Admin, mut known: Matched) -> mpsc::Receiver<Matched> {
+        let (this, admin, (sender, changes)) = (self.clone(), admin.clone(), mpsc::channel(1));
+        tokio::spawn(async move {
+            while tokio::time::timeout(LOOK_EVERY, sender.closed()).await.is_err() {
+                // Whoever reads finds out by itself what is wrong with the cluster.
+                if let Ok(found) = this.look(&admin).await
+                    && found.topic_ids != known.topic_ids
+                {
+                    known = found.clone();
+                    drop(sender.send(found).await);
+                }
+            }
+        });
+        changes
+    }
+
+    async fn metadata(&self, admin: &Admin) -> anyhow::Result<MetadataReply> {
+        if !self.regex {
+            return Ok(admin.cluster(self.names.clone()).await?);
+        }
+        let patterns = RegexSet::new(self.names.iter().map(|pattern| format!("^(?:{pattern})$")))?;
+        let mut metadata = admin.cluster(Vec::new()).await?;
+        metadata.topics.retain(|topic| patterns.is_match(&topic.name) && !topic.name.starts_with("__"));
+        Ok(metadata)
+    }
+}
+
+impl Matched {
+    pub(super) fn partitions(&self) -> Vec<TopicPartition> {
+        self.topic_ids.keys().cloned().collect()
+    }
+
+    /// Has the consumer read what there is now: what is new, from its start. Gives the topics that were deleted, or made anew.
+    pub(super) fn follow(&mut self, now: Self, consumer: &mut Consumer) -> BTreeSet<Arc<str>> {
+        let mut gone = BTreeSet::new();
+        if now.applied < self.applied {
+            return gone;
+        }
+        for TopicPartition { topic, partition } in self.without(&now) {
+            consumer.unassign(topic, *partition);
+            if gone.insert(topic.clone()) {
+                let _ = writeln!(
+                    io::stderr(),
+                    "topic {topic} was deleted; a new one of its name is read from its start"
+                );
+            }
+        }
+        for new in now.without(self) {
+            consumer.assign(new.topic.clone(), new.partition, StartAt::Start);
+        }
+        *self = now;
+        gone
+    }
+
+    fn without<'a>(&'a self, other: &'a Self) -> impl Iterator<Item = &'a TopicPartition> {
+        self.topic_ids
+            .iter()
+            .filter(|(partition, id)| other.topic_ids.get(partition) != Some(id))
+            .map(|(partition, _)| partition)
+    }
+}
+
+impl std::fmt::Display for TopicsArgs {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.names.join(", "))
+    }
+}
+
+const LOOK_EVERY: Duration = Duration::from_secs(3);

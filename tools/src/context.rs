@@ -1,0 +1,237 @@
+//! `raftline context`: clusters by name, each with where it is and how to log in. A context names files, and holds no secret.
+
+use crate::cli::{Cli, Common};
+use crate::login::LoginArgs;
+use crate::output::table;
+use anyhow::{Context as _, ensure};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args as _, CommandFactory as _, Subcommand};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::path::PathBuf;
+
+/// What to do with contexts.
+#[derive(Debug, Subcommand)]
+pub enum ContextCommand {
+    /// Keep the --brokers and the flags of security that are given here under a name. The first context becomes the current one.
+    Create { name: String },
+    /// Change the flags of a context that are given here.
+    Set {
+        name: String,
+        /// Take this flag out, named without its dashes. May be repeated.
+        #[arg(long, value_name = "FLAG", value_parser = savable())]
+        unset: Vec<String>,
+    },
+    /// Make a context the current one: commands use it unless --brokers, RAFTLINE_BROKERS or --context say otherwise.
+    Use { name: String },
+    /// Have no current context.
+    Unset,
+    /// Name all contexts.
+    List,
+    /// Show the flags of a context [default: the current one].
+    Describe { name: Option<String> },
+    /// Forget a context. The files that it names stay.
+    Delete { name: String },
+}
+
+/// Values by the names of flags.
+type SavedFlags = BTreeMap<String, String>;
+
+#[derive(Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+struct ContextFile {
+    current: Option<String>,
+    contexts: BTreeMap<String, SavedFlags>,
+}
+
+/// Runs the command; `matches` are those of the whole command line.
+///
+/// # Errors
+/// There is no such context, or the file cannot be read or written.
+pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> anyhow::Result<()> {
+    let mut file = ContextFile::read()?;
+    for variable in ["RAFTLINE_BROKERS", "RAFTLINE_CONTEXT"] {
+        if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
+            let _ = writeln!(io::stderr(), "warning: {variable} is set, and goes before the current context");
+        }
+    }
+    let done = match command {
+        ContextCommand::List => return file.list(common),
+        ContextCommand::Describe { name } => {
+            let name = name
+                .or(named(common))
+                .or(file.current.clone())
+                .context("there is no current context: name one")?;
+            let flags = file.find(&name)?;
+            let text: String = flags.iter().map(|(flag, value)| format!("--{flag} {value}\n")).collect();
+            return common.tell(&text, &json!({ "context": name, "flags": flags }));
+        }
+        ContextCommand::Create { name } => {
+            ensure!(
+                !file.contexts.contains_key(&name),
+                "context `{name}` is there already: `raftline context set` changes it"
+            );
+            let flags = given(matches)?;
+            ensure!(flags.contains_key(BROKERS), "say where the cluster is, by --brokers HOST:PORT");
+            if file.contexts.is_empty() {
+                file.current = Some(name.clone());
+            }
+            file.contexts.insert(name.clone(), flags);
+            format!("context {name} is made; ")
+        }
+        ContextCommand::Set { name, mut unset } => {
+            let flags = given(matches)?;
+            ensure!(
+                flags.len() + unset.len() > 0,
+                "nothing to change: give --brokers, a flag of security, or --unset"
+            );
+            if flags.contains_key("token-file") {
+                unset.extend(["username".into(), "password-file".into()]);
+            }
+            file.find(&name)?.retain(|flag, _| !unset.contains(flag));
+            file.find(&name)?.extend(flags);
+            format!("context {name} is changed; ")
+        }
+        ContextCommand::Use { name } => {
+            file.find(&name)?;
+            file.current = Some(name);
+            String::new()
+        }
+        ContextCommand::Unset => {
+            file.current = None;
+            String::new()
+        }
+        ContextCommand::Delete { name } => {
+            file.find(&name)?;
+            file.contexts.remove(&name);
+            file.current.take_if(|current| *current == name);
+            format!("context {name} is deleted; ")
+        }
+    };
+    file.write()?;
+    let current = file.current.as_deref().unwrap_or("no context");
+    common.tell(
+        &format!("{done}{current} is the current one\n"),
+        &json!({ "done": true, "current": file.current }),
+    )
+}
+
+/// The grammar whose defaults are those of the context that this command line means, if it means one. Brokers that are named more
+/// directly than the context are not shown its login.
+///
+/// # Errors
+/// There is no such context, or the file cannot be read.
+pub fn grammar(common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<clap::Command>> {
+    let source = |id| matches.value_source(id).unwrap_or(ValueSource::DefaultValue);
+    let named = named(common);
+    if source(BROKERS) > named.as_ref().map_or(ValueSource::DefaultValue, |_| source("context")) {
+        return Ok(None);
+    }
+    let mut file = ContextFile::read()?;
+    let Some(name) = named.or(file.current.clone()) else { return Ok(None) };
+    let (flags, mut grammar) = (file.find(&name)?, Cli::command());
+    if source("token_file") == ValueSource::CommandLine {
+        // A user would go before the token.
+        flags.remove("username");
+    }
+    for flag in savable() {
+        let value = flags.remove(&flag);
+        grammar = grammar.mut_arg(id_of(&flag), |arg| {
+            // The environment may be that of another cluster.
+            value.into_iter().fold(arg.env(None), clap::Arg::default_value)
+        });
+    }
+    ensure!(
+        flags.is_empty(),
+        "context `{name}` has {:?}, which no context can have: take that out of {}",
+        flags.keys(),
+        path()?.display()
+    );
+    Ok(Some(grammar))
+}
+
+impl ContextFile {
+    fn read() -> anyhow::Result<Self> {
+        let Ok(path) = path() else { return Ok(Self::default()) };
+        let read = || match std::fs::read_to_string(&path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
+            text => anyhow::Ok(toml::from_str(&text?)?),
+        };
+        read().with_context(|| format!("mend or remove {}, or give --brokers", path.display()))
+    }
+
+    /// Whole or not at all, and for its owner alone.
+    fn write(&self) -> anyhow::Result<()> {
+        let path = path()?;
+        let write = || {
+            let folder = path.with_file_name("");
+            std::fs::create_dir_all(&folder)?;
+            let mut new = tempfile::NamedTempFile::new_in(folder)?;
+            new.write_all(toml::to_string(self)?.as_bytes())?;
+            new.as_file().sync_all()?;
+            anyhow::Ok(new.persist(&path).map(drop)?)
+        };
+        write().with_context(|| format!("cannot write {}", path.display()))
+    }
+
+    fn find(&mut self, name: &str) -> anyhow::Result<&mut SavedFlags> {
+        self.contexts
+            .get_mut(name)
+            .with_context(|| format!("there is no context `{name}`: `raftline context list` names all"))
+    }
+
+    fn list(&self, common: &Common) -> anyhow::Result<()> {
+        let told = self.contexts.iter().map(|(name, flags)| {
+            let is_current = self.current.as_ref() == Some(name);
+            let row = vec![
+                name.clone(),
+                flags.get(BROKERS).cloned().unwrap_or_default(),
+                if is_current { "current" } else { "" }.into(),
+            ];
+            (row, json!({ "context": name, "current": is_current, "flags": flags }))
+        });
+        let (rows, documents): (Vec<_>, Vec<_>) = told.unzip();
+        common.tell(&table(&["CONTEXT", "BROKERS", ""], &rows), &documents.into())
+    }
+}
+
+/// By the XDG Base Directory Specification.
+fn path() -> anyhow::Result<PathBuf> {
+    let configured = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+    let folder = configured.or_else(|| Some(std::env::home_dir()?.join(".config")));
+    Ok(folder
+        .context("there is no place for contexts: set HOME or XDG_CONFIG_HOME")?
+        .join("raftline/contexts.toml"))
+}
+
+fn named(common: &Common) -> Option<String> {
+    common.context.clone().filter(|name| !name.is_empty())
+}
+
+fn savable() -> Vec<String> {
+    let logins = LoginArgs::augment_args(clap::Command::default());
+    logins.get_arguments().filter_map(clap::Arg::get_long).chain([BROKERS]).map(str::to_owned).collect()
+}
+
+fn id_of(flag: &str) -> String {
+    flag.replace('-', "_")
+}
+
+/// Paths are made absolute: a context is used from any folder.
+fn given(matches: &ArgMatches) -> anyhow::Result<SavedFlags> {
+    let is_given = |flag: &String| matches.value_source(&id_of(flag)) == Some(ValueSource::CommandLine);
+    let with_value = |flag: String| {
+        let written: Vec<_> =
+            matches.get_raw(&id_of(&flag)).into_iter().flatten().map(|it| it.to_string_lossy()).collect();
+        let value = match matches.try_get_one::<PathBuf>(&id_of(&flag)) {
+            Ok(Some(path)) => std::path::absolute(path)?.display().to_string(),
+            _ => written.join(","),
+        };
+        Ok((flag, value))
+    };
+    savable().into_iter().filter(is_given).map(with_value).collect()
+}
+
+const BROKERS: &str = "brokers";

@@ -1,0 +1,131 @@
+//! `raftline dev`: a cluster of processes on this machine that stays up, and whose brokers may be killed to see what clients do.
+
+use crate::cli::Common;
+use crate::output::table;
+use crate::processes::Processes;
+use crate::stops::Stops;
+use anyhow::Context as _;
+use clap::Args;
+use raftline_broker::free_addresses::free_addresses;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::Instant;
+
+/// A cluster for development.
+#[derive(Debug, Args)]
+pub struct DevArgs {
+    /// How many brokers.
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=9))]
+    nodes: u32,
+    /// Keep data and logs here, and go on with them next time [default: a folder that is removed at the end].
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// The first broker's port for Kafka clients. gRPC is 100 above it, HTTP 200, and each broker is one further. 0: any free ones.
+    #[arg(long, value_name = "PORT", default_value_t = 9092, value_parser = clap::value_parser!(u32).range(..=65_000))]
+    port: u32,
+    /// When a broker that has ended is started again.
+    #[arg(long, value_name = "SECONDS", default_value_t = 15)]
+    restart_after: u32,
+    /// Further flags for each broker: see `raftline broker --help`.
+    #[arg(last = true, value_name = "FLAG")]
+    flags: Vec<String>,
+}
+
+/// Of a broker: Kafka, gRPC, HTTP.
+type Doors = [String; 3];
+
+/// Runs until it is told to stop.
+///
+/// # Errors
+/// A port is taken, or the brokers do not come up.
+pub async fn run(common: &Common, args: DevArgs) -> anyhow::Result<()> {
+    let (mut stops, mut hangup) = (Stops::new()?, signal(SignalKind::hangup())?);
+    let doors = (0..args.nodes).map(|index| doors(args.port, index)).collect::<anyhow::Result<Vec<_>>>()?;
+    let nodes = doors.iter().map(|[kafka, grpc, http]| {
+        let own = ["--dev", "--kafka", kafka, "--http", http].map(str::to_owned);
+        (grpc.clone(), [&own[..], &args.flags].concat())
+    });
+    let mut processes = Processes::start_at("dev", args.data_dir.clone(), nodes.collect())?;
+    let serving = async {
+        processes.client().await?;
+        greet(common, &args, &mut processes, &doors)?;
+        keep_up(common, &args, &mut processes).await
+    };
+    tokio::select! {
+        failed = serving => failed,
+        () = stops.asked() => Ok(()),
+        _ = hangup.recv() => Ok(()),
+    }
+}
+
+fn doors(port: u32, index: u32) -> anyhow::Result<Doors> {
+    if port == 0 {
+        return free_addresses(3)?.try_into().ok().context("cannot find free ports");
+    }
+    let doors = [0, 100, 200].map(|above| format!("127.0.0.1:{}", port + above + index));
+    for address in &doors {
+        // Else another cluster there would pass for this one.
+        std::net::TcpListener::bind(address)
+            .with_context(|| format!("cannot listen on {address}; choose another --port, or 0 for any"))?;
+    }
+    Ok(doors)
+}
+
+fn greet(common: &Common, args: &DevArgs, processes: &mut Processes, doors: &[Doors]) -> anyhow::Result<()> {
+    let told = (1..).zip(doors).map(|(node, [kafka, grpc, http])| {
+        let pid = processes.pid(node);
+        let row = vec![
+            node.to_string(),
+            kafka.clone(),
+            grpc.clone(),
+            format!("http://{http}"),
+            crate::output::node(pid),
+        ];
+        (row, json!({ "node": node, "kafka": kafka, "grpc": grpc, "http": http, "pid": pid }))
+    });
+    let (rows, nodes): (Vec<_>, Vec<_>) = told.unzip();
+    let (brokers, folder) = (processes.addresses().join(","), processes.folder().display().to_string());
+    let text = format!(
+        "The cluster is ready, on loopback and without logins. Data and logs are in {folder}\n\n{}\n\
+         Try next, in another terminal:\n  export RAFTLINE_BROKERS={brokers}\n  seq 1000 | raftline produce events\n  \
+         raftline cluster health --watch\n\nA broker that you kill comes back after {} s. Ctrl-C stops all{}.\n",
+        table(&[">NODE", "KAFKA", "GRPC", "HTTP", ">PID"], &rows),
+        args.restart_after,
+        if args.data_dir.is_some() { "" } else { ", and removes the data" }
+    );
+    common.tell(&text, &json!({ "event": "ready", "brokers": brokers, "folder": folder, "nodes": nodes }))
+}
+
+async fn keep_up(common: &Common, args: &DevArgs, processes: &mut Processes) -> anyhow::Result<()> {
+    let mut due = BTreeMap::new();
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        for node in 1..=args.nodes {
+            let event = match due.get(&node) {
+                None if processes.pid(node).is_none() => {
+                    processes.kill(node)?;
+                    due.insert(node, Instant::now() + Duration::from_secs(args.restart_after.into()));
+                    "ended"
+                }
+                Some(at) if *at <= Instant::now() => {
+                    due.remove(&node);
+                    processes.restart(node)?;
+                    "restarted"
+                }
+                _ => continue,
+            };
+            let pid = processes.pid(node);
+            let more = pid
+                .map_or(format!("see node-{node}.log if you did not end it"), |pid| format!("process {pid}"));
+            common.tell(
+                &format!("node {node} has {event}: {more}\n"),
+                &json!({ "event": event, "node": node, "pid": pid }),
+            )?;
+        }
+    }
+}
+
+const LOOK_EVERY: Duration = Duration::from_millis(250);

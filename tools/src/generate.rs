@@ -1,0 +1,86 @@
+//! `raftline generate`: files for other programs, made from the tables that Raftline itself goes by.
+
+mod alerts;
+mod config;
+mod dashboard;
+
+use crate::cli::Cli;
+use crate::output::print;
+use anyhow::Context as _;
+use clap::{CommandFactory as _, Subcommand, ValueEnum};
+use std::path::PathBuf;
+
+/// What to make. No cluster is asked.
+#[derive(Debug, Subcommand)]
+pub enum GenerateCommand {
+    /// Prometheus' alerting rules.
+    Alerts {
+        /// The job that scrapes the brokers of one cluster.
+        #[arg(long, value_name = "NAME", default_value = "raftline")]
+        job: String,
+    },
+    /// What to do about each alert, in Markdown.
+    Runbook,
+    /// A dashboard for Grafana.
+    Dashboard,
+    /// A configuration file for raftlined, with every key as a comment.
+    Config,
+    /// Every key of raftlined, in Markdown.
+    ConfigReference,
+    /// What a shell completes commands and flags by.
+    Completions {
+        shell: clap_complete::Shell,
+        /// Whose commands and flags.
+        #[arg(long, value_enum, default_value = "raftline")]
+        program: Program,
+    },
+    /// Manual pages of both programs, one for each command.
+    Man {
+        /// Where they are written.
+        #[arg(long, value_name = "DIR")]
+        out: PathBuf,
+    },
+}
+
+/// The command line, or the broker.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum Program {
+    Raftline,
+    Raftlined,
+}
+
+impl Program {
+    fn grammar(self) -> clap::Command {
+        match self {
+            Self::Raftline => Cli::command(),
+            Self::Raftlined => raftline_broker::config::command("raftlined"),
+        }
+    }
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// It cannot be written.
+pub fn run(command: GenerateCommand) -> anyhow::Result<()> {
+    let text = match command {
+        GenerateCommand::Alerts { job } => alerts::rules(&job),
+        GenerateCommand::Runbook => alerts::runbook(),
+        GenerateCommand::Dashboard => format!("{:#}\n", dashboard::document()),
+        GenerateCommand::Config => config::sample(),
+        GenerateCommand::ConfigReference => config::reference(),
+        GenerateCommand::Completions { shell, program } => {
+            let (mut grammar, mut script) = (program.grammar(), Vec::new());
+            let name = grammar.get_name().to_owned();
+            clap_complete::generate(shell, &mut grammar, name, &mut script);
+            String::from_utf8(script)?
+        }
+        GenerateCommand::Man { out } => {
+            let write = |program: &Program| clap_mangen::generate_to(program.grammar(), &out);
+            let written = std::fs::create_dir_all(&out)
+                .and_then(|()| Program::value_variants().iter().try_for_each(write));
+            return written.with_context(|| format!("cannot write to {}", out.display()));
+        }
+    };
+    Ok(print(&text)?)
+}

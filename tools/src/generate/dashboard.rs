@@ -1,0 +1,118 @@
+//! A dashboard in Grafana's JSON model. Whoever looks at it chooses the data source and the job.
+
+use Query::{Max, P99, Rate, Sum};
+use serde_json::{Value, json};
+
+/// A metric, and the labels that tell its lines apart. Without any it is shown as one number.
+#[derive(Clone, Copy)]
+enum Query {
+    Sum(&'static str, &'static str),
+    Max(&'static str, &'static str),
+    Rate(&'static str, &'static str),
+    P99(&'static str, &'static str),
+}
+
+/// A title, Grafana's name of the unit, and what is shown.
+type Panel = (&'static str, &'static str, Query);
+
+pub(super) fn document() -> Value {
+    let (mut panels, mut top) = (Vec::new(), 0);
+    for (title, (width, height), row) in ROWS {
+        panels.push(
+            json!({ "type": "row", "title": title, "gridPos": { "x": 0, "y": top, "w": COLUMNS, "h": 1 } }),
+        );
+        for (index, shown) in row.iter().enumerate() {
+            let (x, y) = (index * width % COLUMNS, top + 1 + index * width / COLUMNS * height);
+            panels.push(panel(*shown, &json!({ "x": x, "y": y, "w": width, "h": height })));
+        }
+        top += 1 + (row.len() * width).div_ceil(COLUMNS) * height;
+    }
+    (1..).zip(&mut panels).for_each(|(id, panel)| panel["id"] = json!(id));
+    let variables = json!([
+        { "name": "source", "type": "datasource", "query": "prometheus" },
+        { "name": "job", "type": "query", "datasource": source(), "query": "label_values(raftline_build_info, job)", "refresh": 2 },
+    ]);
+    json!({
+        "uid": "raftline", "title": "Raftline", "schemaVersion": 39, "refresh": "30s", "graphTooltip": 1,
+        "time": { "from": "now-1h", "to": "now" }, "templating": { "list": variables }, "panels": panels,
+    })
+}
+
+fn panel((title, unit, query): Panel, place: &Value) -> Value {
+    let (Sum(metric, by) | Max(metric, by) | Rate(metric, by) | P99(metric, by)) = query;
+    let rate = |suffix| format!("rate({metric}{suffix}{JOB}[$__rate_interval])");
+    let expression = match query {
+        Sum(..) => format!("sum by ({by}) ({metric}{JOB})"),
+        Max(..) => format!("max by ({by}) ({metric}{JOB})"),
+        Rate(..) => format!("sum by ({by}) ({})", rate("")),
+        P99(..) => format!("histogram_quantile(0.99, sum by (le, {by}) ({}))", rate("_bucket")),
+    };
+    let legend: Vec<_> = by.split_terminator(", ").map(|label| ["{{", label, "}}"].concat()).collect();
+    json!({
+        "type": if by.is_empty() { "stat" } else { "timeseries" }, "title": title, "gridPos": place, "datasource": source(),
+        "fieldConfig": { "defaults": { "unit": unit, "min": 0, "color": { "mode": "palette-classic" } } },
+        "targets": [{ "refId": "A", "expr": expression, "legendFormat": legend.join(" ") }],
+    })
+}
+
+fn source() -> Value {
+    json!({ "type": "prometheus", "uid": "$source" })
+}
+
+const JOB: &str = r#"{job="$job"}"#;
+
+/// Of Grafana's grid.
+const COLUMNS: usize = 24;
+
+/// Each with the width and height of its panels.
+const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
+    (
+        "At a glance",
+        (4, 4),
+        &[
+            ("Brokers ready", "none", Sum("raftline_ready", "")),
+            ("Partitions", "none", Max("raftline_partitions", "")),
+            ("Without a leader", "none", Max("raftline_partitions_leaderless", "")),
+            ("Under-replicated", "none", Sum("raftline_partitions_under_replicated", "")),
+            ("Replicas closed", "none", Sum("raftline_replicas_closed", "")),
+            ("Alarms", "none", Sum("raftline_alarms_total", "")),
+        ],
+    ),
+    (
+        "Clients",
+        (8, 7),
+        &[
+            ("Produced", "Bps", Rate("raftline_received_bytes_total", "topic")),
+            ("Consumed", "Bps", Rate("raftline_sent_bytes_total", "topic")),
+            ("Lag, in records", "short", Sum("raftline_group_lag_records", "group")),
+            ("Requests", "reqps", Rate("raftline_request_duration_seconds_count", "door, work")),
+            ("Refusals", "reqps", Rate("raftline_partition_refusals_total", "reason")),
+            ("Duration, p99 (fetches wait)", "s", P99("raftline_request_duration_seconds", "work")),
+            ("Connections", "short", Sum("raftline_connections", "door")),
+            ("Logins", "ops", Rate("raftline_logins_total", "outcome")),
+            ("Denied", "reqps", Rate("raftline_requests_denied_total", "door")),
+        ],
+    ),
+    (
+        "Replication",
+        (6, 7),
+        &[
+            ("Partitions led", "short", Sum("raftline_partitions_led", "instance")),
+            ("Elections", "ops", Rate("raftline_elections_total", "instance")),
+            ("Entries that a broker lacks", "short", Sum("raftline_peer_lag_entries", "peer")),
+            ("Round trip, p99", "s", P99("raftline_peer_round_trip_seconds", "peer")),
+        ],
+    ),
+    (
+        "Machines",
+        (8, 7),
+        &[
+            ("Disk free", "bytes", Sum("raftline_disk_free_bytes", "instance")),
+            ("Written", "Bps", Rate("raftline_log_appended_bytes_total", "instance")),
+            ("Sync, p99", "s", P99("raftline_sync_duration_seconds", "instance")),
+            ("Processors busy", "short", Rate("process_cpu_seconds_total", "instance")),
+            ("Memory, with mapped logs", "bytes", Sum("process_resident_memory_bytes", "instance")),
+            ("A shard's turn, p99", "s", P99("raftline_shard_turn_duration_seconds", "instance")),
+        ],
+    ),
+];

@@ -1,0 +1,250 @@
+//! `raftline group reset`, `export` and `import`. All of a change is planned and checked before any of it is committed.
+
+use crate::cli::Common;
+use crate::output::table;
+use crate::partition::offset_ranges;
+use crate::time;
+use anyhow::{Context as _, anyhow, ensure};
+use clap::Args;
+use raftline_client::proto::ids::{Offset, PartitionIndex};
+use raftline_client::proto::time::Timestamp;
+use raftline_client::{Admin, ErrorCode, OffsetReset, StartAt, TopicPartition};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use tokio::io::AsyncReadExt as _;
+
+/// Where a group goes on.
+#[derive(Debug, Args)]
+pub struct ResetArgs {
+    #[command(flatten)]
+    change: OffsetChange,
+    /// May be repeated.
+    #[arg(long, value_name = "TOPIC", value_delimiter = ',', required_unless_present = "all_topics")]
+    topic: Vec<String>,
+    /// Every topic in which the group has offsets.
+    #[arg(long, conflicts_with_all = ["topic", "partition"])]
+    all_topics: bool,
+    /// Only this partition. May be repeated [default: all].
+    #[arg(long, short, value_name = "P")]
+    partition: Vec<u32>,
+    #[command(flatten)]
+    to: To,
+}
+
+/// Offsets from a file.
+#[derive(Debug, Args)]
+pub struct ImportArgs {
+    #[command(flatten)]
+    change: OffsetChange,
+    /// Lines of TOPIC,PARTITION,OFFSET; `-` is stdin.
+    file: PathBuf,
+}
+
+#[derive(Debug, Args)]
+struct OffsetChange {
+    group: String,
+    /// Show what would change, and change nothing.
+    #[arg(long)]
+    dry_run: bool,
+    /// Make the group, if there is none of this name yet.
+    #[arg(long)]
+    new: bool,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+struct To {
+    /// With the first record that is there.
+    #[arg(long)]
+    to_earliest: bool,
+    /// With what comes next.
+    #[arg(long)]
+    to_latest: bool,
+    /// With this offset.
+    #[arg(long, value_name = "OFFSET")]
+    to_offset: Option<u64>,
+    /// With the first record of this time or later: 2026-11-22T08:30+01:00, -15m, '2 hours ago', or seconds or
+    /// milliseconds since 1970.
+    #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
+    to_time: Option<i64>,
+    /// So many offsets further, or back, as far as each partition goes. Those without a committed offset stay so.
+    #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
+    shift_by: Option<i64>,
+}
+
+pub(super) async fn reset(common: &Common, admin: &Admin, args: ResetArgs) -> anyhow::Result<()> {
+    let ResetArgs { change, topic, all_topics, partition, to } = args;
+    change.check_group(admin).await?;
+    let (group, mut topics) = (&change.group, BTreeSet::from_iter(topic));
+    if all_topics {
+        topics.extend(admin.committed_offsets(group, &[]).await?.into_iter().map(|offset| offset.topic));
+    }
+    let partitions: Vec<PartitionIndex> = partition.into_iter().map(PartitionIndex).collect();
+    let mut resets = Vec::new();
+    for topic in &topics {
+        resets.extend(admin.plan_reset(group, topic, &partitions, to.place()).await?);
+    }
+    if let Some(count) = to.shift_by {
+        resets = shifted(admin, resets, count).await?;
+    }
+    ensure!(
+        !resets.is_empty(),
+        "group `{group}` has no offsets there: `raftline group describe {group}` shows those it has"
+    );
+    change.commit(common, admin, &resets).await
+}
+
+pub(super) async fn export(common: &Common, admin: &Admin, group: &str) -> anyhow::Result<()> {
+    admin.group_members(group).await?;
+    let committed = admin.committed_offsets(group, &[]).await?;
+    let told = committed.iter().filter_map(|found| {
+        let (topic, partition, offset) = (&found.topic, found.partition, found.offset?);
+        Some((
+            format!("{topic},{partition},{offset}\n"),
+            json!({ "topic": topic, "partition": partition, "offset": offset }),
+        ))
+    });
+    let (text, documents): (String, Vec<Value>) = told.unzip();
+    common.tell(&text, &documents.into())
+}
+
+pub(super) async fn import(
+    common: &Common,
+    admin: &Admin,
+    ImportArgs { change, file }: ImportArgs,
+) -> anyhow::Result<()> {
+    let mut text = String::new();
+    let text = match file.as_os_str() == "-" {
+        true => tokio::io::stdin().read_to_string(&mut text).await.map(|_| text),
+        false => std::fs::read_to_string(&file),
+    };
+    let offsets = parse_offsets(&text.with_context(|| format!("cannot read {}", file.display()))?)?;
+    let common = &Common { began: tokio::time::Instant::now(), ..common.clone() };
+    crate::patience::bounded(common, set(common, admin, &change, offsets)).await
+}
+
+async fn set(
+    common: &Common,
+    admin: &Admin,
+    change: &OffsetChange,
+    offsets: BTreeMap<TopicPartition, Offset>,
+) -> anyhow::Result<()> {
+    change.check_group(admin).await?;
+    let partitions: Vec<_> = offsets.keys().cloned().collect();
+    for ((partition, offset), (first, end)) in offsets.iter().zip(offset_ranges(admin, &partitions).await?) {
+        ensure!(
+            (first..=end).contains(offset),
+            "{partition} has no offset {offset}: choose one from {first} through {end}"
+        );
+    }
+    let committed = admin.committed_offsets(&change.group, &partitions).await?;
+    let resets = offsets.into_iter().zip(committed).map(|((partition, to), now)| OffsetReset {
+        partition,
+        from: now.offset.map(Offset),
+        to,
+    });
+    change.commit(common, admin, &resets.collect::<Vec<_>>()).await
+}
+
+impl OffsetChange {
+    /// A group springs into being with its first offset: a name that is mistyped would do nothing else.
+    async fn check_group(&self, admin: &Admin) -> anyhow::Result<()> {
+        if self.new {
+            return Ok(());
+        }
+        admin.group_members(&self.group).await.map(drop).map_err(|error| match error.code() {
+            Some(ErrorCode::GroupNotFound) => {
+                anyhow!("{error}; to prepare a group that is yet to come, add --new")
+            }
+            _ => error.into(),
+        })
+    }
+
+    async fn commit(&self, common: &Common, admin: &Admin, resets: &[OffsetReset]) -> anyhow::Result<()> {
+        let Self { group, dry_run, .. } = self;
+        if !dry_run {
+            let offsets = resets.iter().map(|reset| (reset.partition.clone(), reset.to)).collect();
+            admin.commit_offsets(group, &offsets).await?;
+        }
+        let topics: BTreeSet<&str> = resets.iter().map(|reset| &*reset.partition.topic).collect();
+        let only = topics.first().filter(|_| topics.len() == 1);
+        let partitions: Vec<Value> = resets.iter().map(reset_json).collect();
+        let document = json!({ "group": group, "topic": only, "reset": !dry_run, "partitions": partitions });
+        common.tell(&reset_text(group, resets, *dry_run), &document)
+    }
+}
+
+impl To {
+    fn place(&self) -> StartAt {
+        match (self.to_offset, self.to_time) {
+            (Some(offset), _) => StartAt::Offset(Offset(offset)),
+            (None, Some(ms)) => StartAt::Timestamp(Timestamp(ms)),
+            (None, None) if self.to_earliest => StartAt::Start,
+            (None, None) => StartAt::End,
+        }
+    }
+}
+
+async fn shifted(admin: &Admin, resets: Vec<OffsetReset>, count: i64) -> anyhow::Result<Vec<OffsetReset>> {
+    let partitions: Vec<_> = resets.iter().map(|reset| reset.partition.clone()).collect();
+    let shifted = resets.into_iter().zip(offset_ranges(admin, &partitions).await?).filter_map(
+        |(reset, (first, end))| {
+            Some(OffsetReset {
+                to: Offset(reset.from?.get().saturating_add_signed(count)).max(first).min(end),
+                ..reset
+            })
+        },
+    );
+    Ok(shifted.collect())
+}
+
+/// At least one. Kafka's tool puts long names in quotes.
+fn parse_offsets(text: &str) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
+    let parse = |line: &str| {
+        let fields: Vec<_> = line.split(',').map(|field| field.trim().trim_matches('"')).collect();
+        let [topic, partition, offset] = fields[..] else { return None };
+        Some((
+            TopicPartition::new(topic, PartitionIndex(partition.parse().ok()?)),
+            Offset(offset.parse().ok()?),
+        ))
+    };
+    let mut offsets = BTreeMap::new();
+    for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()) {
+        let (partition, offset) =
+            parse(line).with_context(|| format!("line {number} is not TOPIC,PARTITION,OFFSET"))?;
+        ensure!(offsets.insert(partition.clone(), offset).is_none(), "line {number} names {partition} again");
+    }
+    ensure!(
+        !offsets.is_empty(),
+        "there is nothing to import: `raftline group export GROUP` prints the lines that are expected"
+    );
+    Ok(offsets)
+}
+
+fn reset_json(reset: &OffsetReset) -> Value {
+    json!({
+        "topic": &*reset.partition.topic,
+        "partition": reset.partition.partition.0,
+        "from_offset": reset.from.map(Offset::get),
+        "to_offset": reset.to.get(),
+    })
+}
+
+fn reset_text(group: &str, resets: &[OffsetReset], dry_run: bool) -> String {
+    let row = |reset: &OffsetReset| {
+        vec![
+            reset.partition.topic.to_string(),
+            reset.partition.partition.to_string(),
+            reset.from.map_or_else(|| "-".to_owned(), |offset| offset.to_string()),
+            reset.to.to_string(),
+        ]
+    };
+    let rows: Vec<Vec<String>> = resets.iter().map(row).collect();
+    let table = table(&["TOPIC", ">PARTITION", ">FROM", ">TO"], &rows);
+    if dry_run {
+        format!("group {group} would go on here; nothing was changed, as --dry-run says:\n\n{table}")
+    } else {
+        format!("group {group} goes on here:\n\n{table}")
+    }
+}

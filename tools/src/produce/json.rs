@@ -1,0 +1,97 @@
+//! A record as a line of JSON: the way back from [`crate::format::record_json`].
+
+use crate::time;
+use anyhow::{Context as _, anyhow, bail};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use bytes::Bytes;
+use raftline_client::proto::ids::PartitionIndex;
+use raftline_client::proto::time::Timestamp;
+use raftline_client::{Header, Record};
+use serde_json::value::RawValue;
+use std::collections::BTreeMap;
+
+/// The fields that are not read yet, as they were written: a number keeps all its digits.
+#[derive(serde::Deserialize)]
+pub(super) struct JsonRecord<'a>(#[serde(borrow)] BTreeMap<String, &'a RawValue>);
+
+impl<'a> JsonRecord<'a> {
+    pub(super) fn parse(line: &'a [u8]) -> anyhow::Result<Self> {
+        serde_json::from_slice(line).context(r#"it is no object such as {"key": "k", "value": "v"}"#)
+    }
+
+    pub(super) fn fill(mut self, mut record: Record) -> anyhow::Result<Record> {
+        // Else a line that has lost its value would delete its key.
+        if !self.0.contains_key("value") && !self.0.contains_key("value_base64") {
+            bail!(r#"it has no value: a tombstone is written "value": null"#);
+        }
+        (record.key, record.value) = (self.take_bytes("key")?, self.take_bytes("value")?);
+        let partition = self.take("partition").map(str::parse).transpose();
+        record.partition = partition.context("its partition is no number from 0")?.map(PartitionIndex);
+        record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
+        if let Some(written) = self.take("headers") {
+            let expected =
+                r#"its headers are neither {"NAME": "VALUE"} nor [{"name": "NAME", "value": "VALUE"}]"#;
+            record.headers.extend(headers(written).context(expected)?);
+        }
+        // Where it was read from.
+        let _ = (self.take("topic"), self.take("offset"));
+        self.finish("key, value, headers, timestamp and partition").map(|()| record)
+    }
+
+    /// The value stays JSON even if it is a string.
+    pub(super) fn fill_for_schema(self, record: Record) -> anyhow::Result<Record> {
+        let written = self.0.get("value").map(|value| Bytes::from(value.get().to_owned()));
+        let record = self.fill(record)?;
+        Ok(Record { value: record.value.map(|value| written.unwrap_or(value)), ..record })
+    }
+
+    fn take(&mut self, name: &str) -> Option<&'a str> {
+        self.0.remove(name).and_then(unless_null)
+    }
+
+    fn take_bytes(&mut self, name: &str) -> anyhow::Result<Option<Bytes>> {
+        match (self.take(name), self.take(&format!("{name}_base64"))) {
+            (Some(_), Some(_)) => bail!("it has both {name} and {name}_base64"),
+            (None, Some(coded)) => Ok(Some(
+                BASE64_STANDARD.decode(text(coded)?).with_context(|| format!("{name}_base64"))?.into(),
+            )),
+            (plain, None) => Ok(plain.map(text).transpose()?.map(Bytes::from)),
+        }
+    }
+
+    fn finish(self, known: &str) -> anyhow::Result<()> {
+        self.0.keys().next().map_or(Ok(()), |name| Err(anyhow!("`{name}` is no field: there are {known}")))
+    }
+}
+
+fn unless_null(written: &RawValue) -> Option<&str> {
+    Some(written.get()).filter(|written| *written != "null")
+}
+
+/// A string without its quotes, and anything else as it was written.
+fn text(written: &str) -> serde_json::Result<String> {
+    if written.starts_with('"') { serde_json::from_str(written) } else { Ok(written.to_owned()) }
+}
+
+/// A number is milliseconds, however small it is.
+fn timestamp(written: &str) -> anyhow::Result<Timestamp> {
+    let text = text(written)?;
+    written.parse().or_else(|_| time::parse_flag(&text)).map(Timestamp).map_err(anyhow::Error::msg)
+}
+
+fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
+    if let Ok(JsonRecord(named)) = serde_json::from_str(written) {
+        let header = |(name, value)| {
+            Ok(Header { name, value: unless_null(value).map(text).transpose()?.map(Bytes::from) })
+        };
+        return named.into_iter().map(header).collect();
+    }
+    let header = |mut fields: JsonRecord<'_>| {
+        let header = Header {
+            name: text(fields.take("name").context("one has no name")?)?,
+            value: fields.take_bytes("value")?,
+        };
+        fields.finish("name and value").map(|()| header)
+    };
+    serde_json::from_str::<Vec<_>>(written)?.into_iter().map(header).collect()
+}
