@@ -234,6 +234,8 @@ async fn a_broker_whose_copy_of_the_metadata_stays_closed_knows_new_topics() {
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
     let closed = NodeId(3);
+    wait_for("a copy to lose", async || cluster.log(closed).contains("joined the cluster").then_some(()))
+        .await;
     cluster.stop(closed);
     std::fs::remove_dir_all(cluster.data_dir(closed).join("groups/0")).expect("it is there");
     cluster.start_with(closed, &["--election-timeout-max-ms=120000"]);
