@@ -10,18 +10,19 @@
 
 extern crate alloc;
 
-pub mod access;
+#[cfg(feature = "grpc")]
+mod access_messages;
 pub mod batch;
 pub mod command;
 pub mod cursor;
 pub mod entry;
-pub mod ids;
 pub mod limits;
 pub mod metadata;
 pub mod payload;
 pub mod producers;
 pub mod snapshot;
-pub mod time;
+
+pub use raftline_model::{access, ids, time};
 
 /// How a broker's words to a client begin that speaks gRPC at Kafka's port: HTTP/2 takes them along as it closes.
 pub const WRONG_DOOR: &str = "a gRPC client came to Kafka's port";

@@ -34,8 +34,7 @@ pub const PARTITIONS_MAX: u32 = 10_000;
 /// Config entries of one topic.
 pub const TOPIC_CONFIGS_MAX: usize = 64;
 
-/// A config value, a host name, a cluster name.
-pub const TEXT_BYTES_MAX: usize = 1024;
+pub use raftline_model::TEXT_BYTES_MAX;
 
 /// Kafka listeners of one broker.
 pub const KAFKA_LISTENERS_MAX: usize = 16;

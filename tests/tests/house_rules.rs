@@ -9,8 +9,9 @@ use raftline_tests::mutations;
 use toml::Table;
 
 /// Package, folder, and which of ours it may import.
-const EDGES: [(&str, &str, &[&str]); 13] = [
-    ("raftline-proto", "proto", &[]),
+const EDGES: [(&str, &str, &[&str]); 14] = [
+    ("raftline-model", "proto/model", &[]),
+    ("raftline-proto", "proto", &["raftline-model"]),
     ("raftline-security", "proto/security", &["raftline-proto"]),
     ("raftline-raft", "raft", &["raftline-proto"]),
     ("raftline-storage", "storage", &["raftline-proto"]),

@@ -97,13 +97,15 @@ impl EntityArgs {
             .zip([user, self.client_id.as_deref(), self.ip.as_deref()])
             .filter(|(_, name)| name.is_some());
         let defaults = self.default.iter().map(|entity_type| (entity_type.as_str(), None));
-        Ok(QuotaEntity::from_parts(named.chain(defaults)).map_err(anyhow::Error::msg)?.to_message())
+        Ok(QuotaEntityPart::split(
+            &QuotaEntity::from_parts(named.chain(defaults)).map_err(anyhow::Error::msg)?,
+        ))
     }
 }
 
 fn row(quota: &Quota) -> Vec<String> {
     vec![
-        QuotaEntity::from_message(&quota.entity).unwrap_or_default().to_string(),
+        QuotaEntityPart::join(&quota.entity).unwrap_or_default().to_string(),
         quota.key.clone(),
         quota.rate().to_string(),
     ]

@@ -6,7 +6,7 @@ use crate::services::access::credential;
 use crate::services::access::rights::Ground;
 use crate::services::gate::RequestContext;
 use raftline_proto::access::{
-    AccessRecord, Acl, Operation, QuotaEntity, QuotaRate, Resource, ResourceType, ScramMechanism,
+    AccessRecord, Acl, Operation, QuotaRate, Resource, ResourceType, ScramMechanism,
 };
 use raftline_proto::api::{self as pb, AdminReply, Error, ErrorCode};
 use std::collections::BTreeMap;
@@ -114,7 +114,7 @@ pub(super) async fn list_quotas(
 ) -> Result<pb::ListQuotasReply, Error> {
     let access = broker.confirmed_access(context).await?;
     let quotas = access.quotas.iter().map(|((entity, kind), rate)| pb::Quota {
-        entity: entity.to_message(),
+        entity: pb::QuotaEntityPart::split(entity),
         key: kind.to_string(),
         rate: Some(rate.get()),
     });
@@ -128,7 +128,7 @@ pub(super) async fn alter_quotas(
 ) -> Result<AdminReply, Error> {
     let changes = request.quotas.iter().map(|quota| {
         Ok(AccessRecord::Quota {
-            entity: QuotaEntity::from_message(&quota.entity)?,
+            entity: pb::QuotaEntityPart::join(&quota.entity)?,
             kind: quota.key.parse()?,
             rate: quota.rate.map(QuotaRate::new).transpose()?,
         })

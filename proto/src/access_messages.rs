@@ -1,6 +1,6 @@
 //! ACLs and quotas as the native API carries them.
 
-use super::{Acl, QuotaEntity};
+use crate::access::{Acl, QuotaEntity};
 use crate::api;
 
 impl From<&Acl> for api::Acl {
@@ -21,10 +21,10 @@ impl TryFrom<&api::Acl> for Acl {
     }
 }
 
-impl QuotaEntity {
+impl api::QuotaEntityPart {
     #[must_use]
-    pub fn to_message(&self) -> Vec<api::QuotaEntityPart> {
-        let parts = self.parts().map(|(entity_type, name)| api::QuotaEntityPart {
+    pub fn split(entity: &QuotaEntity) -> Vec<Self> {
+        let parts = entity.parts().map(|(entity_type, name)| Self {
             entity_type: entity_type.to_owned(),
             name: name.name().map(str::to_owned),
         });
@@ -33,7 +33,7 @@ impl QuotaEntity {
 
     /// # Errors
     /// As [`QuotaEntity::from_parts`].
-    pub fn from_message(parts: &[api::QuotaEntityPart]) -> Result<Self, &'static str> {
-        Self::from_parts(parts.iter().map(|part| (part.entity_type.as_str(), part.name.as_deref())))
+    pub fn join(parts: &[Self]) -> Result<QuotaEntity, &'static str> {
+        QuotaEntity::from_parts(parts.iter().map(|part| (part.entity_type.as_str(), part.name.as_deref())))
     }
 }

@@ -92,7 +92,7 @@ coordinate! {
 }
 
 impl Term {
-    /// The term as Kafka's 32-bit leader epoch. Terms are bounded by [`crate::limits::TERM_MAX`].
+    /// The term as Kafka's 32-bit leader epoch. Terms are bounded by `TERM_MAX`.
     #[must_use]
     pub fn leader_epoch(self) -> i32 {
         i32::try_from(self.0).unwrap_or(i32::MAX)
@@ -226,7 +226,7 @@ pub struct SealedSegment {
 /// Which replicas hold a copy, and which of them vote.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Membership {
-    /// Vote and count towards a commit. Sorted, without repeats, at most [`crate::limits::VOTERS_MAX`].
+    /// Vote and count towards a commit. Sorted, without repeats, at most `VOTERS_MAX`.
     pub voters: alloc::vec::Vec<NodeId>,
     /// Hold a copy, but neither vote nor count. Sorted, disjoint from `voters`. Who is among `outgoing`, too, votes until that is
     /// over.

@@ -57,8 +57,6 @@ macro_rules! coded {
 
 mod acl;
 mod hosts;
-#[cfg(feature = "grpc")]
-mod messages;
 
 pub use acl::{
     Acl, AclFilter, CLUSTER_NAME, EVERYBODY, Operation, PatternFilter, PatternType, Permission, Resource,
@@ -111,7 +109,7 @@ impl ScramMechanism {
 /// What is kept in the place of a password (RFC 5802, section 3). Nobody logs in with it, but passwords can be tried against it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// Within [`SCRAM_ITERATIONS`](crate::limits::SCRAM_ITERATIONS).
+    /// 4,096 to 16,384.
     pub iterations: u32,
     /// 1 to 255 bytes.
     pub salt: Vec<u8>,

@@ -1,7 +1,7 @@
 //! One rule of an access control list, and how rules are looked for (KIP-11, KIP-140, KIP-290).
 
 use super::Hosts;
-use crate::limits::TEXT_BYTES_MAX;
+use crate::TEXT_BYTES_MAX;
 use alloc::format;
 use alloc::string::String;
 use core::fmt;
