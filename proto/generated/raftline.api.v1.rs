@@ -167,6 +167,24 @@ pub struct ListOffsetReply {
     pub freshness: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteRecordsRequest {
+    #[prost(string, tag = "1")]
+    pub topic: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "2")]
+    pub partition: u32,
+    /// The first offset that stays; at most the high watermark.
+    #[prost(uint64, tag = "3")]
+    pub up_to: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteRecordsReply {
+    /// The first offset that is left.
+    #[prost(uint64, tag = "1")]
+    pub start_offset: u64,
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<Error>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetadataRequest {
     /// Empty: all topics.
     #[prost(string, repeated, tag = "1")]
@@ -853,7 +871,7 @@ pub struct ConsumerGroupHeartbeatRequest {
     /// Made by the member, never used by another one.
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
-    /// 0 joins, -1 leaves; else the epoch last told.
+    /// 0 joins, -1 leaves, -2 leaves for a while (static members); else the epoch last told.
     #[prost(int32, tag = "3")]
     pub member_epoch: i32,
     /// What it wants to read.
@@ -871,6 +889,30 @@ pub struct ConsumerGroupHeartbeatRequest {
     /// For people.
     #[prost(string, tag = "8")]
     pub client_id: ::prost::alloc::string::String,
+    /// Of a static member (KIP-345): who joins with it after a leave for a while gets that member's partitions.
+    #[prost(string, optional, tag = "9")]
+    pub instance_id: ::core::option::Option<::prost::alloc::string::String>,
+    /// Also the topics whose whole names match this (RE2's syntax), now and later.
+    #[prost(string, optional, tag = "10")]
+    pub subscribed_regex: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HoldHeartbeatRequest {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub member_id: ::prost::alloc::string::String,
+    /// As told last.
+    #[prost(int32, tag = "3")]
+    pub member_epoch: i32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HoldHeartbeatReply {
+    /// False: the time is over.
+    #[prost(bool, tag = "1")]
+    pub has_news: bool,
+    #[prost(message, optional, tag = "2")]
+    pub error: ::core::option::Option<Error>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumerGroupHeartbeatReply {
@@ -1906,6 +1948,32 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListOffset"));
             self.inner.unary(req, path, codec).await
         }
+        /// Deletes a partition's oldest records on every replica; answers once a majority knows. NOT_LEADER names the one to ask.
+        /// OFFSET_OUT_OF_RANGE, INTERNAL_TOPIC; INVALID_REQUEST if the topic is only compacted.
+        pub async fn delete_records(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteRecordsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteRecordsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/DeleteRecords",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "DeleteRecords"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Brokers, topics, partitions and their leaders, as this broker knows them.
         pub async fn metadata(
             &mut self,
@@ -2428,6 +2496,32 @@ pub mod broker_client {
                 );
             self.inner.unary(req, path, codec).await
         }
+        /// Between two heartbeats: held by the coordinator until the member's next heartbeat would bring news, for 5 s at most. It changes
+        /// nothing, and may be cancelled at any time.
+        pub async fn hold_heartbeat(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HoldHeartbeatRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HoldHeartbeatReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/HoldHeartbeat",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "HoldHeartbeat"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Commits offsets, of a member or from outside. From outside only while the group has no members: GROUP_NOT_EMPTY.
         /// Of a member: UNKNOWN_MEMBER, STALE_MEMBER_EPOCH (heartbeat, then again).
         pub async fn commit_offsets(
@@ -2898,6 +2992,15 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::ListOffsetRequest>,
         ) -> std::result::Result<tonic::Response<super::ListOffsetReply>, tonic::Status>;
+        /// Deletes a partition's oldest records on every replica; answers once a majority knows. NOT_LEADER names the one to ask.
+        /// OFFSET_OUT_OF_RANGE, INTERNAL_TOPIC; INVALID_REQUEST if the topic is only compacted.
+        async fn delete_records(
+            &self,
+            request: tonic::Request<super::DeleteRecordsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteRecordsReply>,
+            tonic::Status,
+        >;
         /// Brokers, topics, partitions and their leaders, as this broker knows them.
         async fn metadata(
             &self,
@@ -3034,6 +3137,15 @@ pub mod broker_server {
             request: tonic::Request<super::ConsumerGroupHeartbeatRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ConsumerGroupHeartbeatReply>,
+            tonic::Status,
+        >;
+        /// Between two heartbeats: held by the coordinator until the member's next heartbeat would bring news, for 5 s at most. It changes
+        /// nothing, and may be cancelled at any time.
+        async fn hold_heartbeat(
+            &self,
+            request: tonic::Request<super::HoldHeartbeatRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HoldHeartbeatReply>,
             tonic::Status,
         >;
         /// Commits offsets, of a member or from outside. From outside only while the group has no members: GROUP_NOT_EMPTY.
@@ -3388,6 +3500,51 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListOffsetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/DeleteRecords" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeleteRecordsSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::DeleteRecordsRequest>
+                    for DeleteRecordsSvc<T> {
+                        type Response = super::DeleteRecordsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeleteRecordsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::delete_records(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeleteRecordsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -4370,6 +4527,51 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ConsumerGroupHeartbeatSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/HoldHeartbeat" => {
+                    #[allow(non_camel_case_types)]
+                    struct HoldHeartbeatSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::HoldHeartbeatRequest>
+                    for HoldHeartbeatSvc<T> {
+                        type Response = super::HoldHeartbeatReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HoldHeartbeatRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::hold_heartbeat(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HoldHeartbeatSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

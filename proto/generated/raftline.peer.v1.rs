@@ -827,7 +827,7 @@ pub struct ConsumerGroupRequest {
     #[prost(string, tag = "1")]
     pub cluster_name: ::prost::alloc::string::String,
     /// What Kafka's members ask of a coordinator that they have found themselves is not among it.
-    #[prost(oneof = "consumer_group_request::Request", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "consumer_group_request::Request", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     pub request: ::core::option::Option<consumer_group_request::Request>,
 }
 /// Nested message and enum types in `ConsumerGroupRequest`.
@@ -850,7 +850,19 @@ pub mod consumer_group_request {
         DescribeClassic(::prost::alloc::string::String),
         #[prost(string, tag = "8")]
         DescribeConsumer(::prost::alloc::string::String),
+        #[prost(message, tag = "9")]
+        HoldHeartbeat(super::HeldHeartbeat),
     }
+}
+/// Answered `done` once the member's next heartbeat would bring news.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HeldHeartbeat {
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub member_id: ::prost::alloc::string::String,
+    #[prost(int32, tag = "3")]
+    pub member_epoch: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConsumerGroupReply {

@@ -242,6 +242,8 @@ impl Membership {
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             assignor: self.assignor.to_owned(),
             client_id: self.client_id.clone(),
+            instance_id: None,
+            subscribed_regex: None,
         }
     }
 

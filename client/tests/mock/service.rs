@@ -183,6 +183,14 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn delete_records(&self, _: Request<DeleteRecordsRequest>) -> Answer<DeleteRecordsReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn hold_heartbeat(&self, _: Request<HoldHeartbeatRequest>) -> Answer<HoldHeartbeatReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn list_users(&self, _: Request<api::ListUsersRequest>) -> Answer<api::ListUsersReply> {
         Err(Status::unimplemented("not in the mock"))
     }

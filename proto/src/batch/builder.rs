@@ -16,6 +16,7 @@ use bytes::Bytes;
 #[derive(Clone, Debug)]
 pub struct Builder {
     codec: Codec,
+    level: Option<i32>,
     producer: Option<ProducerBatch>,
     record_count: u32,
     base_timestamp: Timestamp,
@@ -30,12 +31,18 @@ impl Builder {
     pub fn new(codec: Codec) -> Self {
         Self {
             codec,
+            level: None,
             producer: None,
             record_count: 0,
             base_timestamp: Timestamp::default(),
             max_timestamp: Timestamp::default(),
             writer: Writer::after(vec![0; HEADER_BYTES]),
         }
+    }
+
+    /// How hard gzip (1 to 9) and zstd (up to 22; below 1 its fast modes) try; beyond that the nearest. The other codecs have no levels.
+    pub const fn set_level(&mut self, level: Option<i32>) {
+        self.level = level;
     }
 
     /// Marks the batch as an idempotent producer's (KIP-98).
@@ -116,7 +123,7 @@ impl Builder {
         let mut batch = self.writer.into_bytes();
         let mut codec = self.codec;
         if codec != Codec::None {
-            let packed = compression::pack(codec, &batch[HEADER_BYTES..]);
+            let packed = compression::pack_at(codec, self.level, &batch[HEADER_BYTES..]);
             if packed.len() < batch.len() - HEADER_BYTES {
                 batch.truncate(HEADER_BYTES);
                 batch.extend_from_slice(&packed);

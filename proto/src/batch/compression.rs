@@ -9,12 +9,17 @@ use std::io::{Read, Write};
 
 /// Packs `records`. Never fails: the codecs write to memory.
 pub(super) fn pack(codec: Codec, records: &[u8]) -> Vec<u8> {
+    pack_at(codec, None, records)
+}
+
+/// The same at a level of the codec's, or the nearest that it has.
+pub(super) fn pack_at(codec: Codec, level: Option<i32>, records: &[u8]) -> Vec<u8> {
     let packed = match codec {
         Codec::None => Ok(records.to_vec()),
-        Codec::Gzip => pack_gzip(records),
+        Codec::Gzip => pack_gzip(records, level),
         Codec::Snappy => pack_snappy(records),
         Codec::Lz4 => pack_lz4(records),
-        Codec::Zstd => zstd::bulk::compress(records, zstd::DEFAULT_COMPRESSION_LEVEL),
+        Codec::Zstd => zstd::bulk::compress(records, level.unwrap_or(zstd::DEFAULT_COMPRESSION_LEVEL)),
     };
     packed.expect("packing into memory cannot fail")
 }
@@ -57,8 +62,9 @@ fn too_large(codec: Codec, bytes_max: usize) -> BatchError {
     BatchError::UnpackedTooLarge { codec, max: bytes_max as u64 }
 }
 
-fn pack_gzip(records: &[u8]) -> std::io::Result<Vec<u8>> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+fn pack_gzip(records: &[u8], level: Option<i32>) -> std::io::Result<Vec<u8>> {
+    let level = level.map(|level| flate2::Compression::new(level.clamp(1, 9).unsigned_abs()));
+    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level.unwrap_or_default());
     encoder.write_all(records)?;
     encoder.finish()
 }

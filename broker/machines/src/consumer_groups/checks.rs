@@ -30,6 +30,7 @@ pub(super) fn check(request: &GroupRequest, config: &GroupsConfig) -> Result<(),
         GroupRequest::DeleteGroup { .. }
         | GroupRequest::Describe { .. }
         | GroupRequest::List(_)
+        | GroupRequest::HoldHeartbeat { .. }
         | GroupRequest::ConsumerDescribe { .. } => Ok(()),
         GroupRequest::ConsumerHeartbeat(beat) => check_consumer(beat),
     }

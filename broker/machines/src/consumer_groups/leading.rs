@@ -3,6 +3,7 @@
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerGroup, Topics, TopicsChange};
 use super::expressions::{Catalog, Expressions};
+use super::held::HeldHeartbeats;
 use super::limits::{GROUPS_MAX, GroupsConfig, MEMBERS_MAX};
 use super::log::{Log, Turn};
 use super::store::Store;
@@ -34,6 +35,7 @@ pub(super) struct Lead {
 pub(super) struct LiveGroups {
     groups: BTreeMap<String, Live>,
     timers: BTreeSet<(Monotonic, String)>,
+    held: HeldHeartbeats,
 }
 
 /// One live group.
@@ -164,7 +166,11 @@ impl LiveGroups {
 
     /// Requests that wait in any group.
     pub fn take_waiting(&mut self) -> Vec<RequestId> {
-        self.groups.values_mut().flat_map(|live| live.body.take_waiting()).collect()
+        self.groups
+            .values_mut()
+            .flat_map(|live| live.body.take_waiting())
+            .chain(self.held.take_all())
+            .collect()
     }
 
     fn due(&self, now: Monotonic) -> Vec<String> {
@@ -222,6 +228,10 @@ impl Leading<'_> {
             GroupRequest::Describe { group } => self.describe(&group, id),
             GroupRequest::List(list) => self.list(&list, id),
             GroupRequest::ConsumerHeartbeat(beat) => self.consumer_heartbeat(beat, id),
+            GroupRequest::HoldHeartbeat { group, member_id, member_epoch } => {
+                self.groups.held.hold(&group, member_id, (id, member_epoch), &mut self.turn);
+                self.release_held(&group);
+            }
             GroupRequest::ConsumerDescribe { group } => self.consumer_describe(&group, id),
         }
     }
@@ -260,6 +270,17 @@ impl Leading<'_> {
         for id in behind {
             self.groups.rearm(&id);
         }
+        for id in self.groups.held.groups().cloned().collect::<Vec<_>>() {
+            self.release_held(&id);
+        }
+    }
+
+    fn release_held(&mut self, id: &str) {
+        let group = match self.groups.groups.get(id).map(|live| &live.body) {
+            Some(ProtocolState::Consumer(group)) => Some(group),
+            Some(ProtocolState::Classic(_)) | None => None,
+        };
+        self.groups.held.release(id, group, &mut self.turn);
     }
 
     fn join(&mut self, join: JoinGroup, request: RequestId) {
@@ -389,6 +410,7 @@ impl Leading<'_> {
             self.groups.insert_new(id.to_owned(), ProtocolState::Classic(classic));
         }
         self.groups.rearm(id);
+        self.release_held(id);
     }
 
     /// The regular expression that the heartbeat brings, if any, is one, and there is room for it.

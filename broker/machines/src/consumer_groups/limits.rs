@@ -199,3 +199,6 @@ const _: () = assert!(
 const _: () = assert!(MEMBER_BYTES_MAX <= GROUP_BYTES_MAX);
 const _: () =
     assert!(4 * EXPRESSION_AUTOMATON_BYTES_MAX <= EXPRESSIONS_BYTES_MAX, "a few of the largest fit");
+
+/// What members are told while partitions move between them: each step of a move waits for a heartbeat.
+pub const RECONCILING_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);

@@ -62,6 +62,7 @@ mod consumer;
 mod expiry;
 mod expression;
 mod expressions;
+mod held;
 mod leading;
 mod log;
 mod names;

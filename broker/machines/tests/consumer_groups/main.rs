@@ -6,6 +6,7 @@ mod classic;
 mod consumer;
 mod consumer_model;
 mod expressions;
+mod held;
 mod late_commits;
 mod ledger;
 mod migrating;

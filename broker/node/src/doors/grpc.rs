@@ -7,6 +7,7 @@
 mod access;
 mod admin;
 mod consistency;
+mod deletion;
 pub(crate) mod errors;
 mod fetch;
 mod fetch_body;
@@ -104,6 +105,14 @@ impl pb::broker_server::Broker for BrokerService {
     ) -> Result<Response<pb::ListOffsetReply>, Status> {
         self.allowed(&request)?;
         Ok(Response::new(fetch::list_offset(&self.0, request.into_inner()).await))
+    }
+
+    async fn delete_records(
+        &self,
+        request: Request<pb::DeleteRecordsRequest>,
+    ) -> Result<Response<pb::DeleteRecordsReply>, Status> {
+        let deadline = self.allowed(&request)?.deadline;
+        Ok(or_refused(deletion::delete_records(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn metadata(
@@ -291,6 +300,14 @@ impl pb::broker_server::Broker for BrokerService {
         let context = self.allowed(&request)?;
         let host = self.client_host(&request).unwrap_or_else(|| context.host());
         Ok(or_refused(groups::consumer_group_heartbeat(&self.0, &context, request.into_inner(), host).await))
+    }
+
+    async fn hold_heartbeat(
+        &self,
+        request: Request<pb::HoldHeartbeatRequest>,
+    ) -> Result<Response<pb::HoldHeartbeatReply>, Status> {
+        let context = self.allowed(&request)?;
+        Ok(or_refused(groups::hold_heartbeat(&self.0, &context, request.into_inner()).await))
     }
 
     async fn commit_offsets(

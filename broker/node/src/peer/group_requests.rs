@@ -30,6 +30,9 @@ pub(super) fn request(cluster_name: String, asked: GroupRequest) -> Option<pb::C
             client_host: beat.client_host,
             fresh_id: bytes::Bytes::copy_from_slice(&beat.fresh_id.to_be_bytes()),
         }),
+        GroupRequest::HoldHeartbeat { group, member_id, member_epoch } => {
+            Request::HoldHeartbeat(pb::HeldHeartbeat { group, member_id, member_epoch })
+        }
         GroupRequest::OffsetCommit(commit) => Request::OffsetCommit(pb::OffsetCommit {
             group: commit.group,
             member_id: commit.member_id,
@@ -79,6 +82,9 @@ pub(crate) fn asked(request: pb::ConsumerGroupRequest) -> Option<GroupRequest> {
             client_host: beat.client_host,
             fresh_id: u128::from_be_bytes(beat.fresh_id.as_ref().try_into().ok()?),
         }),
+        Request::HoldHeartbeat(pb::HeldHeartbeat { group, member_id, member_epoch }) => {
+            GroupRequest::HoldHeartbeat { group, member_id, member_epoch }
+        }
         Request::OffsetCommit(commit) => GroupRequest::OffsetCommit(OffsetCommit {
             group: commit.group,
             member_id: commit.member_id,

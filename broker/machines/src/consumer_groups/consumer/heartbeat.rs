@@ -5,7 +5,7 @@ use super::reconcile::reconcile;
 use super::{ConsumerGroup, Session};
 use crate::consumer_groups::assignor::{assign, preferred};
 use crate::consumer_groups::expressions::Catalog;
-use crate::consumer_groups::limits::MEMBERS_MAX;
+use crate::consumer_groups::limits::{MEMBERS_MAX, RECONCILING_HEARTBEAT_INTERVAL};
 use crate::consumer_groups::log::Turn;
 use crate::consumer_groups::names::uuid;
 use crate::consumer_groups::record::{
@@ -62,10 +62,12 @@ impl ConsumerGroup {
         let full = beat.rebalance_timeout_ms >= 0 && subscribes && beat.owned.is_some();
         // An epoch of the past says that the answer which told the new one was lost.
         let told = beat.member_epoch == before.member_epoch && before.assigned == after.assigned;
+        let usual = turn.config.consumer_heartbeat_interval;
+        let interval = if self.is_reconciled() { usual } else { usual.min(RECONCILING_HEARTBEAT_INTERVAL) };
         let answer = ConsumerHeartbeatAnswer {
             member_id: beat.member_id,
             member_epoch: after.member_epoch,
-            heartbeat_interval_ms: millis(turn.config.consumer_heartbeat_interval),
+            heartbeat_interval_ms: millis(interval),
             session_timeout_ms: millis(turn.config.consumer_session_timeout),
             assignment: (beat.member_epoch == 0 || full || !told).then_some(after.assigned),
         };

@@ -3,28 +3,55 @@
 use super::ConsumerGroup;
 use crate::consumer_groups::assignor::preferred;
 use crate::consumer_groups::expressions::{Catalog, TopicNames};
+use crate::consumer_groups::record::Assignment;
 use crate::consumer_groups::record::{ConsumerMemberValue, CurrentValue, MemberState};
 use crate::consumer_groups::types::{
     ConsumerDescription, ConsumerMemberDescription, GroupError, OffsetCommit, OffsetFetch, TopicPartition,
 };
 use alloc::borrow::ToOwned;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
+use core::cell::LazyCell;
 
 impl ConsumerGroup {
     /// Kafka's word for the state.
     pub fn state_name(&self) -> &'static str {
         let group = self.group_value();
-        let settled = self.state.currents.values().all(|current| {
-            current.state == MemberState::Stable && current.member_epoch == self.target_epoch()
-        });
         if self.is_empty() {
             "Empty"
         } else if group.epoch > self.target_epoch() {
             "Assigning"
-        } else if settled {
+        } else if self.is_reconciled() {
             "Stable"
         } else {
             "Reconciling"
+        }
+    }
+
+    /// Whether every member has reached its target.
+    pub(super) fn is_reconciled(&self) -> bool {
+        self.state.currents.values().all(|current| {
+            current.state == MemberState::Stable && current.member_epoch == self.target_epoch()
+        })
+    }
+
+    /// Tells of a member and the epoch that it knows whether its next heartbeat would change anything for it.
+    pub fn news(&self) -> impl Fn(&str, i32) -> bool {
+        let owned =
+            || self.state.currents.values().flat_map(|current| [&current.assigned, &current.revoking]);
+        let taken = LazyCell::new(move || owned().flat_map(partitions).collect::<BTreeSet<_>>());
+        let group_epoch = self.group_value().epoch;
+        move |member_id, epoch| {
+            let current = self.state.currents.get(member_id).filter(|current| current.member_epoch == epoch);
+            current.is_none_or(|current| match current.state {
+                // The next step is the member's own.
+                MemberState::UnrevokedPartitions => false,
+                MemberState::Stable => epoch != group_epoch,
+                MemberState::UnreleasedPartitions => {
+                    let mut target = self.state.targets.get(member_id).into_iter().flat_map(partitions);
+                    epoch != group_epoch || target.any(|partition| !taken.contains(&partition))
+                }
+            })
         }
     }
 
@@ -134,4 +161,10 @@ impl CurrentValue {
                 self.owned_since(topic, *partition).is_some_and(|epoch| epoch <= commit.generation)
             })
     }
+}
+
+fn partitions(assignment: &Assignment) -> impl Iterator<Item = (&String, i32)> {
+    assignment
+        .iter()
+        .flat_map(|(topic, partitions)| partitions.iter().map(move |partition| (topic, *partition)))
 }

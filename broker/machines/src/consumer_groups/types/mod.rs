@@ -49,6 +49,8 @@ pub enum GroupRequest {
     List(ListGroups),
     /// API 68.
     ConsumerHeartbeat(ConsumerHeartbeat),
+    /// Answered [`GroupResponse::Done`] once the member's next heartbeat would bring news, or once it asks this again. Changes nothing.
+    HoldHeartbeat { group: String, member_id: String, member_epoch: i32 },
     /// API 69, one group.
     ConsumerDescribe { group: String },
 }
@@ -74,6 +76,7 @@ impl GroupRequest {
             | Self::OffsetFetch(OffsetFetch { group, .. })
             | Self::OffsetDelete(OffsetDelete { group, .. })
             | Self::ConsumerHeartbeat(ConsumerHeartbeat { group, .. })
+            | Self::HoldHeartbeat { group, .. }
             | Self::DeleteGroup { group }
             | Self::Describe { group }
             | Self::ConsumerDescribe { group } => group,

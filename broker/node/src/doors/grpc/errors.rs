@@ -48,7 +48,7 @@ macro_rules! refusable {
 
 refusable!(AdminReply DescribeConsumerGroupReply ConsumerGroupHeartbeatReply CommitOffsetsReply FetchOffsetsReply DeleteOffsetsReply);
 refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply DeleteSchemaReply DescribeSubjectReply);
-refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply);
+refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
 
 impl From<Denial> for Error {
     fn from(Denial(why): Denial) -> Self {

@@ -157,11 +157,12 @@ fn patience(value: &str) -> Option<Duration> {
 const STREAMS: [&str; 6] = ["Authenticate", "Produce", "Subscribe", "Watch", "Bulk", "Control"];
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, what work they make, and what they need.
-const METHODS: [(&str, Work, Right); 48] = [
+const METHODS: [(&str, Work, Right); 50] = [
     ("Produce", Work::Produce, ByName),
     ("Fetch", Work::Fetch, ByName),
     ("Subscribe", Work::Fetch, ByName),
     ("ListOffset", Work::Describe, ByName),
+    ("DeleteRecords", Work::Alter, ByName),
     ("Metadata", Work::Describe, ByName),
     ("InitProducer", Work::Produce, ByName),
     ("CreateTopic", Work::Alter, ByName),
@@ -184,6 +185,7 @@ const METHODS: [(&str, Work, Right); 48] = [
     ("ListConsumerGroups", Work::Describe, ByName),
     ("DescribeConsumerGroup", Work::Describe, ByName),
     ("ConsumerGroupHeartbeat", Work::Groups, ByName),
+    ("HoldHeartbeat", Work::Groups, ByName),
     ("CommitOffsets", Work::Groups, ByName),
     ("FetchOffsets", Work::Groups, ByName),
     ("DeleteOffsets", Work::Alter, ByName),

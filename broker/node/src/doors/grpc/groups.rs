@@ -9,5 +9,5 @@ mod requests;
 pub(super) use listing::list;
 pub(super) use requests::{
     commit_offsets, consumer_group_heartbeat, delete_consumer_group, delete_offsets, describe_consumer_group,
-    fetch_offsets,
+    fetch_offsets, hold_heartbeat,
 };

@@ -31,6 +31,7 @@ macro_rules! needs {
 needs! {
     FetchRequest(it): Read [Resource::topic(&it.topic)];
     ListOffsetRequest(it): Describe [Resource::topic(&it.topic)];
+    DeleteRecordsRequest(it): Delete [Resource::topic(&it.topic)];
     DeleteTopicRequest(it): Delete [Resource::topic(&it.name)];
     AlterTopicRequest(it): AlterConfigs [Resource::topic(&it.name)];
     AddPartitionsRequest(it): Alter [Resource::topic(&it.name)];
@@ -38,6 +39,7 @@ needs! {
     DescribeConsumerGroupRequest(it): Describe [Resource::group(&it.group)];
     ConsumerGroupHeartbeatRequest(it):
         Read [Resource::group(&it.group)], Describe it.subscribed_topics.iter().map(|name| Resource::topic(name));
+    HoldHeartbeatRequest(it): Read [Resource::group(&it.group)];
     CommitOffsetsRequest(it):
         Read [Resource::group(&it.group)], Read it.offsets.iter().map(|offset| Resource::topic(&offset.topic));
     FetchOffsetsRequest(it): Describe [Resource::group(&it.group)], Describe topics(&it.partitions);

@@ -199,6 +199,7 @@ const fn needs_a_group(request: &GroupRequest) -> bool {
         request,
         GroupRequest::Describe { .. }
             | GroupRequest::ConsumerDescribe { .. }
+            | GroupRequest::HoldHeartbeat { .. }
             | GroupRequest::DeleteGroup { .. }
             | GroupRequest::OffsetDelete(_)
     )

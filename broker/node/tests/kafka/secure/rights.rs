@@ -167,6 +167,8 @@ fn of_grpc(method: &str) -> (&'static str, Vec<u8>) {
         "Metadata" => ("describe topic:t", request!(MetadataRequest, topics: ["t".to_owned()])),
         "DescribeTopic" => ("describe topic:t", request!(DescribeTopicRequest, name: "t")),
         "CreateTopic" => (of_kafka(Api::CreateTopics), request!(CreateTopicRequest, name: "t")),
+        "DeleteRecords" => ("delete topic:t", request!(DeleteRecordsRequest, topic: "t")),
+        "HoldHeartbeat" => ("read group:g", request!(HoldHeartbeatRequest, group: "g")),
         "DeleteTopic" => ("delete topic:gone", request!(DeleteTopicRequest, name: "gone")),
         "AlterTopic" => ("alter-configs topic:t", request!(AlterTopicRequest, name: "t")),
         "AddPartitions" => ("alter topic:t", request!(AddPartitionsRequest, name: "t")),

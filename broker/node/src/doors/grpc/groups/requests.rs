@@ -3,6 +3,7 @@
 use super::listing::info;
 use super::refusals::{not_empty, other_protocol, refusal};
 use crate::doors::grpc::errors;
+use crate::limits::HEARTBEAT_HOLD_MAX;
 use crate::services::audit::{self, changes};
 use crate::services::broker::Broker;
 use crate::services::gate::RequestContext;
@@ -18,7 +19,8 @@ use raftline_proto::api::{
     AdminReply, CommitOffsetsReply, CommitOffsetsRequest, CommittedOffset, ConsumerGroupHeartbeatReply,
     ConsumerGroupHeartbeatRequest, ConsumerGroupMember, DeleteConsumerGroupRequest, DeleteOffsetsReply,
     DeleteOffsetsRequest, DescribeConsumerGroupReply, DescribeConsumerGroupRequest, Error, ErrorCode,
-    FetchOffsetsReply, FetchOffsetsRequest, PartitionFailure, TopicPartitions,
+    FetchOffsetsReply, FetchOffsetsRequest, HoldHeartbeatReply, HoldHeartbeatRequest, PartitionFailure,
+    TopicPartitions,
 };
 use raftline_proto::cursor::Reader;
 use raftline_proto::ids::NodeId;
@@ -139,11 +141,11 @@ pub(in crate::doors::grpc) async fn consumer_group_heartbeat(
         group: group.clone(),
         member_id: request.member_id,
         member_epoch: request.member_epoch,
-        instance_id: None,
+        instance_id: request.instance_id,
         rack_id: None,
         rebalance_timeout_ms: i32::try_from(request.rebalance_timeout_ms).unwrap_or(i32::MAX),
         subscribed_topics: Some(request.subscribed_topics),
-        subscribed_regex: None,
+        subscribed_regex: request.subscribed_regex,
         server_assignor: Some(request.assignor).filter(|assignor| !assignor.is_empty()),
         owned: Some(taken(&request.owned)?),
         client_id: request.client_id,
@@ -155,7 +157,7 @@ pub(in crate::doors::grpc) async fn consumer_group_heartbeat(
             member_epoch: answer.member_epoch,
             heartbeat_interval_ms: number(answer.heartbeat_interval_ms),
             session_timeout_ms: number(answer.session_timeout_ms),
-            // The member may have subscribed by an expression, through Kafka's protocol.
+            // The member may have subscribed by an expression.
             assignment: told(&answer.assignment.unwrap_or_default())
                 .into_iter()
                 .filter(|it| broker.shows_topic(context, &it.topic))
@@ -164,6 +166,22 @@ pub(in crate::doors::grpc) async fn consumer_group_heartbeat(
         }),
         Err(GroupError::GroupIdNotFound) if joins => Err(other_protocol(&group)),
         Err(GroupError::GroupIdNotFound) => Err(refusal(&group, &GroupError::UnknownMemberId)),
+        other => Err(failed(&group, other)),
+    }
+}
+
+pub(in crate::doors::grpc) async fn hold_heartbeat(
+    broker: &Broker,
+    context: &RequestContext,
+    request: HoldHeartbeatRequest,
+) -> Result<HoldHeartbeatReply, Error> {
+    let HoldHeartbeatRequest { group, member_id, member_epoch } = request;
+    let held =
+        ask(broker, context, GroupRequest::HoldHeartbeat { group: group.clone(), member_id, member_epoch });
+    let held = broker.stop.run_until_cancelled(tokio::time::timeout(HEARTBEAT_HOLD_MAX, held)).await;
+    let Ok(held) = held.ok_or_else(errors::stopping)? else { return Ok(HoldHeartbeatReply::default()) };
+    match held?.answer {
+        Ok(GroupResponse::Done) => Ok(HoldHeartbeatReply { has_news: true, error: None }),
         other => Err(failed(&group, other)),
     }
 }

@@ -1,0 +1,47 @@
+//! DeleteRecords: the oldest records of a partition go, on every replica.
+
+use super::Broker;
+use super::errors::{self, PartitionName};
+use crate::limits;
+use crate::services::partitions::Writable;
+use raftline_proto::api::{DeleteRecordsReply, DeleteRecordsRequest, Error, ErrorCode};
+use raftline_proto::ids::Offset;
+use raftline_proto::time::Monotonic;
+use raftline_shard::types::{DeleteError, DeleteUpTo};
+
+pub(super) async fn delete_records(
+    broker: &Broker,
+    request: DeleteRecordsRequest,
+    deadline: Option<Monotonic>,
+) -> Result<DeleteRecordsReply, Error> {
+    let place = PartitionName { topic: &request.topic, partition: request.partition };
+    let topic = broker.topic(place.topic)?;
+    let writable = Writable::of(&topic)
+        .ok_or_else(|| errors::internal_topic(place.topic, "it is written by brokers alone"))?;
+    let (group, up_to) = (broker.hosted(&topic, place)?, DeleteUpTo::Offset(Offset(request.up_to)));
+    let deadline = broker.clock.no_later_than(deadline, limits::PRODUCE_TIMEOUT);
+    let deleted = broker.partitions.delete_records(writable, group, up_to, deadline).await;
+    let start = deleted.unwrap_or(Err(DeleteError::Busy)).map_err(|why| refusal(place, &why))?;
+    Ok(DeleteRecordsReply { start_offset: start.0, error: None })
+}
+
+fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
+    match *why {
+        DeleteError::UnknownGroup => errors::not_leader(place, None),
+        DeleteError::NotLeader { leader, .. } => errors::not_leader(place, leader),
+        DeleteError::OffsetOutOfRange { asked, high_watermark } => errors::error(
+            ErrorCode::OffsetOutOfRange,
+            format!("{place} ends at offset {high_watermark}, before {asked}: name one up to its end"),
+        ),
+        DeleteError::CompactedOnly => errors::error(
+            ErrorCode::InvalidRequest,
+            format!("{place} is only compacted: add `delete` to its cleanup.policy first"),
+        ),
+        DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => errors::error(
+            ErrorCode::TimedOut,
+            format!("no majority of {place} has answered, and the records may go yet: ask again"),
+        ),
+        DeleteError::Busy => errors::busy(),
+        DeleteError::Stopping => errors::stopping(),
+    }
+}
