@@ -363,6 +363,9 @@ pub const HAND_OVER_WAIT: Duration = Duration::from_secs(3);
 /// How long a request that is passed on may take, all told.
 pub const FORWARD_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// How long an OffsetFetch waits for a coordinator elsewhere. Its member's heartbeats wait behind it.
+pub const OFFSET_FETCH_FORWARD_WAIT: Duration = Duration::from_secs(1);
+
 /// How long a heartbeat is held. Less than [`FORWARD_TIMEOUT`]: the coordinator may be another broker.
 pub const HEARTBEAT_HOLD_MAX: Duration = Duration::from_secs(5);
 

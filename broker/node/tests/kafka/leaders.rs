@@ -1,11 +1,13 @@
 //! Who leads, told with the error that says "not I" (KIP-951): three brokers, of which one leads.
 
-use crate::client::{Connection, fetch, fetch_by_id, kafka_address, only_produced, produce, produce_by_id};
+use crate::client::{
+    Connection, fetch, fetch_by_id, kafka_address, only_produced, produce, produce_by_id, text,
+};
 use crate::common::{PATIENCE, Running, batch, configured, create};
-use kafka_protocol::messages::{BrokerId, FetchRequest, ProduceRequest};
+use kafka_protocol::messages::{BrokerId, FetchRequest, OffsetFetchRequest, ProduceRequest};
 use raftline_broker::free_addresses::free_addresses;
 use raftline_kafka::uuid::Uuid;
-use raftline_proto::api::TransferRequest;
+use raftline_proto::api::{CommitOffsetsRequest, CommittedOffset, TransferRequest};
 use std::path::{Path, PathBuf};
 use tokio::time::timeout;
 
@@ -198,4 +200,40 @@ async fn an_offset_out_of_range_is_told_beside_records_that_are_at_hand() {
         assert_eq!(codes, [0, 1]);
     }
     three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn offsets_are_told_by_who_is_not_the_coordinator() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut three = Three::start(directory.path()).await;
+    create(&mut three.brokers[0].client, "t", 1, &[]).await;
+    three.leader().await;
+    let offsets = vec![CommittedOffset { topic: "t".into(), offset: Some(7), ..<_>::default() }];
+    let commit = CommitOffsetsRequest { group: "g".into(), offsets, ..<_>::default() };
+    let fetch = OffsetFetchRequest::default().with_group_id(text("g").into()).with_topics(None);
+    let told = async {
+        while three.brokers[0]
+            .client
+            .commit_offsets(commit.clone())
+            .await
+            .unwrap()
+            .into_inner()
+            .error
+            .is_some()
+        {}
+        for node in 1..=3 {
+            let mut connection = three.connect(node).await;
+            let mut answer = connection.ask(7, &fetch).await;
+            // Loading, or the topic of offsets is not known there yet.
+            while [14, 15].contains(&answer.error_code) {
+                answer = connection.ask(7, &fetch).await;
+            }
+            assert_eq!(answer.error_code, 0, "node {node}");
+            assert_eq!(answer.topics[0].partitions[0].committed_offset, 7);
+        }
+    };
+    timeout(PATIENCE, told).await.unwrap();
+    for broker in three.brokers {
+        broker.stop().await.unwrap();
+    }
 }

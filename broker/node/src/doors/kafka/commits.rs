@@ -249,7 +249,8 @@ async fn found(
             }
         })
     };
-    match listener.groups.ask(GroupRequest::OffsetFetch(asked)).await {
+    let deadline = call.arrived + crate::limits::OFFSET_FETCH_FORWARD_WAIT;
+    match listener.broker.fetch_offsets_anywhere(asked, deadline).await {
         Ok(GroupResponse::Offsets(offsets)) => Ok(offsets.into_iter().filter_map(judge).collect()),
         Ok(other) => Err(unexpected(&other)),
         Err(error) => Err(error.code()),

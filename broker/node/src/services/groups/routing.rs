@@ -4,8 +4,10 @@ use crate::engine::coordinator::{Reason, Refused};
 use crate::limits;
 use crate::peer::forwarding::{CoordinatedGroups, GroupAnswer, NoAnswer};
 use crate::services::broker::Broker;
-use raftline_machines::consumer_groups::types::{Answer, GroupError, GroupListing, GroupRequest, ListGroups};
-use raftline_proto::ids::NodeId;
+use raftline_machines::consumer_groups::types::{
+    Answer, GroupError, GroupListing, GroupRequest, ListGroups, OffsetFetch,
+};
+use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::internal::GROUPS;
 use raftline_shard::types::Shown;
@@ -65,6 +67,25 @@ impl Broker {
             if hint.is_none() {
                 self.forwarder.news().await;
             }
+        }
+    }
+
+    /// A group's offsets, for a client that takes this broker for the coordinator, though that may have moved. librdkafka never asks
+    /// again after "not coordinator":
+    /// 1. a member gets its partitions; 2. the coordinator moves; 3. the member's OffsetFetch is refused;
+    /// 4. it finds the new coordinator, heartbeats, and reads nothing until the next rebalance.
+    pub(crate) async fn fetch_offsets_anywhere(&self, fetch: OffsetFetch, deadline: Monotonic) -> Answer {
+        let request = GroupRequest::OffsetFetch(fetch);
+        let answer = self.groups.ask(request.clone()).await;
+        if answer != Err(GroupError::NotCoordinator) {
+            return answer;
+        }
+        let asked = Box::pin(self.ask_group_coordinator(request, Some(deadline)));
+        match tokio::time::timeout(deadline.since(self.clock.monotonic()), asked).await {
+            Ok(Ok(found)) => found.answer,
+            // A broker that is cut off must not keep clients from one that is not.
+            _ if self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader).is_none() => answer,
+            _ => Err(GroupError::CoordinatorLoadInProgress),
         }
     }
 
