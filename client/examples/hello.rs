@@ -7,7 +7,7 @@
 
 use std::error::Error;
 
-use raftline_client::proto::ids::PartitionIndex;
+use raftline_client::PartitionIndex;
 use raftline_client::{Client, ClientConfig, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
 
 #[allow(dead_code, reason = "the end-to-end tests call `hello` by itself")]
@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 /// Whatever the cluster refuses, in its own words.
 pub async fn hello(address: &str, topic: &str) -> Result<(), Box<dyn Error>> {
     let client = Client::connect([address], ClientConfig::default()).await?;
-    let wanted = NewTopic { name: topic.into(), partitions: 1, replication: 1, ..NewTopic::default() };
+    let wanted = NewTopic::new(topic).partitions(1).replication(1);
     client.admin().create_topic(&wanted).await?;
 
     let producer = client.producer(ProducerConfig::default());

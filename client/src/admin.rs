@@ -9,18 +9,20 @@ pub use members::{MoveOptions, Removal};
 mod offsets;
 mod overview;
 mod schemas;
+mod topics;
 
 use crate::clock::{self, shown};
 use crate::cluster::{Backoff, Cluster, NO_LEADER, left, refusal};
 use crate::config::MissingTopic;
 use crate::connection::{Stub, Use, describe_status, final_refusal};
 use crate::consumer::StartAt;
+use crate::descriptions::{ClusterMetadata, NodeStatus, Spent};
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::limits::METADATA_ATTEMPT_TIMEOUT;
+use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
 use raftline_proto::time::Timestamp;
-use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
@@ -30,19 +32,7 @@ pub use groups::{GroupDescription, GroupPartition};
 pub(crate) use groups::{by_topic, each};
 pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
-
-/// A topic to make. Zero partitions or replicas mean the cluster's default.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct NewTopic {
-    /// Letters, digits, `.`, `_` and `-`; at most 249.
-    pub name: String,
-    /// How many partitions.
-    pub partitions: u32,
-    /// How many replicas of each.
-    pub replication: u32,
-    /// Only what differs from the defaults.
-    pub configs: BTreeMap<String, String>,
-}
+pub use topics::NewTopic;
 
 /// Asks the cluster to change or to tell. Every question goes to whoever can answer it, is repeated where that helps,
 /// and given up after [`crate::ClientConfig::request_timeout`].
@@ -52,7 +42,7 @@ pub struct NewTopic {
 /// use raftline_client::{ErrorCode, NewTopic};
 ///
 /// let admin = client.admin();
-/// let topic = NewTopic { name: "orders".into(), partitions: 6, ..NewTopic::default() };
+/// let topic = NewTopic::new("orders").partitions(6);
 /// match admin.create_topic(&topic).await {
 ///     Ok(partitions) => println!("made with {partitions} partitions"),
 ///     Err(error) if error.code() == Some(ErrorCode::TopicExists) => println!("was there already"),
@@ -85,9 +75,9 @@ macro_rules! replies {
 }
 
 replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, ConsumerGroupHeartbeatReply, CommitOffsetsReply, DeleteOffsetsReply,
-    RegisterSchemaReply, DeleteSchemaReply);
+    RegisterSchemaReply, DeleteSchemaReply, DeleteRecordsReply);
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
-    ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply);
+    ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply);
 
 /// Who is asked first.
 enum Whom<'a> {
@@ -107,101 +97,17 @@ impl Admin {
         Self { cluster }
     }
 
-    /// Makes a topic and tells how many partitions it has.
-    ///
-    /// # Errors
-    /// [`ErrorCode::TopicExists`] and the other refusals. After a broken connection the topic may have been made by
-    /// an attempt whose answer was lost, and "exists" is then good news.
-    pub async fn create_topic(&self, topic: &NewTopic) -> Result<u32, AdminError> {
-        let request = api::CreateTopicRequest {
-            name: topic.name.clone(),
-            partitions: topic.partitions,
-            replication: topic.replication,
-            configs: topic.configs.clone(),
-            assignment: Vec::new(),
-        };
-        let question = format!("create topic `{}`", topic.name);
-        let reply = self
-            .ask(&question, Whom::Coordinator, |mut stub| {
-                let request = request.clone();
-                async move { stub.create_topic(request).await }
-            })
-            .await?;
-        Ok(reply.partitions)
-    }
-
-    /// Deletes a topic and all its records.
-    ///
-    /// # Errors
-    /// [`ErrorCode::UnknownTopicOrPartition`] if there is none.
-    pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
-        let question = format!("delete topic `{name}`");
-        self.ask(&question, Whom::Coordinator, |mut stub| {
-            let request = api::DeleteTopicRequest { name: name.to_owned(), id: String::new() };
-            async move { stub.delete_topic(request).await }
-        })
-        .await?;
-        Ok(())
-    }
-
-    /// Sets some configs of a topic and resets others to their defaults.
-    ///
-    /// # Errors
-    /// [`ErrorCode::InvalidConfig`] names the entry and its range.
-    pub async fn alter_topic(
-        &self,
-        name: &str,
-        set: BTreeMap<String, String>,
-        reset: Vec<String>,
-    ) -> Result<(), AdminError> {
-        let request = api::AlterTopicRequest { name: name.to_owned(), set, reset };
-        let question = format!("alter topic `{name}`");
-        self.ask(&question, Whom::Coordinator, |mut stub| {
-            let request = request.clone();
-            async move { stub.alter_topic(request).await }
-        })
-        .await?;
-        Ok(())
-    }
-
-    /// Adds partitions to a topic until it has `total`. Keys map to other partitions from then on.
-    ///
-    /// # Errors
-    /// [`ErrorCode::InvalidPartitions`] if it has that many already.
-    pub async fn add_partitions(&self, name: &str, total: u32) -> Result<(), AdminError> {
-        let question = format!("add partitions to topic `{name}`");
-        self.ask(&question, Whom::Coordinator, |mut stub| {
-            let request = api::AddPartitionsRequest { name: name.to_owned(), total, assignment: Vec::new() };
-            async move { stub.add_partitions(request).await }
-        })
-        .await?;
-        Ok(())
-    }
-
-    /// A topic's partitions, and all its configs with defaults and documentation.
-    ///
-    /// # Errors
-    /// [`ErrorCode::UnknownTopicOrPartition`] if there is none.
-    pub async fn describe_topic(&self, name: &str) -> Result<api::DescribeTopicReply, AdminError> {
-        let question = format!("describe topic `{name}`");
-        self.ask(&question, Whom::Coordinator, |mut stub| {
-            let request = api::DescribeTopicRequest { name: name.to_owned() };
-            async move { stub.describe_topic(request).await }
-        })
-        .await
-    }
-
     /// Brokers, and the named topics (empty: all), as the first broker that answers knows them.
     ///
     /// # Errors
     /// No broker answered in time.
-    pub async fn cluster(&self, topics: Vec<String>) -> Result<api::MetadataReply, AdminError> {
+    pub async fn cluster(&self, topics: Vec<String>) -> Result<ClusterMetadata, AdminError> {
         let waited = self.cluster.config.request_timeout;
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&self.cluster.config);
         loop {
             match self.cluster.ask_metadata(topics.clone()).await {
-                Ok(reply) => return Ok(reply),
+                Ok(reply) => return Ok(reply.convert()),
                 Err(tried) => match left(deadline) {
                     Some(left) => tokio::time::sleep(backoff.pause().min(left)).await,
                     None => {
@@ -285,7 +191,7 @@ impl Admin {
     ///
     /// # Errors
     /// There is no such node, or it does not answer.
-    pub async fn node_status(&self, node: NodeId) -> Result<api::NodeStatusReply, AdminError> {
+    pub async fn node_status(&self, node: NodeId) -> Result<NodeStatus, AdminError> {
         self.ask_status(node, api::NodeStatusRequest { groups: Vec::new(), without_safe_to_stop: true }).await
     }
 
@@ -293,7 +199,7 @@ impl Admin {
     ///
     /// # Errors
     /// There is no such node, or it does not answer.
-    pub async fn node_health(&self, node: NodeId) -> Result<api::NodeStatusReply, AdminError> {
+    pub async fn node_health(&self, node: NodeId) -> Result<NodeStatus, AdminError> {
         self.ask_status(node, api::NodeStatusRequest::default()).await
     }
 
@@ -301,7 +207,7 @@ impl Admin {
     ///
     /// # Errors
     /// There is no such node, or it does not answer.
-    pub async fn node_spent(&self, node: NodeId) -> Result<Option<api::Spent>, AdminError> {
+    pub async fn node_spent(&self, node: NodeId) -> Result<Option<Spent>, AdminError> {
         // One group, where none would mean all.
         let request = api::NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
         Ok(self.ask_status(node, request).await?.spent)
@@ -311,13 +217,13 @@ impl Admin {
         &self,
         node: NodeId,
         request: api::NodeStatusRequest,
-    ) -> Result<api::NodeStatusReply, AdminError> {
+    ) -> Result<NodeStatus, AdminError> {
         let waited = METADATA_ATTEMPT_TIMEOUT.min(self.cluster.config.request_timeout);
         let mut stub = self.node_stub(node, waited).await?;
         let failed = |reason| AdminError::NodeSilent { node: node.get(), reason };
         let asked = stub.node_status(request);
         match tokio::time::timeout(waited, asked).await {
-            Ok(Ok(reply)) => Ok(reply.into_inner()),
+            Ok(Ok(reply)) => Ok(reply.into_inner().convert()),
             Ok(Err(status)) => Err(unanswered(node, &status)),
             Err(_) => Err(failed(format!("nothing within {}", shown(waited)))),
         }

@@ -95,6 +95,17 @@ impl Client {
         GroupConsumer::start(self, group.into(), topics, config)
     }
 
+    /// The same for the topics whose whole names match a regular expression, now and later.
+    #[must_use]
+    pub fn group_consumer_matching(
+        &self,
+        group: impl Into<String>,
+        pattern: impl Into<String>,
+        config: GroupConsumerConfig,
+    ) -> GroupConsumer {
+        self.group_consumer(group, None::<String>, config.pattern(pattern))
+    }
+
     /// Topics, nodes, leadership, consumer groups.
     #[must_use]
     pub fn admin(&self) -> Admin {

@@ -5,6 +5,7 @@ use crate::config::{ClientConfig, MissingTopic};
 use crate::connection::{Connections, Stub, Use};
 use crate::error::{Attempts, ConnectError, ErrorCode, Refusal};
 use crate::limits::MESSAGE_BYTES_DEFAULT;
+use crate::wire::Convert;
 use parking_lot::RwLock;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Term};
@@ -29,7 +30,7 @@ pub(crate) struct View {
 impl View {
     /// Why this client is not told of the topic, whether or not there is one.
     pub(crate) fn denial(&self, topic: &str) -> Option<Refusal> {
-        self.refused.get(topic).filter(|refusal| refusal.code == api::ErrorCode::NotAuthorized).cloned()
+        self.refused.get(topic).filter(|refusal| refusal.code == ErrorCode::NotAuthorized).cloned()
     }
 }
 
@@ -215,8 +216,7 @@ fn message_bytes_max(configs: &BTreeMap<String, String>) -> usize {
 
 /// A broker's error as a refusal. Codes of a newer broker count as unspecified; the words stay.
 pub(crate) fn refusal(error: api::Error) -> Refusal {
-    let code = ErrorCode::try_from(error.code).unwrap_or(ErrorCode::Unspecified);
-    Refusal { code, message: error.message }
+    Refusal { code: error.code().convert(), message: error.message }
 }
 
 /// Pauses between attempts: doubling, bounded, with a third of chance so that clients do not march in step.

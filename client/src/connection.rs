@@ -7,17 +7,15 @@ use crate::limits::{
     CONNECTION_WINDOW_BYTES, CONSUMER_KEEP_ALIVE, CONSUMER_WINDOW_BYTES, KEEP_ALIVE_INTERVAL,
     KEEP_ALIVE_TIMEOUT, STREAM_WINDOW_BYTES, SUBSCRIPTION_WINDOW_BYTES, SUBSCRIPTIONS_PER_CONNECTION,
 };
-use crate::security::Session;
-use hyper_util::rt::TokioIo;
+use crate::session::Session;
+use crate::wire::ErrorCode;
 use parking_lot::Mutex;
 use raftline_proto::WRONG_DOOR;
-use raftline_proto::api::ErrorCode;
 use raftline_proto::api::broker_client::BrokerClient;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use std::collections::HashMap;
-use std::io;
 use std::sync::Arc;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Endpoint;
 
 /// A broker's gRPC stub. Cheap to clone.
 pub(crate) type Stub = BrokerClient<Session>;
@@ -58,8 +56,7 @@ impl Connections {
         let channel = match channels.get(&key) {
             Some(channel) => channel.clone(),
             None => {
-                let channel =
-                    Session::new(self.channel(&self.endpoint(purpose, address)?, address), &self.config);
+                let channel = Session::new(&self.endpoint(purpose, address)?, &self.config);
                 channels.insert(key, channel.clone());
                 channel
             }
@@ -78,21 +75,6 @@ impl Connections {
         let nth = with_room.unwrap_or(connections.len());
         connections.resize_with(connections.len().max(nth + 1), Arc::default);
         Ok((self.stub(Use::Subscriptions(nth), address)?, Seat { _taken: Arc::clone(&connections[nth]) }))
-    }
-
-    fn channel(&self, endpoint: &Endpoint, address: &str) -> Channel {
-        let (Some(tls), address) = (self.config.tls.clone(), address.to_owned()) else {
-            return endpoint.connect_lazy();
-        };
-        endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
-            let (tls, address) = (Arc::clone(&tls.0), address.clone());
-            async move {
-                raftline_security::tls::connect(&address, Some(tls))
-                    .await
-                    .map(TokioIo::new)
-                    .map_err(explained)
-            }
-        }))
     }
 
     fn endpoint(&self, purpose: Use, address: &str) -> Result<Endpoint, ConnectError> {
@@ -119,16 +101,6 @@ impl Connections {
             .keep_alive_timeout(timeout)
             .keep_alive_while_idle(false);
         Ok(endpoint)
-    }
-}
-
-fn explained(error: io::Error) -> io::Error {
-    match error.kind() {
-        _ if raftline_security::tls::is_unspoken(&error) => io::Error::other(
-            "it does not answer in TLS, which its listener may not have, or it takes no more connections from here",
-        ),
-        io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
-        _ => error,
     }
 }
 

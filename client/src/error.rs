@@ -6,11 +6,12 @@ use raftline_proto::ids::{Offset, PartitionIndex};
 use std::fmt;
 use std::time::Duration;
 
-pub use raftline_proto::api::ErrorCode;
+pub use crate::wire::ErrorCode;
 
 /// A broker's refusal, as it came.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
+#[non_exhaustive]
 pub struct Refusal {
     /// For programs.
     pub code: ErrorCode,
@@ -20,6 +21,7 @@ pub struct Refusal {
 
 /// One broker that was tried, and what came of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Attempt {
     /// `host:port`.
     pub address: String,
@@ -43,6 +45,7 @@ impl fmt::Display for Attempts {
 
 /// Why there is no client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConnectError {
     /// An empty list was given.
     #[error("no broker address was given: name at least one as HOST:GRPC_PORT")]
@@ -76,6 +79,7 @@ pub enum ConnectError {
 
 /// Why a record was not taken by [`crate::Producer::send`]: nothing of it was sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum SendError {
     /// The producer was closed.
     #[error("the producer is closed: make a new one to go on sending")]
@@ -155,6 +159,7 @@ impl fmt::Display for Outcome {
 
 /// Why a [`crate::Ticket`] failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum DeliveryError {
     /// The broker will not take it, however often it is sent.
     #[error("topic `{topic}` partition {partition} refused the record, it was not stored: {refusal}")]
@@ -216,6 +221,7 @@ impl DeliveryError {
 /// Why a consumer does not go on. Leader changes and broken connections are not among the reasons: they are
 /// followed for as long as it takes.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum ConsumeError {
     /// The wanted offset is not there (any more).
     #[error(
@@ -272,6 +278,7 @@ pub enum ConsumeError {
 /// Why a member of a group does not go on. A coordinator that moves, or that cannot be reached for a while, is not
 /// among the reasons.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum GroupConsumeError {
     /// One of its partitions cannot be read. The others go on with the next call.
     #[error(transparent)]
@@ -307,6 +314,7 @@ pub enum GroupConsumeError {
 
 /// Why offsets were not committed. What is not committed is read again by whoever gets the partition.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum CommitError {
     /// The consumer is not in the group at the moment: it has lost its partitions, perhaps to others.
     #[error(
@@ -324,6 +332,7 @@ pub enum CommitError {
 
 /// Why an administrative question has no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
 pub enum AdminError {
     /// The cluster says no.
     #[error(transparent)]

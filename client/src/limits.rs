@@ -74,3 +74,9 @@ pub(crate) const STICKY_BYTES: usize = 32 << 10;
 
 /// The broker's default of `max.message.bytes`, where a topic does not set it.
 pub(crate) const MESSAGE_BYTES_DEFAULT: usize = 1 << 20;
+
+/// The longest that a rebalance waits for the program, whatever is configured.
+pub(crate) const REVOKE_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
+
+/// From one heartbeat to the held one after it: a coordinator that always has news is not asked without a pause.
+pub(crate) const HOLD_PAUSE: Duration = Duration::from_millis(20);

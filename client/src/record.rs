@@ -1,7 +1,7 @@
 //! Records: what a producer sends and what a consumer gets.
 
+use crate::wire::Durability;
 use bytes::Bytes;
-use raftline_proto::api::Durability;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex, Term};
 use raftline_proto::time::Timestamp;
 use std::fmt;
@@ -151,4 +151,12 @@ pub struct ConsumedRecord {
     pub value: Option<Bytes>,
     /// In the producer's order.
     pub headers: Vec<Header>,
+}
+
+impl ConsumedRecord {
+    /// Where it was read.
+    #[must_use]
+    pub fn topic_partition(&self) -> TopicPartition {
+        TopicPartition::new(self.topic.clone(), self.partition)
+    }
 }

@@ -1,7 +1,8 @@
 //! TLS, and who this client says it is in each call.
 
 use crate::clock;
-use raftline_proto::CLIENT_ID_HEADER;
+use crate::connection::NOT_AUTHENTICATED;
+use hyper_util::rt::TokioIo;
 use raftline_proto::access::ScramMechanism;
 use raftline_proto::api::AuthenticateRequest;
 use raftline_proto::api::authentication_client::AuthenticationClient;
@@ -10,10 +11,9 @@ use raftline_security::sasl::SaslError;
 use raftline_security::scram::{self, ScramClient};
 use raftline_security::{Secret, rustls, tls};
 use std::fmt;
+use std::io;
 use std::path::Path;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
@@ -21,9 +21,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::body::Body;
 use tonic::codegen::StdError;
 use tonic::codegen::http::{HeaderValue, Request, Response, header};
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
-use tower::{Service, ServiceExt};
+use tower::ServiceExt;
 
 /// Whom a client trusts, and which certificate it shows. Any configuration of rustls converts into one.
 #[derive(Clone, Debug)]
@@ -37,6 +37,15 @@ impl TlsConfig {
     pub fn from_files(authorities: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Self, FileError> {
         tls::client_config(authorities, own).map(Self::from)
     }
+
+    pub(crate) fn channel(&self, endpoint: &Endpoint) -> Channel {
+        let (config, address) =
+            (Arc::clone(&self.0), endpoint.uri().authority().map(ToString::to_string).unwrap_or_default());
+        endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
+            let (config, address) = (Arc::clone(&config), address.clone());
+            async move { tls::connect(&address, Some(config)).await.map(TokioIo::new).map_err(explained) }
+        }))
+    }
 }
 
 impl From<rustls::ClientConfig> for TlsConfig {
@@ -48,11 +57,24 @@ impl From<rustls::ClientConfig> for TlsConfig {
 
 /// How a client logs in where the listener has SASL.
 #[derive(Clone)]
+#[non_exhaustive]
 pub enum Credentials {
     /// The password never leaves this process, and each broker proves that it knows the user.
     Scram { user: String, password: Secret, mechanism: ScramMechanism },
     /// Gives the JWT that is valid now, or says why there is none. Asked before each call, so it must be quick.
     Token(Arc<dyn Fn() -> Result<Secret, String> + Send + Sync>),
+}
+
+impl Credentials {
+    /// By SCRAM-SHA-256.
+    #[must_use]
+    pub fn password(user: impl Into<String>, password: impl Into<String>) -> Self {
+        Self::Scram {
+            user: user.into(),
+            password: Secret::new(password.into()),
+            mechanism: ScramMechanism::Sha256,
+        }
+    }
 }
 
 impl fmt::Debug for Credentials {
@@ -64,52 +86,24 @@ impl fmt::Debug for Credentials {
     }
 }
 
-/// A channel to one broker that logs in when it has to. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(crate) struct Session(Arc<SessionState>);
-
+/// Who this client is to one broker.
 #[derive(Debug)]
-struct SessionState {
+pub(crate) struct Login {
     channel: Channel,
     credentials: Option<Credentials>,
-    client_id: Option<HeaderValue>,
     /// The header for the last exchange, and when the next one is due.
     ticket: Mutex<Option<(HeaderValue, Instant)>>,
 }
 
-impl Session {
-    pub(crate) fn new(channel: Channel, config: &crate::ClientConfig) -> Self {
-        let client_id = config.client_id.as_ref().and_then(|id| id.escape_default().to_string().parse().ok());
-        Self(Arc::new(SessionState {
-            channel,
-            credentials: config.credentials.clone(),
-            client_id,
-            ticket: Mutex::default(),
-        }))
-    }
-}
-
-impl Service<Request<Body>> for Session {
-    type Response = Response<Body>;
-    type Error = StdError;
-    type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, StdError>> + Send>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), StdError>> {
-        Poll::Ready(Ok(()))
+impl Login {
+    pub(crate) fn new(channel: Channel, credentials: Option<Credentials>) -> Self {
+        Self { channel, credentials, ticket: Mutex::default() }
     }
 
-    fn call(&mut self, request: Request<Body>) -> Self::Future {
-        Box::pin(Arc::clone(&self.0).call(request))
-    }
-}
-
-impl SessionState {
-    async fn call(self: Arc<Self>, mut request: Request<Body>) -> Result<Response<Body>, StdError> {
+    pub(crate) async fn call(&self, mut request: Request<Body>) -> Result<Response<Body>, StdError> {
         let shown = self.authorization().await?;
         request.headers_mut().extend(shown.clone().map(|shown| (header::AUTHORIZATION, shown)));
-        if let Some(client_id) = &self.client_id {
-            request.headers_mut().insert(CLIENT_ID_HEADER, client_id.clone());
-        }
+
         let response = self.channel.clone().oneshot(request).await?;
         if matches!(self.credentials, Some(Credentials::Scram { .. }))
             && Status::from_header_map(response.headers())
@@ -181,4 +175,14 @@ fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {
         .map_err(|_| Status::unauthenticated("a token is one line of ASCII"))?;
     value.set_sensitive(true);
     Ok(value)
+}
+
+fn explained(error: io::Error) -> io::Error {
+    match error.kind() {
+        _ if raftline_security::tls::is_unspoken(&error) => io::Error::other(
+            "it does not answer in TLS, which its listener may not have, or it takes no more connections from here",
+        ),
+        io::ErrorKind::InvalidData => io::Error::other(format!("{NOT_AUTHENTICATED}TLS: {error}")),
+        _ => error,
+    }
 }

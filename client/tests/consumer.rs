@@ -3,11 +3,11 @@
 mod mock;
 
 use mock::Mock;
-use raftline_client::proto::ids::{Offset, PartitionIndex};
 use raftline_client::{
     AdminError, Client, ClientConfig, ConnectError, ConsumeError, Consumer, ConsumerConfig, ErrorCode,
     GroupConsumerConfig, NewTopic, OutOfRange, ProducerConfig, Record, StartAt,
 };
+use raftline_client::{Offset, PartitionIndex};
 use std::time::Duration;
 
 const ZERO: PartitionIndex = PartitionIndex(0);
@@ -21,8 +21,7 @@ async fn filled(nodes: u32) -> (Mock, Client) {
 }
 
 async fn fill(client: &Client, values: std::ops::Range<usize>) {
-    let producer =
-        client.producer(ProducerConfig { linger: Duration::from_secs(3600), ..Default::default() });
+    let producer = client.producer(ProducerConfig::default().linger(Duration::from_secs(3600)));
     for value in values {
         let record = Record::to("t").partition(ZERO).value(value.to_string()).header("h", "v");
         drop(producer.send(record).await.expect("taken"));
@@ -68,7 +67,7 @@ async fn the_end_is_what_comes_later() {
 #[tokio::test]
 async fn leader_changes_lose_and_repeat_nothing() {
     let (mock, client) = filled(3).await;
-    let mut consumer = client.consumer(ConsumerConfig { prefetch_bytes: 300, ..ConsumerConfig::default() });
+    let mut consumer = client.consumer(ConsumerConfig::default().prefetch_bytes(300));
     assert_eq!(consumer.assign_topic("t", StartAt::Start).await, Ok(1));
     check_next(&mut consumer, 0..25).await;
     mock.lead(0, 2);
@@ -93,7 +92,7 @@ async fn an_offset_that_is_not_there_is_named_or_replaced() {
         ),
         "{error}"
     );
-    let config = ConsumerConfig { out_of_range: OutOfRange::Start, ..ConsumerConfig::default() };
+    let config = ConsumerConfig::default().out_of_range(OutOfRange::Start);
     let mut consumer = client.consumer(config);
     consumer.assign("t", ZERO, StartAt::Offset(Offset(1000)));
     check_next(&mut consumer, 0..10).await;
@@ -120,7 +119,7 @@ async fn damage_is_named_and_nothing_of_it_handed_out() {
 #[tokio::test]
 async fn a_partition_that_does_not_exist_is_named() {
     let (_mock, client) = filled(1).await;
-    let config = ConsumerConfig { unknown_timeout: Duration::from_millis(100), ..ConsumerConfig::default() };
+    let config = ConsumerConfig::default().unknown_timeout(Duration::from_millis(100));
     let mut consumer = client.consumer(config);
     assert!(consumer.assign_topic("nowhere", StartAt::Start).await.is_err());
     consumer.assign("t", PartitionIndex(7), StartAt::Start);
@@ -132,7 +131,7 @@ async fn a_partition_that_does_not_exist_is_named() {
 async fn admin_questions_find_the_coordinator() {
     let (_mock, client) = filled(3).await;
     let admin = client.admin();
-    let topic = NewTopic { name: "new".into(), partitions: 4, ..NewTopic::default() };
+    let topic = NewTopic::new("new").partitions(4);
     assert_eq!(admin.create_topic(&topic).await, Ok(4));
     let error = admin.create_topic(&topic).await.expect_err("there already");
     assert_eq!(error.code(), Some(ErrorCode::TopicExists));
@@ -145,7 +144,7 @@ async fn admin_questions_find_the_coordinator() {
 
 #[tokio::test]
 async fn connecting_names_every_broker_that_was_tried() {
-    let config = ClientConfig { connect_timeout: Duration::from_millis(200), ..ClientConfig::default() };
+    let config = ClientConfig::default().connect_timeout(Duration::from_millis(200));
     // A port that was free a moment ago: nothing listens there.
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -164,7 +163,7 @@ async fn a_member_without_its_right_asks_no_more_often_than_any_other() {
     const INTERVAL: Duration = Duration::from_millis(50);
     let mock = Mock::start(1, 1).await;
     let client = mock.client().await;
-    let config = GroupConsumerConfig { heartbeat_interval_max: INTERVAL, ..GroupConsumerConfig::default() };
+    let config = GroupConsumerConfig::default().heartbeat_interval_max(INTERVAL);
     let _member = client.group_consumer("g", ["t"], config);
     let heard = async {
         loop {

@@ -3,7 +3,7 @@
 mod mock;
 
 use mock::Mock;
-use raftline_client::proto::ids::PartitionIndex;
+use raftline_client::PartitionIndex;
 use raftline_client::{Client, ClientConfig, NewTopic, ProducerConfig, Record};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ async fn send(client: &Client, value: usize) {
 async fn connecting_takes_no_longer_than_it_may() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("bound").to_string();
-    let config = ClientConfig { connect_timeout: Duration::from_millis(100), ..ClientConfig::default() };
+    let config = ClientConfig::default().connect_timeout(Duration::from_millis(100));
     let connecting = Client::connect([address], config);
     let ended = tokio::time::timeout(Duration::from_millis(1500), connecting).await.expect("in time");
     let error = ended.expect_err("nobody answers");
@@ -89,12 +89,12 @@ async fn a_leader_that_stands_still_is_left_once_another_leads() {
 #[tokio::test]
 async fn a_question_without_an_answer_speaks_of_no_change() {
     let mock = Mock::start(1, 1).await;
-    let config = ClientConfig { request_timeout: Duration::from_millis(100), ..ClientConfig::default() };
+    let config = ClientConfig::default().request_timeout(Duration::from_millis(100));
     let addresses: Vec<String> = mock.shared.state.lock().brokers.values().cloned().collect();
     let admin = Client::connect(addresses, config).await.expect("the mock answers").admin();
     mock.pause(1);
     let read = admin.committed_offsets("g", &[]).await.expect_err("nobody answers").to_string();
-    let topic = NewTopic { name: "u".into(), ..NewTopic::default() };
+    let topic = NewTopic::new("u");
     let change = admin.create_topic(&topic).await.expect_err("nobody answers").to_string();
     let speaks = |said: &str| said.contains("the change may have been made");
     assert!(!speaks(&read) && speaks(&change), "{read}; {change}");

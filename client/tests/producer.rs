@@ -3,11 +3,12 @@
 mod mock;
 
 use mock::{Fault, Mock};
-use raftline_client::proto::ids::PartitionIndex;
+use raftline_client::PartitionIndex;
 use raftline_client::{
     DeliveryError, ErrorCode, Idempotence, MissingTopic, Outcome, Producer, ProducerConfig, Record,
     SendError, Ticket,
 };
+use raftline_proto::api;
 use std::time::Duration;
 
 fn record(value: usize) -> Record {
@@ -16,11 +17,7 @@ fn record(value: usize) -> Record {
 
 /// Small batches, so that several are under way.
 fn small() -> ProducerConfig {
-    ProducerConfig {
-        batch_bytes: 256,
-        delivery_timeout: Duration::from_secs(20),
-        ..ProducerConfig::default()
-    }
+    ProducerConfig::default().batch_bytes(256).delivery_timeout(Duration::from_secs(20))
 }
 
 async fn send(producer: &Producer, values: std::ops::Range<usize>) -> Vec<Ticket> {
@@ -73,14 +70,16 @@ async fn a_connection_lost_before_the_append_loses_nothing() {
 
 #[tokio::test]
 async fn a_refused_batch_is_not_overtaken_by_those_behind_it() {
-    for code in [ErrorCode::Busy, ErrorCode::NotLeader, ErrorCode::Stopping, ErrorCode::DiskFull] {
+    for code in
+        [api::ErrorCode::Busy, api::ErrorCode::NotLeader, api::ErrorCode::Stopping, api::ErrorCode::DiskFull]
+    {
         check_faults([Fault::Refuse(code), Fault::None, Fault::Refuse(code)]).await;
     }
 }
 
 #[tokio::test]
 async fn an_unknown_outcome_is_settled_by_asking_again() {
-    for code in [ErrorCode::TimedOut, ErrorCode::LeadershipLost] {
+    for code in [api::ErrorCode::TimedOut, api::ErrorCode::LeadershipLost] {
         check_faults([Fault::AppendThen(code), Fault::Refuse(code), Fault::AppendThen(code)]).await;
     }
 }
@@ -90,7 +89,7 @@ async fn the_first_batch_travels_alone() {
     // A broker that does not know the producer takes any sequence number: were a second batch under way, it would be
     // stored before the first.
     let mock = Mock::start(1, 1).await;
-    mock.order([Fault::Refuse(ErrorCode::Busy)]);
+    mock.order([Fault::Refuse(api::ErrorCode::Busy)]);
     let producer = mock.client().await.producer(small());
     let tickets = send(&producer, 0..400).await;
     check_all_stored_once(&mock, tickets).await;
@@ -127,7 +126,7 @@ async fn a_batch_refused_for_good_fails_alone() {
     let mock = Mock::start(1, 1).await;
     let producer = mock.client().await.producer(small());
     send(&producer, 0..1).await.pop().expect("one").await.expect("stored");
-    mock.order([Fault::Refuse(ErrorCode::BatchTooLarge)]);
+    mock.order([Fault::Refuse(api::ErrorCode::BatchTooLarge)]);
     let tickets = send(&producer, 1..200).await;
     let mut refused = Vec::new();
     let mut stored = vec!["0".to_owned()];
@@ -150,7 +149,7 @@ async fn a_batch_refused_for_good_fails_alone() {
 #[tokio::test]
 async fn sending_waits_while_the_bytes_in_flight_are_used_up() {
     let mock = Mock::start(1, 1).await;
-    let config = ProducerConfig { in_flight_bytes: 1000, ..ProducerConfig::default() };
+    let config = ProducerConfig::default().in_flight_bytes(1000);
     let producer = mock.client().await.producer(config);
     mock.order([Fault::Hold]);
     let big = || record(0).value(vec![0; 800]);
@@ -176,7 +175,7 @@ async fn held(mock: &Mock, count: usize) {
 #[tokio::test]
 async fn closing_flushes_what_lingers() {
     let mock = Mock::start(1, 1).await;
-    let config = ProducerConfig { linger: Duration::from_secs(3600), ..ProducerConfig::default() };
+    let config = ProducerConfig::default().linger(Duration::from_secs(3600));
     let producer = mock.client().await.producer(config);
     let tickets = send(&producer, 0..10).await;
     assert!(tickets.iter().all(|ticket| ticket.outcome_now().is_none()));
@@ -199,7 +198,7 @@ async fn dropping_the_producer_delivers_what_it_was_given() {
 #[tokio::test]
 async fn a_delivery_that_takes_too_long_says_what_is_known() {
     let mock = Mock::start(1, 1).await;
-    let config = ProducerConfig { delivery_timeout: Duration::from_millis(300), ..small() };
+    let config = small().delivery_timeout(Duration::from_millis(300));
     let producer = mock.client().await.producer(config);
     mock.order([Fault::Silent]);
     let unknown = producer.send(record(0)).await.expect("taken").await.expect_err("no answer");
@@ -215,11 +214,11 @@ async fn a_delivery_that_takes_too_long_says_what_is_known() {
 #[tokio::test]
 async fn without_idempotence_an_unknown_outcome_is_final() {
     let mock = Mock::start(1, 1).await;
-    let producer = mock.client().await.producer(ProducerConfig { idempotence: Idempotence::Off, ..small() });
+    let producer = mock.client().await.producer(small().idempotence(Idempotence::Off));
     mock.order([Fault::BreakAfter]);
     let error = producer.send(record(0)).await.expect("taken").await.expect_err("no answer");
     assert!(matches!(error, DeliveryError::OutcomeUnknown { .. }), "{error}");
-    mock.order([Fault::Refuse(ErrorCode::Busy)]);
+    mock.order([Fault::Refuse(api::ErrorCode::Busy)]);
     producer.send(record(1)).await.expect("taken").await.expect("what was refused is sent again");
     assert_eq!(mock.values(0), ["0", "1"]);
 }
@@ -239,7 +238,7 @@ async fn what_cannot_be_sent_is_refused_at_once() {
 #[tokio::test]
 async fn a_missing_topic_is_made_where_that_is_asked_for() {
     let mock = Mock::start(1, 1).await;
-    let config = ProducerConfig { missing_topic: MissingTopic::Create, ..small() };
+    let config = small().missing_topic(MissingTopic::Create);
     let producer = mock.client().await.producer(config);
     producer.send(Record::to("new").value("x")).await.expect("made").await.expect("stored");
 }

@@ -7,9 +7,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use raftline_broker::free_addresses::free_ports;
-use raftline_client::proto::api::{MetadataReply, PartitionInfo};
-use raftline_client::proto::ids::NodeId;
+use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
 use raftline_client::{Client, ClientConfig};
+use raftline_proto::ids::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
@@ -208,7 +208,7 @@ impl Cluster {
 
     /// A client of the cluster, once a broker answers.
     pub async fn client(&self) -> Client {
-        let config = ClientConfig { connect_timeout: PATIENCE, ..ClientConfig::default() };
+        let config = ClientConfig::default().connect_timeout(PATIENCE);
         match Client::connect(self.addresses(), config).await {
             Ok(client) => client,
             Err(error) => panic!("no client: {error}"),
@@ -216,7 +216,7 @@ impl Cluster {
     }
 
     /// Waits until all of these brokers are registered and alive, and each partition of `topics` has a live leader.
-    pub async fn wait_until_ready(&self, client: &Client, topics: &[&str]) -> MetadataReply {
+    pub async fn wait_until_ready(&self, client: &Client, topics: &[&str]) -> ClusterMetadata {
         let wanted: Vec<String> = topics.iter().map(|&topic| topic.to_owned()).collect();
         wait_for("a cluster that is ready", async || {
             let metadata = client.admin().cluster(wanted.clone()).await.ok()?;

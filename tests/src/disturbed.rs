@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use raftline_client::proto::ids::PartitionIndex;
 use raftline_client::{Client, NewTopic, ProducerConfig, Record};
+use raftline_proto::ids::PartitionIndex;
 
 use crate::cluster::Cluster;
 
@@ -113,7 +113,7 @@ const PACE: Duration = Duration::from_millis(2);
 const IN_FLIGHT: usize = 20_000;
 
 async fn create(cluster: &Cluster, client: &Client, name: &str, partitions: u32) -> anyhow::Result<()> {
-    let topic = NewTopic { name: name.into(), partitions, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(name).partitions(partitions).replication(3);
     client.admin().create_topic(&topic).await?;
     cluster.wait_until_ready(client, &[name]).await;
     Ok(())
@@ -150,7 +150,7 @@ async fn longest_gap(
     watch: Duration,
     beside: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<Duration> {
-    let producer = client.producer(ProducerConfig { linger: Duration::ZERO, ..ProducerConfig::default() });
+    let producer = client.producer(ProducerConfig::default().linger(Duration::ZERO));
     let value = vec![b'x'; RECORD_BYTES];
     let begun = wall_clock();
     let last = Arc::new(AtomicU64::new(0));

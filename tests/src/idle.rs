@@ -8,8 +8,8 @@ use std::io;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use raftline_client::{Client, NewTopic, ProducerConfig, Record, StartAt};
+use raftline_proto::ids::{NodeId, PartitionIndex};
 
 use crate::cluster::Cluster;
 
@@ -47,7 +47,7 @@ pub async fn measure(program: &str, idle: Idle) -> anyhow::Result<()> {
     cluster.wait_until_ready(&client, &[]).await;
     let names: Vec<String> = (0..idle.topics).map(|nth| format!("idle-{nth}")).collect();
     for name in &names {
-        let topic = NewTopic { name: name.clone(), partitions: 3, replication: 3, ..NewTopic::default() };
+        let topic = NewTopic::new(name.clone()).partitions(3).replication(3);
         client.admin().create_topic(&topic).await?;
     }
     let wanted: Vec<&str> = names.iter().map(String::as_str).collect();

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use raftline_client::{Client, NewTopic, ProducerConfig, Record};
+use raftline_proto::ids::{NodeId, PartitionIndex};
 
 use crate::cluster::Cluster;
 
@@ -51,8 +51,7 @@ pub async fn interrupted(program: &str, rounds: u32) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(program, "interrupted", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic =
-        NewTopic { name: TOPIC.into(), partitions: PARTITIONS, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
     client.admin().create_topic(&topic).await?;
     for fault in FAULTS {
         let mut gaps = Vec::new();
@@ -78,7 +77,7 @@ async fn longest_gap(
     client: &Client,
     fault: Interruption,
 ) -> anyhow::Result<Duration> {
-    let producer = client.producer(ProducerConfig { linger: Duration::ZERO, ..ProducerConfig::default() });
+    let producer = client.producer(ProducerConfig::default().linger(Duration::ZERO));
     let begun = wall_clock();
     let last: Arc<Vec<AtomicU64>> = Arc::new((0..PARTITIONS).map(|_| AtomicU64::new(0)).collect());
     let longest = Arc::new(AtomicU64::new(0));

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use raftline_client::proto::ids::{NodeId, Offset, PartitionIndex};
 use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt, TopicPartition};
+use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
 use raftline_shard::limits::FEATURE_LEVEL_MAX;
 
 use crate::cluster::{Cluster, PATIENCE, wait_for};
@@ -33,7 +33,7 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
     let mut cluster = Cluster::start(before.to_str().context("a path that is not text")?, "versions", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic = NewTopic { name: TOPIC.into(), partitions: 1, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await?;
     cluster.wait_until_ready(&client, &[TOPIC]).await;
 
@@ -101,8 +101,7 @@ async fn whole(cluster: &Cluster, client: &Client, started: NodeId) {
 
 /// Writes numbers until it is to stop, and counts them. Each has to be acknowledged.
 async fn write_on(client: Client, stop: Arc<AtomicBool>, written: Arc<AtomicU64>) -> anyhow::Result<()> {
-    let producer =
-        client.producer(ProducerConfig { delivery_timeout: PATIENCE, ..ProducerConfig::default() });
+    let producer = client.producer(ProducerConfig::default().delivery_timeout(PATIENCE));
     let mut pace = tokio::time::interval(PACE);
     let mut tickets = Vec::new();
     while !stop.load(Ordering::Relaxed) {

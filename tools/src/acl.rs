@@ -4,10 +4,10 @@ use crate::cli::Common;
 use crate::output::table;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
+use raftline_proto::access::Resource;
 use raftline_proto::access::{
     Acl, AclFilter, CLUSTER_NAME, Hosts, Operation, PatternFilter, PatternType, Permission, ResourceType,
 };
-use raftline_proto::api::TestAclRequest;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::IpAddr;
@@ -81,8 +81,7 @@ pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCod
         let _ =
             writeln!(std::io::stderr(), "note: nothing is refused until the brokers run with --acls enforce");
     }
-    let mut acls: Vec<Acl> =
-        listed.acls.iter().map(Acl::try_from).collect::<Result<_, _>>().map_err(anyhow::Error::msg)?;
+    let mut acls = listed.acls;
     match command {
         AclCommand::Create(args) => {
             acls = args.acls()?;
@@ -111,12 +110,10 @@ pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCod
             acls.retain(|acl| filter.matches(acl));
         }
         AclCommand::Test { user, operation, resource: (resource_type, resource_name), host } => {
-            let (operation, resource_type) = (operation.code().into(), resource_type.code().into());
-            let host = host.map(|host| host.to_string()).unwrap_or_default();
             let found = admin
-                .test_acl(&TestAclRequest { principal: user, host, operation, resource_type, resource_name })
+                .test_acl(&user, host, operation, Resource { resource_type, name: &resource_name })
                 .await?;
-            let acl = found.acl.and_then(|acl| Acl::try_from(&acl).ok()).as_ref().map(document);
+            let acl = found.acl.as_ref().map(document);
             let text = format!("{}: {}\n", if found.allowed { "allowed" } else { "denied" }, found.reason);
             common.tell(&text, &json!({ "allowed": found.allowed, "reason": found.reason, "acl": acl, "enforced": found.enforced }))?;
             return Ok(if found.allowed { ExitCode::SUCCESS } else { ExitCode::from(DENIED) });

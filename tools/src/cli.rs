@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::anyhow;
 use clap::{Args, Parser, Subcommand};
-use raftline_client::{Client, ClientConfig, ConnectError};
+use raftline_client::{Client, ConnectError};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -88,11 +88,8 @@ impl Common {
     pub async fn client(&self) -> anyhow::Result<Client> {
         let timeout = self.timeout();
         let usual = self.login.client_config()?;
-        let config = ClientConfig {
-            request_timeout: patience::question(timeout),
-            connect_timeout: patience::question(timeout).min(usual.connect_timeout),
-            ..usual
-        };
+        let connect_timeout = patience::question(timeout).min(usual.connect_timeout);
+        let config = usual.request_timeout(patience::question(timeout)).connect_timeout(connect_timeout);
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
             ConnectError::Unreachable { tried } => anyhow!(
                 "no broker answered ({tried}): is the cluster up? --brokers or RAFTLINE_BROKERS say where it is, \

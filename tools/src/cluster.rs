@@ -17,9 +17,9 @@ use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::{patience, time};
 use clap::Subcommand;
 use health::Health;
-use raftline_client::proto::api::{Dropped, MetadataReply, NodeStatusReply, ReplicaStatus};
-use raftline_client::proto::ids::NodeId;
+use raftline_client::descriptions::{ClusterMetadata, Dropped, NodeStatus, ReplicaStatus};
 use raftline_client::{Admin, AdminError, Removal};
+use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
 use shifting::Shift;
 use std::collections::BTreeMap;
@@ -31,7 +31,7 @@ use upgrade::UpgradeCommand;
 ///
 /// # Errors
 /// If it has not formed yet.
-pub fn formed(metadata: &MetadataReply) -> anyhow::Result<()> {
+pub fn formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
     anyhow::ensure!(!metadata.cluster_id.is_empty(), "{NOT_FORMED}");
     Ok(())
 }
@@ -129,9 +129,9 @@ pub enum ClusterCommand {
 #[derive(Debug)]
 pub struct Sight {
     /// What all brokers together know.
-    pub metadata: MetadataReply,
+    pub metadata: ClusterMetadata,
     /// What each broker says of itself, or why it says nothing.
-    pub nodes: BTreeMap<u32, Result<NodeStatusReply, AdminError>>,
+    pub nodes: BTreeMap<u32, Result<NodeStatus, AdminError>>,
 }
 
 impl Sight {
@@ -160,7 +160,7 @@ pub async fn look(admin: &Admin, until: Instant) -> anyhow::Result<Sight> {
     ask_nodes(admin, admin.overview(Vec::new()).await?, until).await
 }
 
-async fn ask_nodes(admin: &Admin, metadata: MetadataReply, until: Instant) -> anyhow::Result<Sight> {
+async fn ask_nodes(admin: &Admin, metadata: ClusterMetadata, until: Instant) -> anyhow::Result<Sight> {
     let mut asked = Vec::new();
     for broker in &metadata.brokers {
         let (admin, node) = (admin.clone(), broker.node);
@@ -260,11 +260,11 @@ pub fn place(replica: &ReplicaStatus) -> String {
     }
 }
 
-fn leads(status: &NodeStatusReply) -> usize {
+fn leads(status: &NodeStatus) -> usize {
     status.replicas.iter().filter(|replica| replica.group != 0 && replica.role == "leader").count()
 }
 
-fn holds(status: &NodeStatusReply) -> usize {
+fn holds(status: &NodeStatus) -> usize {
     status.replicas.iter().filter(|replica| replica.group != 0).count()
 }
 
@@ -353,7 +353,7 @@ fn uptime(ms: u64) -> String {
 }
 
 /// Topics, partitions, and how many of these lack a leader.
-fn totals(metadata: &MetadataReply) -> (usize, usize, usize) {
+fn totals(metadata: &ClusterMetadata) -> (usize, usize, usize) {
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
     let leaderless = partitions.clone().filter(|partition| partition.leader_node.is_none()).count();
     (metadata.topics.len(), partitions.count(), leaderless)

@@ -16,9 +16,9 @@ use crate::time;
 use anyhow::Context as _;
 use clap::Args;
 use decoder::Decoder;
-use raftline_client::proto::ids::Offset;
-use raftline_client::proto::time::Timestamp;
 use raftline_client::{ConsumeError, ConsumedRecord, Consumer, ConsumerConfig, OutOfRange, StartAt};
+use raftline_proto::ids::Offset;
+use raftline_proto::time::Timestamp;
 use range::{End, starts};
 use std::io::{self, Write};
 use tokio::time::Instant;
@@ -100,7 +100,7 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
     if args.number == Some(0) || ends.as_ref().is_some_and(End::reached) {
         return Ok(());
     }
-    let config = ConsumerConfig { out_of_range: OutOfRange::Fail, ..ConsumerConfig::default() };
+    let config = ConsumerConfig::default().out_of_range(OutOfRange::Fail);
     let mut consumer = client.consumer(config);
     for (partition, start) in &starts {
         let unread = ends.as_ref().is_none_or(|ends| ends.missing.contains_key(partition));

@@ -192,8 +192,8 @@ fn put_bytes(document: &mut Value, name: &str, bytes: Option<&[u8]>) {
 mod tests {
     use super::*;
     use raftline_client::Header;
-    use raftline_client::proto::ids::{Offset, PartitionIndex};
-    use raftline_client::proto::time::Timestamp;
+    use raftline_proto::ids::{Offset, PartitionIndex};
+    use raftline_proto::time::Timestamp;
 
     fn record() -> ConsumedRecord {
         let header =

@@ -8,8 +8,8 @@ use crate::cluster::formed;
 use crate::output::{self, OutputFormat, print, print_json, table};
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use raftline_client::proto::api::{ConsumerGroupInfo, ConsumerGroupMember, TopicPartitions};
-use raftline_client::proto::ids::{Offset, PartitionIndex};
+use raftline_client::descriptions::{ConsumerGroupInfo, ConsumerGroupMember, TopicPartitions};
+use raftline_proto::ids::{Offset, PartitionIndex};
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 

@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use std::io::{self, Read};
 
 /// A line longer than this cannot be a record of any topic.
-pub const LINE_BYTES_MAX: usize = raftline_client::proto::limits::BATCH_BYTES_MAX as usize;
+pub const LINE_BYTES_MAX: usize = raftline_proto::limits::BATCH_BYTES_MAX as usize;
 
 /// Reads lines without their `\n`. A last line that has none is a line; nothing after the last `\n` is none.
 #[derive(Debug)]

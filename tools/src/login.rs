@@ -52,12 +52,10 @@ impl LoginArgs {
         let own = self.client_cert.as_deref().zip(key.as_deref());
         let tls = (self.tls || self.ca_cert.is_some() || key.is_some())
             .then(|| TlsConfig::from_files(self.ca_cert.as_deref(), own));
-        Ok(ClientConfig {
-            tls: tls.transpose()?,
-            credentials: self.credentials()?,
-            client_id: Some("raftline".to_owned()),
-            ..ClientConfig::default()
-        })
+        Ok(ClientConfig::default()
+            .tls(tls.transpose()?)
+            .credentials(self.credentials()?)
+            .client_id("raftline"))
     }
 
     fn credentials(&self) -> anyhow::Result<Option<Credentials>> {

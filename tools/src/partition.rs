@@ -11,9 +11,9 @@ use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::topic::is_under_replicated;
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use raftline_client::proto::api::{PartitionInfo, ReplicaStatus};
-use raftline_client::proto::ids::{NodeId, Offset, PartitionIndex};
+use raftline_client::descriptions::{PartitionInfo, ReplicaStatus};
 use raftline_client::{Admin, StartAt, TopicPartition};
+use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
 use serde_json::{Value, json};
 use std::str::FromStr;
 use std::time::Duration;
@@ -358,8 +358,8 @@ pub async fn offset_ranges(
     admin: &Admin,
     partitions: &[TopicPartition],
 ) -> anyhow::Result<Vec<(Offset, Offset)>> {
-    let firsts = admin.offsets(partitions, StartAt::Start).await?;
-    Ok(firsts.into_iter().zip(admin.offsets(partitions, StartAt::End).await?).collect())
+    let firsts = admin.list_offsets(partitions, StartAt::Start).await?;
+    Ok(firsts.into_iter().zip(admin.list_offsets(partitions, StartAt::End).await?).collect())
 }
 
 #[cfg(test)]

@@ -154,7 +154,7 @@ impl Processes {
     /// # Errors
     /// They do not come up.
     pub async fn client(&mut self) -> anyhow::Result<Client> {
-        let config = ClientConfig { connect_timeout: Duration::from_millis(500), ..ClientConfig::default() };
+        let config = ClientConfig::default().connect_timeout(Duration::from_millis(500));
         for _ in 0..START_ATTEMPTS {
             self.check_running()?;
             if let Ok(client) = Client::connect(self.addresses.clone(), config.clone()).await {

@@ -113,15 +113,15 @@ impl From<Packing> for Compression {
 /// What cannot be read, sent or stored, with the line's number.
 pub async fn run(common: &Common, args: ProduceArgs) -> anyhow::Result<()> {
     let client = common.client().await?;
-    let producer = client.producer(ProducerConfig {
-        durability: args.acks.into(),
-        compression: args.compression.into(),
-        linger: Duration::from_millis(args.linger_ms),
-        idempotence: if args.no_idempotence { Idempotence::Off } else { Idempotence::On },
-        missing_topic: MissingTopic::Create,
-        delivery_timeout: common.left(),
-        ..ProducerConfig::default()
-    });
+    let producer = client.producer(
+        ProducerConfig::default()
+            .durability(args.acks.into())
+            .compression(args.compression.into())
+            .linger(Duration::from_millis(args.linger_ms))
+            .idempotence(if args.no_idempotence { Idempotence::Off } else { Idempotence::On })
+            .missing_topic(MissingTopic::Create)
+            .delivery_timeout(common.left()),
+    );
     let codec = async {
         let Some(subject) = &args.schema else { return Ok(None) };
         Codec::of_subject(&client.admin(), subject, args.schema_message.as_deref()).await.map(Some)

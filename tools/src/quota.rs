@@ -4,8 +4,8 @@ use crate::cli::Common;
 use crate::output::table;
 use anyhow::ensure;
 use clap::{Args, Subcommand};
+use raftline_client::descriptions::Quota;
 use raftline_proto::access::{QuotaEntity, QuotaKind, QuotaRate};
-use raftline_proto::api::{Quota, QuotaEntityPart};
 use serde_json::{Value, json};
 
 /// What can be done with quotas.
@@ -64,22 +64,20 @@ pub async fn run(common: &Common, command: QuotaCommand) -> anyhow::Result<()> {
         QuotaCommand::Create { rates, .. } => {
             quotas = rates
                 .iter()
-                .map(|(kind, rate)| Quota {
-                    entity: entity.clone(),
-                    key: kind.to_string(),
-                    rate: Some(rate.get()),
-                })
+                .map(|(kind, rate)| Quota { entity: entity.clone(), kind: *kind, rate: Some(*rate) })
                 .collect();
-            admin.alter_quotas(quotas.clone()).await?;
+            admin.alter_quotas(&quotas).await?;
         }
-        QuotaCommand::List(_) => quotas.retain(|quota| entity.iter().all(|part| quota.entity.contains(part))),
+        QuotaCommand::List(_) => {
+            quotas.retain(|quota| entity.parts().all(|part| quota.entity.parts().any(|own| own == part)))
+        }
         QuotaCommand::Delete { keys, .. } => {
-            quotas.retain(|quota| {
-                quota.entity == entity && (keys.is_empty() || keys.iter().any(|key| key.name() == quota.key))
-            });
+            quotas.retain(|quota| quota.entity == entity && (keys.is_empty() || keys.contains(&quota.kind)));
             ensure!(!quotas.is_empty(), "there is no such quota: `raftline quota list` shows all");
             admin
-                .alter_quotas(quotas.iter().cloned().map(|quota| Quota { rate: None, ..quota }).collect())
+                .alter_quotas(
+                    &quotas.iter().cloned().map(|quota| Quota { rate: None, ..quota }).collect::<Vec<_>>(),
+                )
                 .await?;
         }
     }
@@ -90,31 +88,25 @@ pub async fn run(common: &Common, command: QuotaCommand) -> anyhow::Result<()> {
 }
 
 impl EntityArgs {
-    fn parts(&self) -> anyhow::Result<Vec<QuotaEntityPart>> {
+    fn parts(&self) -> anyhow::Result<QuotaEntity> {
         let user = self.user.as_deref().map(|user| user.strip_prefix("User:").unwrap_or(user));
         let named = QuotaEntity::TYPES
             .into_iter()
             .zip([user, self.client_id.as_deref(), self.ip.as_deref()])
             .filter(|(_, name)| name.is_some());
         let defaults = self.default.iter().map(|entity_type| (entity_type.as_str(), None));
-        Ok(QuotaEntityPart::split(
-            &QuotaEntity::from_parts(named.chain(defaults)).map_err(anyhow::Error::msg)?,
-        ))
+        QuotaEntity::from_parts(named.chain(defaults)).map_err(anyhow::Error::msg)
     }
 }
 
 fn row(quota: &Quota) -> Vec<String> {
-    vec![
-        QuotaEntityPart::join(&quota.entity).unwrap_or_default().to_string(),
-        quota.key.clone(),
-        quota.rate().to_string(),
-    ]
+    vec![quota.entity.to_string(), quota.kind.to_string(), quota.rate.map_or(0.0, QuotaRate::get).to_string()]
 }
 
 /// A default is null.
 fn document(quota: &Quota) -> Value {
-    let entity: Value = quota.entity.iter().map(|part| (&part.entity_type, part.name.clone())).collect();
-    json!({ "entity": entity, "key": quota.key, "rate": quota.rate })
+    let entity: Value = quota.entity.parts().map(|(entity_type, name)| (entity_type, name.name())).collect();
+    json!({ "entity": entity, "key": quota.kind.name(), "rate": quota.rate.map(QuotaRate::get) })
 }
 
 fn rate(text: &str) -> Result<(QuotaKind, QuotaRate), String> {

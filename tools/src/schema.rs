@@ -9,11 +9,11 @@ use crate::cli::Common;
 use crate::output::{OutputFormat, print, print_json, table};
 use anyhow::{Context as _, bail};
 use clap::{Args, Subcommand, ValueEnum};
-use raftline_client::proto::api::{
-    AlterSubjectRequest, DescribeSubjectReply, RegisteredSchema, SchemaReference, SchemaText,
+use raftline_client::descriptions::{
+    RegisteredSchema, SchemaReference, SchemaText, SubjectChange, SubjectSettings,
 };
-use raftline_client::proto::ids::SchemaId;
 use raftline_client::{Admin, SchemaName};
+use raftline_proto::ids::SchemaId;
 use serde_json::{Value, json};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
@@ -138,7 +138,7 @@ fn parse_reference(text: &str) -> Result<SchemaReference, String> {
     let parts = text.rsplit_once('=').and_then(|(name, version)| {
         let (subject, version) = version.rsplit_once(':')?;
         let version = version.parse().ok().filter(|version| *version > 0)?;
-        Some(SchemaReference { name: name.to_owned(), subject: subject.to_owned(), version })
+        Some(SchemaReference::default().name(name.to_owned()).subject(subject.to_owned()).version(version))
     });
     parts.ok_or_else(|| {
         format!("`{text}` names no version: write NAME=SUBJECT:VERSION, for example item.proto=items:2")
@@ -165,7 +165,7 @@ impl SchemaArgs {
             SchemaType::Json => "JSON",
             SchemaType::Protobuf => "PROTOBUF",
         };
-        Ok(SchemaText { language: language.to_owned(), text, references: self.references })
+        Ok(SchemaText::default().language(language.to_owned()).text(text).references(self.references))
     }
 }
 
@@ -218,12 +218,10 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
         }
         SchemaCommand::Config { subject, set, reset } => {
             let subject = subject.unwrap_or_default();
-            let request = AlterSubjectRequest {
-                subject: subject.clone(),
-                compatibility: set.unwrap_or_default(),
-                reset_compatibility: reset,
-                ..AlterSubjectRequest::default()
-            };
+            let request = SubjectChange::default()
+                .subject(subject.clone())
+                .compatibility(set.unwrap_or_default())
+                .reset_compatibility(reset);
             let found = altered(&admin, request).await?;
             let text = setting(&subject, &found.compatibility, found.own_compatibility);
             (
@@ -233,13 +231,11 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
         }
         SchemaCommand::Mode { subject, set, reset, force } => {
             let subject = subject.unwrap_or_default();
-            let request = AlterSubjectRequest {
-                subject: subject.clone(),
-                mode: set.unwrap_or_default(),
-                reset_mode: reset,
-                force,
-                ..AlterSubjectRequest::default()
-            };
+            let request = SubjectChange::default()
+                .subject(subject.clone())
+                .mode(set.unwrap_or_default())
+                .reset_mode(reset)
+                .force(force);
             let found = altered(&admin, request).await?;
             let text = setting(&subject, &found.mode, found.own_mode);
             (json!({ "subject": subject, "mode": found.mode, "own": found.own_mode }), text)
@@ -253,9 +249,9 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
 }
 
 /// Changes what is to be changed, if anything is; tells what holds then.
-async fn altered(admin: &Admin, request: AlterSubjectRequest) -> anyhow::Result<DescribeSubjectReply> {
+async fn altered(admin: &Admin, request: SubjectChange) -> anyhow::Result<SubjectSettings> {
     let subject = request.subject.clone();
-    if request != (AlterSubjectRequest { subject: subject.clone(), ..AlterSubjectRequest::default() }) {
+    if request != (SubjectChange::default().subject(subject.clone())) {
         admin.alter_subject(request).await?;
     }
     Ok(admin.describe_subject(&subject).await?)
@@ -301,7 +297,7 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
         latest.id,
         schema.language,
     );
-    for SchemaReference { name, subject, version } in &schema.references {
+    for SchemaReference { name, subject, version, .. } in &schema.references {
         text.push_str(&format!("uses           version {version} of {subject} as {name}\n"));
     }
     text.push_str(&format!("\n{}\n", schema.text.trim_end()));

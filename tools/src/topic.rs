@@ -7,9 +7,9 @@ use crate::output::{self, OutputFormat, print, print_json, table};
 use crate::partition::{destination, is_moving};
 use anyhow::bail;
 use clap::{Args, Subcommand};
-use raftline_client::proto::api::{ConfigEntry, PartitionInfo, TopicInfo};
-use raftline_client::proto::ids::PartitionIndex;
+use raftline_client::descriptions::{ConfigEntry, PartitionInfo, TopicInfo};
 use raftline_client::{Admin, ErrorCode, NewTopic, StartAt};
+use raftline_proto::ids::PartitionIndex;
 use raftline_shard::coordinator::configs::CONFIG_KEYS;
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -125,12 +125,10 @@ pub async fn run(common: &Common, command: TopicCommand) -> anyhow::Result<()> {
 
 async fn create(common: &Common, admin: &Admin, args: CreateArgs) -> anyhow::Result<()> {
     let CreateArgs { name, partitions, replication, configs, if_not_exists } = args;
-    let topic = NewTopic {
-        name: name.clone(),
-        partitions: partitions.unwrap_or(0),
-        replication: replication.unwrap_or(0),
-        configs: configs.into_iter().collect(),
-    };
+    let topic = NewTopic::new(name.clone())
+        .partitions(partitions.unwrap_or(0))
+        .replication(replication.unwrap_or(0))
+        .configs(configs.into_iter().collect());
     match admin.create_topic(&topic).await {
         Ok(partitions) => {
             let document = json!({ "topic": name, "partitions": partitions, "created": true });

@@ -6,7 +6,7 @@ use crate::patience::bounded;
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use raftline_client::Secret;
-use raftline_proto::api::UserInfo;
+use raftline_client::descriptions::UserInfo;
 use raftline_security::random_bytes;
 use serde_json::{Value, json};
 use tokio::time::Instant;

@@ -1,9 +1,9 @@
 //! The offline commands over a compacted log.
 
-use raftline_client::proto::batch::{Builder, Codec, stamped};
-use raftline_client::proto::entry::{EntryHeader, EntryKind};
-use raftline_client::proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
-use raftline_client::proto::time::Timestamp;
+use raftline_proto::batch::{Builder, Codec, stamped};
+use raftline_proto::entry::{EntryHeader, EntryKind};
+use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
+use raftline_proto::time::Timestamp;
 use raftline_storage::{CompactionRule, Log, LogOptions, RealDisk};
 use raftline_tools::log::diff::compare;
 use raftline_tools::log::place::find;

@@ -3,11 +3,11 @@
 mod common;
 
 use common::Broker;
-use raftline_client::proto::ids::PartitionIndex;
 use raftline_client::{
     AutoCommit, Client, ClientConfig, CommitError, ConsumedRecord, GroupConsumeError, GroupConsumer,
     GroupConsumerConfig, ProducerConfig, Record,
 };
+use raftline_proto::ids::PartitionIndex;
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -132,11 +132,9 @@ async fn client(broker: &Broker) -> Client {
 }
 
 fn member(client: &Client, auto_commit: AutoCommit) -> GroupConsumer {
-    let config = GroupConsumerConfig {
-        auto_commit,
-        heartbeat_interval_max: Duration::from_millis(50),
-        ..GroupConsumerConfig::default()
-    };
+    let config = GroupConsumerConfig::default()
+        .auto_commit(auto_commit)
+        .heartbeat_interval_max(Duration::from_millis(50));
     client.group_consumer("g", ["t"], config)
 }
 
@@ -248,12 +246,10 @@ async fn a_member_that_is_put_out_commits_nothing_and_joins_again() {
     broker.ok(&["topic", "create", "t", "-p", "2"], b"");
     let client = client(&broker).await;
     produce(&client, 2, 0..4).await;
-    let config = GroupConsumerConfig {
-        auto_commit: AutoCommit::Never,
-        heartbeat_interval_max: Duration::from_millis(50),
-        rebalance_timeout: Duration::from_millis(200),
-        ..GroupConsumerConfig::default()
-    };
+    let config = GroupConsumerConfig::default()
+        .auto_commit(AutoCommit::Never)
+        .heartbeat_interval_max(Duration::from_millis(50))
+        .rebalance_timeout(Duration::from_millis(200));
     let mut slow = client.group_consumer("g", ["t"], config.clone());
     read(&mut slow).await;
     // It works on that record for so long that its partitions are taken away: the other member gets all of them.

@@ -4,8 +4,8 @@ mod common;
 
 use common::three::{Three, until_said};
 use raftline_broker::free_addresses::free_addresses;
-use raftline_client::proto::ids::NodeId;
 use raftline_client::{Client, ClientConfig};
+use raftline_proto::ids::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Nodes 4, 5 and 6 have joined, and the three that the cluster began with are removed.

@@ -168,7 +168,7 @@ fn security_is_switched_on_under_load_and_no_secret_shows() {
         mechanism: ScramMechanism::Sha512,
     });
     let load =
-        Load::start(&cluster.three, ClientConfig { tls, credentials, ..ClientConfig::default() }, load.end());
+        Load::start(&cluster.three, ClientConfig::default().tls(tls).credentials(credentials), load.end());
     cluster.roll(&load, ("sasl+tls", "--peer-tls=required --acls=log"), ADMIN);
     assert!(!cluster.kafka_is_open());
     cluster.roll(&load, ("sasl+tls", "--acls=enforce"), ADMIN);

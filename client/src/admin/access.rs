@@ -1,35 +1,40 @@
 //! Users, ACLs and quotas. Every change can be made twice, so none is lost to an answer that is.
 
 use super::{Admin, Whom};
-use crate::error::AdminError;
-use raftline_proto::access::{Acl, ScramMechanism};
+use crate::descriptions::{AclListing, AclVerdict, Quota, UserInfo};
+use crate::error::{AdminError, ErrorCode, Refusal};
+use crate::wire::Convert;
+use raftline_proto::access::{Acl, Operation, QuotaRate, Resource};
 use raftline_proto::api;
+#[cfg(feature = "security")]
 use raftline_security::{Secret, random_bytes, scram};
+use std::net::IpAddr;
 
 impl Admin {
     /// Ascending by name.
     ///
     /// # Errors
     /// Without the right to describe the cluster.
-    pub async fn users(&self) -> Result<Vec<api::UserInfo>, AdminError> {
+    pub async fn users(&self) -> Result<Vec<UserInfo>, AdminError> {
         self.ask("list users", Whom::Coordinator, |mut stub| async move {
             stub.list_users(api::ListUsersRequest {}).await
         })
         .await
-        .map(|reply| reply.users)
+        .map(|reply| reply.users.convert())
     }
 
     /// Makes a user, or gives it another password, for both mechanisms of SCRAM. The password is salted here, which takes milliseconds.
     ///
     /// # Errors
     /// Without the right to alter the cluster, or with other than 4,096 to 16,384 iterations.
+    #[cfg(feature = "security")]
     pub async fn set_password(
         &self,
         user: &str,
         password: &Secret,
         iterations: u32,
     ) -> Result<(), AdminError> {
-        let credentials = ScramMechanism::ALL.iter().map(|mechanism| {
+        let credentials = crate::ScramMechanism::ALL.iter().map(|mechanism| {
             let salt = random_bytes::<32>().to_vec();
             let salted_password = scram::salted_password(*mechanism, password, &salt, iterations).into();
             (mechanism.to_string(), api::SaltedPassword { iterations, salt: salt.into(), salted_password })
@@ -59,11 +64,14 @@ impl Admin {
     ///
     /// # Errors
     /// Without the right to describe the cluster.
-    pub async fn acls(&self) -> Result<api::ListAclsReply, AdminError> {
-        self.ask("list ACLs", Whom::Coordinator, |mut stub| async move {
-            stub.list_acls(api::ListAclsRequest {}).await
-        })
-        .await
+    pub async fn acls(&self) -> Result<AclListing, AdminError> {
+        let reply = self
+            .ask("list ACLs", Whom::Coordinator, |mut stub| async move {
+                stub.list_acls(api::ListAclsRequest {}).await
+            })
+            .await?;
+        let acls = reply.acls.iter().map(Acl::try_from).collect::<Result<_, _>>().map_err(too_new)?;
+        Ok(AclListing { acls, enforced: reply.enforced })
     }
 
     /// Up to 1,000 changes hold together or not at all.
@@ -80,41 +88,73 @@ impl Admin {
         .map(drop)
     }
 
-    /// Whether a principal would be allowed something, and by which rule.
+    /// Whether a principal (`User:NAME`) would be allowed something, and by which rule. Without a host: from one that no ACL names.
     ///
     /// # Errors
     /// Without the right to describe the cluster.
-    pub async fn test_acl(&self, request: &api::TestAclRequest) -> Result<api::TestAclReply, AdminError> {
-        self.ask(
-            "test ACLs",
-            Whom::Coordinator,
-            |mut stub| async move { stub.test_acl(request.clone()).await },
-        )
-        .await
+    pub async fn test_acl(
+        &self,
+        principal: &str,
+        host: Option<IpAddr>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Result<AclVerdict, AdminError> {
+        let request = &api::TestAclRequest {
+            principal: principal.to_owned(),
+            host: host.map(|host| host.to_string()).unwrap_or_default(),
+            operation: operation.code().into(),
+            resource_type: resource.resource_type.code().into(),
+            resource_name: resource.name.to_owned(),
+        };
+        let api::TestAclReply { allowed, reason, acl, enforced, .. } =
+            self.ask("test ACLs", Whom::Coordinator, |mut stub| async move {
+                stub.test_acl(request.clone()).await
+            })
+            .await?;
+        Ok(AclVerdict { allowed, reason, acl: acl.and_then(|acl| Acl::try_from(&acl).ok()), enforced })
     }
 
     /// All that are set.
     ///
     /// # Errors
     /// Without the right to describe the cluster's configs.
-    pub async fn quotas(&self) -> Result<Vec<api::Quota>, AdminError> {
-        self.ask("list quotas", Whom::Coordinator, |mut stub| async move {
-            stub.list_quotas(api::ListQuotasRequest {}).await
-        })
-        .await
-        .map(|reply| reply.quotas)
+    pub async fn quotas(&self) -> Result<Vec<Quota>, AdminError> {
+        let read = |quota: &api::Quota| {
+            Ok(Quota {
+                entity: api::QuotaEntityPart::join(&quota.entity)?,
+                kind: quota.key.parse()?,
+                rate: quota.rate.map(QuotaRate::new).transpose()?,
+            })
+        };
+        let reply = self
+            .ask("list quotas", Whom::Coordinator, |mut stub| async move {
+                stub.list_quotas(api::ListQuotasRequest {}).await
+            })
+            .await?;
+        reply.quotas.iter().map(read).collect::<Result<_, String>>().map_err(too_new)
     }
 
     /// Sets those with a rate, and takes the others away.
     ///
     /// # Errors
     /// Without the right to alter the cluster's configs, or a key does not go with its entity.
-    pub async fn alter_quotas(&self, quotas: Vec<api::Quota>) -> Result<(), AdminError> {
-        let request = &api::AlterQuotasRequest { quotas };
+    pub async fn alter_quotas(&self, quotas: &[Quota]) -> Result<(), AdminError> {
+        let quotas = quotas.iter().map(|quota| api::Quota {
+            entity: api::QuotaEntityPart::split(&quota.entity),
+            key: quota.kind.to_string(),
+            rate: quota.rate.map(QuotaRate::get),
+        });
+        let request = &api::AlterQuotasRequest { quotas: quotas.collect() };
         self.ask("change quotas", Whom::Coordinator, |mut stub| async move {
             stub.alter_quotas(request.clone()).await
         })
         .await
         .map(drop)
     }
+}
+
+fn too_new(why: String) -> AdminError {
+    let message =
+        format!("the broker tells of something that this client does not know ({why}): use a newer one");
+    Refusal { code: ErrorCode::Unspecified, message }.into()
 }

@@ -2,9 +2,11 @@
 
 use super::{Admin, Whom};
 use crate::consumer::StartAt;
+use crate::descriptions::{ConsumerGroupInfo, ConsumerGroupMember, GroupMembers, TopicPartitions};
 use crate::error::AdminError;
 use crate::limits::{GROUP_PATIENCE, OFFSET_PATIENCE, OFFSETS_ASKED_AT_ONCE};
 use crate::record::TopicPartition;
+use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
@@ -13,21 +15,23 @@ use tokio::task::JoinSet;
 
 /// A group at one moment.
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub struct GroupDescription {
     /// Its name, state and coordinator.
-    pub group: api::ConsumerGroupInfo,
+    pub group: ConsumerGroupInfo,
     /// Who assigns partitions.
     pub assignor: String,
     /// Moves with every change of members or subscriptions; 0 of a classic group.
     pub group_epoch: i32,
     /// By member id.
-    pub members: Vec<api::ConsumerGroupMember>,
+    pub members: Vec<ConsumerGroupMember>,
     /// Every partition that somebody reads or that has a committed offset, by topic and number.
     pub partitions: Vec<GroupPartition>,
 }
 
 /// How far a group is in a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct GroupPartition {
     pub partition: TopicPartition,
     /// The next offset to read, if one was committed.
@@ -61,7 +65,7 @@ impl Admin {
         &self,
         states: Vec<String>,
         types: Vec<String>,
-    ) -> Result<Vec<api::ConsumerGroupInfo>, AdminError> {
+    ) -> Result<Vec<ConsumerGroupInfo>, AdminError> {
         let request = api::ListConsumerGroupsRequest { states, types };
         let reply = self
             .ask("list the consumer groups", Whom::Anyone, |mut stub| {
@@ -69,20 +73,21 @@ impl Admin {
                 async move { stub.list_consumer_groups(request).await }
             })
             .await?;
-        Ok(reply.groups)
+        Ok(reply.groups.convert())
     }
 
     /// A group's state and members.
     ///
     /// # Errors
     /// [`crate::ErrorCode::GroupNotFound`] if there is none.
-    pub async fn group_members(&self, group: &str) -> Result<api::DescribeConsumerGroupReply, AdminError> {
+    pub async fn group_members(&self, group: &str) -> Result<GroupMembers, AdminError> {
         let question = format!("describe group `{group}`");
         self.ask(&question, Whom::Anyone, |mut stub| {
             let request = api::DescribeConsumerGroupRequest { group: group.to_owned() };
             async move { stub.describe_consumer_group(request).await }
         })
         .await
+        .map(Convert::convert)
     }
 
     /// A group's state and members, and how far it is in every partition.
@@ -164,6 +169,20 @@ impl Admin {
         .await
     }
 
+    /// Ends once the member's next heartbeat would bring news; never, if the brokers cannot tell.
+    pub(crate) async fn hold_heartbeat(&self, request: &api::HoldHeartbeatRequest) {
+        loop {
+            let held = self.ask("hold a heartbeat", Whom::Anyone, |mut stub| async move {
+                stub.hold_heartbeat(request.clone()).await
+            });
+            match held.await {
+                Ok(reply) if reply.has_news => return,
+                Ok(_) => {}
+                Err(_) => std::future::pending().await,
+            }
+        }
+    }
+
     /// Deletes a group without members, with all its offsets.
     ///
     /// # Errors
@@ -181,7 +200,7 @@ impl Admin {
 }
 
 /// The partitions one by one.
-pub(crate) fn each(topics: &[api::TopicPartitions]) -> impl Iterator<Item = TopicPartition> {
+pub(crate) fn each(topics: &[TopicPartitions]) -> impl Iterator<Item = TopicPartition> {
     topics.iter().flat_map(|topic| {
         let name: std::sync::Arc<str> = topic.topic.as_str().into();
         topic.partitions.iter().map(move |partition| TopicPartition {
@@ -240,6 +259,6 @@ mod tests {
         let topics = by_topic(&all);
         assert_eq!(topics.len(), 3);
         assert_eq!(topics[0].partitions, [2, 0]);
-        assert_eq!(each(&topics).collect::<Vec<_>>(), all);
+        assert_eq!(each(&topics.convert()).collect::<Vec<_>>(), all);
     }
 }

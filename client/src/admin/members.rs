@@ -1,20 +1,25 @@
 //! Brokers and replicas that come and go.
 
 use super::{Admin, Whom};
+use crate::descriptions::{BrokerInfo, PartitionRecovery};
 use crate::error::AdminError;
 #[cfg(doc)]
 use crate::error::ErrorCode;
+use crate::wire::{Convert, Pinning};
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 
 /// What else there is to say of a move.
 #[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
 pub struct MoveOptions {
     /// One more broker, which votes, keeps no records, and never leads.
     pub witness: Option<NodeId>,
     /// Whether the first replica stays the preferred leader, as it does by default, or the coordinator may put another one first.
-    pub pinning: api::Pinning,
+    pub pinning: Pinning,
 }
+
+setters!(MoveOptions { witness: impl Into<Option<NodeId>>, pinning: Pinning });
 
 /// Why a broker is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +67,7 @@ impl Admin {
                 partition: partition.0,
                 replicas,
                 witness: witness.map(NodeId::get),
-                pinning: pinning.into(),
+                pinning: pinning.convert().into(),
             };
             async move { stub.move_partition(request).await }
         })
@@ -74,7 +79,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] says why it cannot go yet, and what to do.
-    pub async fn remove_broker(&self, broker: &api::BrokerInfo, removal: Removal) -> Result<(), AdminError> {
+    pub async fn remove_broker(&self, broker: &BrokerInfo, removal: Removal) -> Result<(), AdminError> {
         let (node, incarnation) = (broker.node, broker.incarnation.clone());
         let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
         let request = api::RemoveBrokerRequest { node, is_lost, incarnation, accepts_loss };
@@ -128,10 +133,10 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] says why not.
-    pub async fn recover_partition(&self, request: &api::RecoverPartitionRequest) -> Result<(), AdminError> {
+    pub async fn recover_partition(&self, request: &PartitionRecovery) -> Result<(), AdminError> {
         let question = format!("recover topic `{}` partition {}", request.topic, request.partition);
         self.ask(&question, Whom::Coordinator, |mut stub| async move {
-            stub.recover_partition(request.clone()).await
+            stub.recover_partition(request.clone().convert()).await
         })
         .await
         .map(drop)
@@ -142,9 +147,9 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] says why not.
-    pub async fn recover_metadata(&self, node: NodeId, lost: &[api::BrokerInfo]) -> Result<(), AdminError> {
+    pub async fn recover_metadata(&self, node: NodeId, lost: &[BrokerInfo]) -> Result<(), AdminError> {
         self.ask("recover the metadata", Whom::Node(node), |mut stub| async move {
-            stub.recover_metadata(api::RecoverMetadataRequest { lost: lost.to_vec() }).await
+            stub.recover_metadata(api::RecoverMetadataRequest { lost: lost.to_vec().convert() }).await
         })
         .await
         .map(drop)

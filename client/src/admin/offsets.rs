@@ -3,9 +3,11 @@
 use super::groups::by_topic;
 use super::{Admin, Whom};
 use crate::consumer::StartAt;
+use crate::descriptions::CommittedOffset;
 use crate::error::{AdminError, ErrorCode, Refusal};
 use crate::limits::{OFFSETS_ASKED_AT_ONCE, OFFSETS_PER_REQUEST};
 use crate::record::TopicPartition;
+use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use std::collections::BTreeMap;
@@ -32,7 +34,7 @@ impl Admin {
         &self,
         group: &str,
         partitions: &[TopicPartition],
-    ) -> Result<Vec<api::CommittedOffset>, AdminError> {
+    ) -> Result<Vec<CommittedOffset>, AdminError> {
         let question = format!("committed offsets of group `{group}`");
         let mut offsets = Vec::new();
         // One question for all, if none is named.
@@ -46,7 +48,7 @@ impl Admin {
                     async move { stub.fetch_offsets(request).await }
                 })
                 .await?;
-            offsets.extend(reply.offsets);
+            offsets.extend(reply.offsets.into_iter().map(Convert::convert));
         }
         Ok(offsets)
     }
@@ -145,7 +147,9 @@ impl Admin {
         let committed = self.committed_offsets(group, &partitions).await?;
         let targets = match to {
             StartAt::Offset(offset) => self.within(&partitions, offset).await?,
-            StartAt::Start | StartAt::End | StartAt::Timestamp(_) => self.offsets(&partitions, to).await?,
+            StartAt::Start | StartAt::End | StartAt::Timestamp(_) => {
+                self.list_offsets(&partitions, to).await?
+            }
         };
         let resets =
             partitions.into_iter().zip(committed).zip(targets).map(|((partition, committed), to)| {
@@ -156,8 +160,8 @@ impl Admin {
 
     /// The offset for each, if all have it or have it next.
     async fn within(&self, partitions: &[TopicPartition], asked: Offset) -> Result<Vec<Offset>, AdminError> {
-        let starts = self.offsets(partitions, StartAt::Start).await?;
-        let ends = self.offsets(partitions, StartAt::End).await?;
+        let starts = self.list_offsets(partitions, StartAt::Start).await?;
+        let ends = self.list_offsets(partitions, StartAt::End).await?;
         for ((partition, start), end) in partitions.iter().zip(starts).zip(ends) {
             if !(start..=end).contains(&asked) {
                 let message =
@@ -172,7 +176,7 @@ impl Admin {
     ///
     /// # Errors
     /// As [`Admin::offset`], of any of them.
-    pub async fn offsets(
+    pub async fn list_offsets(
         &self,
         partitions: &[TopicPartition],
         at: StartAt,

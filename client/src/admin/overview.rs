@@ -1,9 +1,11 @@
 //! The cluster as all its brokers together know it: one alone may be cut off from others that clients still reach.
 
 use super::Admin;
+use crate::descriptions::{ClusterMetadata, PartitionInfo};
 use crate::error::AdminError;
 use crate::limits::OVERVIEW_PATIENCE;
-use raftline_proto::api::{MetadataReply, MetadataRequest, PartitionInfo};
+use crate::wire::Convert;
+use raftline_proto::api::MetadataRequest;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 
@@ -14,7 +16,7 @@ impl Admin {
     ///
     /// # Errors
     /// No broker answered in time.
-    pub async fn overview(&self, topics: Vec<String>) -> Result<MetadataReply, AdminError> {
+    pub async fn overview(&self, topics: Vec<String>) -> Result<ClusterMetadata, AdminError> {
         let first = self.cluster(topics.clone()).await?;
         let mut asked = JoinSet::new();
         for broker in first.brokers.iter().filter(|broker| broker.node != first.answering_node) {
@@ -27,7 +29,7 @@ impl Admin {
             while !is_settled(&answers)
                 && let Some(answer) = asked.join_next().await
             {
-                answers.extend(answer.ok().and_then(Result::ok));
+                answers.extend(answer.ok().and_then(Result::ok).map(Convert::convert));
             }
         };
         // Whoever takes longer is done without.
@@ -37,7 +39,7 @@ impl Admin {
 }
 
 /// Whether every leader has spoken for itself.
-fn is_settled(answers: &[MetadataReply]) -> bool {
+fn is_settled(answers: &[ClusterMetadata]) -> bool {
     let base = base(answers);
     let known = best(answers);
     let partitions = base.topics.iter().flat_map(|topic| &topic.partitions);
@@ -47,7 +49,7 @@ fn is_settled(answers: &[MetadataReply]) -> bool {
             .all(|partition| known.get(&partition.group).is_some_and(|best| best.by_leader))
 }
 
-fn put_together(answers: Vec<MetadataReply>) -> MetadataReply {
+fn put_together(answers: Vec<ClusterMetadata>) -> ClusterMetadata {
     let mut base = base(&answers).clone();
     let known = best(&answers);
     let alive: BTreeSet<u32> =
@@ -75,11 +77,11 @@ fn put_together(answers: Vec<MetadataReply>) -> MetadataReply {
 }
 
 /// The answer of the coordinator's leader, or else the first one.
-fn base(answers: &[MetadataReply]) -> &MetadataReply {
+fn base(answers: &[ClusterMetadata]) -> &ClusterMetadata {
     answers.iter().find(|answer| leads_coordinator(answer)).unwrap_or(&answers[0])
 }
 
-fn leads_coordinator(answer: &MetadataReply) -> bool {
+fn leads_coordinator(answer: &ClusterMetadata) -> bool {
     answer.coordinator_node == Some(answer.answering_node)
 }
 
@@ -90,7 +92,7 @@ struct Best<'a> {
 }
 
 /// What to believe of each group: the latest term, and within it the leader itself, then whoever knows of one.
-fn best(answers: &[MetadataReply]) -> BTreeMap<u64, Best<'_>> {
+fn best(answers: &[ClusterMetadata]) -> BTreeMap<u64, Best<'_>> {
     let mut best: BTreeMap<u64, Best<'_>> = BTreeMap::new();
     for answer in answers {
         for told in answer.topics.iter().flat_map(|topic| &topic.partitions) {
@@ -108,10 +110,10 @@ fn best(answers: &[MetadataReply]) -> BTreeMap<u64, Best<'_>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftline_proto::api::{BrokerInfo, TopicInfo};
+    use crate::descriptions::{BrokerInfo, TopicInfo};
 
     /// What a broker says: the coordinator's leader, and of each group its term and leader.
-    fn said(node: u32, coordinator: Option<u32>, groups: &[(u64, u64, Option<u32>)]) -> MetadataReply {
+    fn said(node: u32, coordinator: Option<u32>, groups: &[(u64, u64, Option<u32>)]) -> ClusterMetadata {
         let partitions = groups.iter().map(|(group, term, leader_node)| PartitionInfo {
             group: *group,
             term: *term,
@@ -119,15 +121,15 @@ mod tests {
             in_sync: vec![node],
             ..PartitionInfo::default()
         });
-        MetadataReply {
+        ClusterMetadata {
             answering_node: node,
             coordinator_node: coordinator,
             topics: vec![TopicInfo { partitions: partitions.collect(), ..TopicInfo::default() }],
-            ..MetadataReply::default()
+            ..ClusterMetadata::default()
         }
     }
 
-    fn leaders(reply: &MetadataReply) -> Vec<(Option<u32>, Vec<u32>)> {
+    fn leaders(reply: &ClusterMetadata) -> Vec<(Option<u32>, Vec<u32>)> {
         let partitions = reply.topics[0].partitions.iter();
         partitions.map(|partition| (partition.leader_node, partition.in_sync.clone())).collect()
     }

@@ -1,7 +1,9 @@
 //! The schemas that the cluster holds, by the subjects whose versions they are.
 
 use super::{Admin, Whom};
+use crate::descriptions::{RegisteredSchema, SchemaText, SubjectChange, SubjectInfo, SubjectSettings};
 use crate::error::AdminError;
+use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::SchemaId;
 
@@ -24,11 +26,14 @@ impl Admin {
     pub async fn register_schema(
         &self,
         subject: &str,
-        schema: api::SchemaText,
+        schema: SchemaText,
         normalize: bool,
-    ) -> Result<api::RegisteredSchema, AdminError> {
-        let request =
-            api::RegisterSchemaRequest { subject: subject.to_owned(), schema: Some(schema), normalize };
+    ) -> Result<RegisteredSchema, AdminError> {
+        let request = api::RegisterSchemaRequest {
+            subject: subject.to_owned(),
+            schema: Some(schema.convert()),
+            normalize,
+        };
         let question = format!("register a schema for subject `{subject}`");
         let reply = self
             .ask(&question, Whom::Coordinator, |mut stub| {
@@ -36,7 +41,7 @@ impl Admin {
                 async move { stub.register_schema(request).await }
             })
             .await?;
-        Ok(reply.registered.unwrap_or_default())
+        Ok(reply.registered.unwrap_or_default().convert())
     }
 
     /// Why a schema would not be taken as the next version of a subject; nothing if it would. With a version it is compared with
@@ -47,11 +52,11 @@ impl Admin {
     pub async fn check_schema(
         &self,
         subject: &str,
-        schema: api::SchemaText,
+        schema: SchemaText,
         version: Option<u32>,
     ) -> Result<Vec<String>, AdminError> {
         let (subject, version) = (subject.to_owned(), version.unwrap_or_default());
-        let request = api::CheckSchemaRequest { subject, schema: Some(schema), version };
+        let request = api::CheckSchemaRequest { subject, schema: Some(schema.convert()), version };
         let question = format!("check a schema for subject `{}`", request.subject);
         let reply = self
             .ask(&question, Whom::Anyone, |mut stub| {
@@ -66,7 +71,7 @@ impl Admin {
     ///
     /// # Errors
     /// [`ErrorCode::SchemaNotFound`](crate::ErrorCode::SchemaNotFound).
-    pub async fn schema(&self, name: &SchemaName) -> Result<api::RegisteredSchema, AdminError> {
+    pub async fn schema(&self, name: &SchemaName) -> Result<RegisteredSchema, AdminError> {
         let (request, shown) = match name.clone() {
             SchemaName::Id(id) => (
                 api::GetSchemaRequest { id: id.0, ..api::GetSchemaRequest::default() },
@@ -88,14 +93,14 @@ impl Admin {
                 async move { stub.get_schema(request).await }
             })
             .await?;
-        Ok(reply.schema.unwrap_or_default())
+        Ok(reply.schema.unwrap_or_default().convert())
     }
 
     /// The subjects whose names begin so, with their versions; those that are marked as deleted, too, if wanted.
     ///
     /// # Errors
     /// Nobody answered in time.
-    pub async fn subjects(&self, prefix: &str, deleted: bool) -> Result<Vec<api::SubjectInfo>, AdminError> {
+    pub async fn subjects(&self, prefix: &str, deleted: bool) -> Result<Vec<SubjectInfo>, AdminError> {
         let request = api::ListSubjectsRequest { prefix: prefix.to_owned(), deleted };
         let reply = self
             .ask("list subjects", Whom::Anyone, |mut stub| {
@@ -103,7 +108,7 @@ impl Admin {
                 async move { stub.list_subjects(request).await }
             })
             .await?;
-        Ok(reply.subjects)
+        Ok(reply.subjects.convert())
     }
 
     /// Marks a version, or all, as deleted: they can still be read by their ids. `permanent` removes what was marked before. Tells
@@ -133,24 +138,25 @@ impl Admin {
     ///
     /// # Errors
     /// Nobody answered in time.
-    pub async fn describe_subject(&self, subject: &str) -> Result<api::DescribeSubjectReply, AdminError> {
+    pub async fn describe_subject(&self, subject: &str) -> Result<SubjectSettings, AdminError> {
         let question = format!("describe subject `{subject}`");
         self.ask(&question, Whom::Anyone, |mut stub| {
             let request = api::DescribeSubjectRequest { subject: subject.to_owned() };
             async move { stub.describe_subject(request).await }
         })
         .await
+        .map(Convert::convert)
     }
 
     /// Changes that.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`](crate::ErrorCode::InvalidRequest) names what there is to choose from.
-    pub async fn alter_subject(&self, request: api::AlterSubjectRequest) -> Result<(), AdminError> {
+    pub async fn alter_subject(&self, request: SubjectChange) -> Result<(), AdminError> {
         let question = format!("alter subject `{}`", request.subject);
         self.ask(&question, Whom::Coordinator, |mut stub| {
             let request = request.clone();
-            async move { stub.alter_subject(request).await }
+            async move { stub.alter_subject(request.convert()).await }
         })
         .await?;
         Ok(())

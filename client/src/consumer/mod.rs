@@ -14,13 +14,18 @@ use crate::cluster::{Backoff, Cluster, left};
 use crate::config::{ConsumerConfig, MissingTopic};
 use crate::error::ConsumeError;
 use crate::limits::CHUNKS_AHEAD_MAX;
-use crate::record::ConsumedRecord;
+use crate::meters;
+use crate::record::{ConsumedRecord, TopicPartition};
+use crate::wire::Convert;
+use futures_util::Stream;
 use raftline_proto::api::fetch_request::From as WireFrom;
 use raftline_proto::batch::BatchView;
 use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_proto::time::Timestamp;
 use std::collections::{HashMap, VecDeque};
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use subscription::Subscription;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::AbortHandle;
@@ -38,24 +43,24 @@ pub enum StartAt {
     Timestamp(Timestamp),
 }
 
-impl From<StartAt> for WireFrom {
-    fn from(start: StartAt) -> Self {
-        match start {
-            StartAt::Start => Self::Start(true),
-            StartAt::End => Self::End(true),
-            StartAt::Offset(offset) => Self::Offset(offset.get()),
-            StartAt::Timestamp(timestamp) => Self::TimestampMs(timestamp.get()),
+impl Convert<WireFrom> for StartAt {
+    fn convert(self) -> WireFrom {
+        match self {
+            Self::Start => WireFrom::Start(true),
+            Self::End => WireFrom::End(true),
+            Self::Offset(offset) => WireFrom::Offset(offset.get()),
+            Self::Timestamp(timestamp) => WireFrom::TimestampMs(timestamp.get()),
         }
     }
 }
 
 /// Reads assigned partitions. Records of one partition come in the order of their offsets, each once; leader changes
 /// and broken connections are followed. Every batch's checksum is verified before any of its records is handed out.
+/// It is a [`Stream`] that never ends.
 ///
 /// ```no_run
 /// # async fn example(client: raftline_client::Client) -> Result<(), Box<dyn std::error::Error>> {
-/// use raftline_client::{ConsumerConfig, StartAt};
-/// use raftline_client::proto::ids::{Offset, PartitionIndex};
+/// use raftline_client::{ConsumerConfig, Offset, PartitionIndex, StartAt};
 ///
 /// let mut consumer = client.consumer(ConsumerConfig::default());
 /// consumer.assign_topic("readings", StartAt::Start).await?;
@@ -79,16 +84,34 @@ pub struct Consumer {
     budget: Arc<Semaphore>,
     chunk: Option<Chunk>,
     records: std::vec::IntoIter<ConsumedRecord>,
+    /// What ended the last batch early: the next call tells it.
+    failure: Option<ConsumeError>,
 }
 
 #[derive(Debug)]
 struct Assigned {
     /// What comes from an earlier one is stale: somebody has sought since.
     generation: u64,
-    task: AbortHandle,
+    /// `None` while it is paused.
+    task: Option<AbortHandle>,
+    /// Where it goes on for as long as there is no position.
+    start: StartAt,
     /// The offset after the last record handed out, or after the batch that is being handed out.
     position: Option<Offset>,
     high_watermark: Option<Offset>,
+}
+
+impl Assigned {
+    fn new(generation: u64, task: Option<AbortHandle>, start: StartAt) -> Self {
+        let position = if let StartAt::Offset(offset) = start { Some(offset) } else { None };
+        Self { generation, task, start, position, high_watermark: None }
+    }
+}
+
+impl Drop for Assigned {
+    fn drop(&mut self) {
+        self.task.iter().for_each(AbortHandle::abort);
+    }
 }
 
 #[derive(Debug)]
@@ -125,6 +148,7 @@ impl Consumer {
             budget,
             chunk: None,
             records: Vec::new().into_iter(),
+            failure: None,
         }
     }
 
@@ -134,10 +158,7 @@ impl Consumer {
         let topic = topic.into();
         self.unassign(&topic, partition);
         self.generation += 1;
-        let position = match start {
-            StartAt::Offset(offset) => Some(offset),
-            StartAt::Start | StartAt::End | StartAt::Timestamp(_) => None,
-        };
+
         let subscription = Subscription {
             cluster: self.cluster.clone(),
             config: self.config.clone(),
@@ -150,7 +171,7 @@ impl Consumer {
             unknown_since: None,
         };
         let task = tokio::spawn(subscription.run()).abort_handle();
-        let assigned = Assigned { generation: self.generation, task, position, high_watermark: None };
+        let assigned = Assigned::new(self.generation, Some(task), start);
         self.assigned.insert((topic, partition), assigned);
     }
 
@@ -202,9 +223,7 @@ impl Consumer {
 
     /// Reads this partition no more. What was read ahead of it is dropped.
     pub fn unassign(&mut self, topic: &str, partition: PartitionIndex) {
-        if let Some(assigned) = self.assigned.remove(&(Arc::from(topic), partition)) {
-            assigned.task.abort();
-        }
+        self.assigned.remove(&(Arc::from(topic), partition));
         let current = self.chunk.as_ref();
         if current.is_some_and(|chunk| &*chunk.topic == topic && chunk.partition == partition) {
             self.chunk = None;
@@ -212,17 +231,50 @@ impl Consumer {
         }
     }
 
-    /// Goes on elsewhere in an assigned partition. What was read ahead of it is dropped.
+    /// Goes on elsewhere in an assigned partition. What was read ahead of it is dropped. A paused one stays paused.
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
     pub fn seek(&mut self, topic: &str, partition: PartitionIndex, to: StartAt) -> Result<(), ConsumeError> {
-        let key = (Arc::from(topic), partition);
-        if !self.assigned.contains_key(&key) {
-            return Err(ConsumeError::NotAssigned { topic: topic.to_owned(), partition });
+        match self.find(topic, partition)?.task {
+            Some(_) => self.assign(topic, partition, to),
+            None => self.pause_at(topic, partition, to),
         }
-        self.assign(key.0, partition, to);
         Ok(())
+    }
+
+    /// Hands out no more of a partition until it is resumed. What was read ahead of it is dropped, and read again then. If it was to
+    /// start at the end, and nothing has come of it yet, it starts at the end as that is when it is resumed.
+    ///
+    /// # Errors
+    /// [`ConsumeError::NotAssigned`].
+    pub fn pause(&mut self, topic: &str, partition: PartitionIndex) -> Result<(), ConsumeError> {
+        let start = self.find(topic, partition)?.start;
+        self.pause_at(topic, partition, self.position(topic, partition).map_or(start, StartAt::Offset));
+        Ok(())
+    }
+
+    /// Goes on where a partition was paused; does nothing if it is not.
+    ///
+    /// # Errors
+    /// [`ConsumeError::NotAssigned`].
+    pub fn resume(&mut self, topic: &str, partition: PartitionIndex) -> Result<(), ConsumeError> {
+        if let Assigned { task: None, start, .. } = *self.find(topic, partition)? {
+            self.assign(topic, partition, start);
+        }
+        Ok(())
+    }
+
+    fn pause_at(&mut self, topic: &str, partition: PartitionIndex, start: StartAt) {
+        self.unassign(topic, partition);
+        self.generation += 1;
+        self.assigned.insert((topic.into(), partition), Assigned::new(self.generation, None, start));
+    }
+
+    fn find(&self, topic: &str, partition: PartitionIndex) -> Result<&Assigned, ConsumeError> {
+        self.assigned
+            .get(&(Arc::from(topic), partition))
+            .ok_or_else(|| ConsumeError::NotAssigned { topic: topic.to_owned(), partition })
     }
 
     /// The offset of the record that comes next from this partition: the one after the last handed out. `None` if it
@@ -250,11 +302,36 @@ impl Consumer {
     /// What keeps one of the partitions from going on; it is not read any further until it is assigned or sought
     /// again. The other partitions go on with the next call.
     pub async fn next(&mut self) -> Result<ConsumedRecord, ConsumeError> {
+        std::future::poll_fn(|context| self.poll_record(context)).await
+    }
+
+    /// Waits for one record, and takes what else has been read ahead, up to `records_max` in all. Dropping the future loses nothing.
+    ///
+    /// # Errors
+    /// As [`Consumer::next`]. Records before an error are handed out first.
+    pub async fn next_batch(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, ConsumeError> {
+        let mut records = vec![self.next().await?];
+        records.extend(self.read_ahead().take(records_max.saturating_sub(1)));
+        Ok(records)
+    }
+
+    /// Ends at a failure, too, which the next call tells.
+    pub(crate) fn read_ahead(&mut self) -> impl Iterator<Item = ConsumedRecord> {
+        std::iter::from_fn(|| {
+            self.try_next().unwrap_or_else(|failure| {
+                self.failure = Some(failure);
+                None
+            })
+        })
+    }
+
+    fn poll_record(&mut self, context: &mut Context<'_>) -> Poll<Result<ConsumedRecord, ConsumeError>> {
         loop {
             if let Some(record) = self.next_ready()? {
-                return Ok(record);
+                return Poll::Ready(Ok(record));
             }
-            let message = self.messages.recv().await.expect("the consumer itself holds a sender");
+            let message =
+                ready!(self.messages.poll_recv(context)).expect("the consumer itself holds a sender");
             self.take(message)?;
         }
     }
@@ -276,9 +353,12 @@ impl Consumer {
     }
 
     fn next_ready(&mut self) -> Result<Option<ConsumedRecord>, ConsumeError> {
+        if let Some(failure) = self.failure.take() {
+            return Err(failure);
+        }
         loop {
             if let Some(record) = self.records.next() {
-                return Ok(Some(record));
+                return Ok(Some(self.intercepted(record)));
             }
             let Some(chunk) = &mut self.chunk else { return Ok(None) };
             let Some(batch) = chunk.batches.pop_front() else {
@@ -288,6 +368,13 @@ impl Consumer {
             let key = (chunk.topic.clone(), chunk.partition);
             match chunk::records(&batch, chunk.next, &chunk.topic, chunk.partition) {
                 Ok(records) => {
+                    let lag = chunk.high_watermark.since(batch.header().next_offset());
+                    meters::consumed(
+                        &TopicPartition::new(key.0.clone(), key.1),
+                        records.len(),
+                        batch.header().batch_bytes,
+                        lag,
+                    );
                     self.records = records.into_iter();
                     if let Some(assigned) = self.assigned.get_mut(&key) {
                         assigned.position = Some(batch.header().next_offset());
@@ -296,14 +383,25 @@ impl Consumer {
                 Err(reason) => {
                     self.chunk = None;
                     let offset = batch.header().base_offset;
-                    if let Some(assigned) = self.assigned.get(&key) {
-                        assigned.task.abort();
-                    }
+                    self.assigned
+                        .get(&key)
+                        .iter()
+                        .flat_map(|assigned| &assigned.task)
+                        .for_each(AbortHandle::abort);
                     let topic = key.0.to_string();
                     return Err(ConsumeError::Corrupt { topic, partition: key.1, offset, reason });
                 }
             }
         }
+    }
+
+    fn intercepted(&self, mut record: ConsumedRecord) -> ConsumedRecord {
+        for hook in &self.config.interceptors {
+            let place = (record.topic.clone(), record.partition, record.offset);
+            hook.0.on_consume(&mut record);
+            (record.topic, record.partition, record.offset) = place;
+        }
+        record
     }
 
     fn take(&mut self, message: Message) -> Result<(), ConsumeError> {
@@ -325,10 +423,10 @@ impl Consumer {
     }
 }
 
-impl Drop for Consumer {
-    fn drop(&mut self) {
-        for assigned in self.assigned.values() {
-            assigned.task.abort();
-        }
+impl Stream for Consumer {
+    type Item = Result<ConsumedRecord, ConsumeError>;
+
+    fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.get_mut().poll_record(context).map(Some)
     }
 }

@@ -9,6 +9,7 @@ use crate::config::{ConsumerConfig, MissingTopic, OutOfRange};
 use crate::connection::{Seat, Stub, describe_status, final_refusal};
 use crate::error::{ConsumeError, ErrorCode};
 use crate::limits::SUBSCRIPTION_MESSAGE_BYTES;
+use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex};
 use std::sync::Arc;
@@ -157,7 +158,7 @@ impl Subscription {
         let request = api::FetchRequest {
             topic: self.topic.to_string(),
             partition: self.partition.0,
-            from: Some(self.next.into()),
+            from: Some(self.next.convert()),
             min_bytes: 1,
             max_bytes: SUBSCRIPTION_MESSAGE_BYTES,
             max_wait_ms: 0,

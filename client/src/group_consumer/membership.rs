@@ -6,8 +6,10 @@ use crate::admin::{Admin, by_topic, each};
 use crate::clock;
 use crate::config::{Assignor, GroupConsumerConfig};
 use crate::error::{AdminError, CommitError, ErrorCode, Refusal};
-use crate::limits::{GROUP_PATIENCE, LEAVE_PATIENCE};
+use crate::hooks::{ConsumerInterceptor, Hook};
+use crate::limits::{GROUP_PATIENCE, HOLD_PAUSE, LEAVE_PATIENCE};
 use crate::record::TopicPartition;
+use crate::wire::Convert;
 use raftline_proto::api;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,6 +60,9 @@ pub(super) struct Membership {
     group: String,
     member_id: String,
     topics: Vec<String>,
+    pattern: Option<String>,
+    instance_id: Option<String>,
+    interceptors: Vec<Hook<dyn ConsumerInterceptor>>,
     assignor: &'static str,
     client_id: String,
     rebalance_timeout_ms: u32,
@@ -97,6 +102,9 @@ impl Membership {
             group: group.to_owned(),
             member_id: format!("{}-{:032x}", config.client_id, rand::random::<u128>()),
             topics: topics.into_iter().collect(),
+            pattern: config.pattern.clone(),
+            instance_id: config.instance_id.clone(),
+            interceptors: config.consumer.interceptors.clone(),
             assignor: match config.assignor {
                 Assignor::Uniform => "uniform",
                 Assignor::Range => "range",
@@ -119,7 +127,7 @@ impl Membership {
 
     /// Until the handle is gone.
     pub(super) async fn run(mut self) {
-        let mut next_beat = clock::monotonic();
+        let (mut next_beat, mut news) = (clock::monotonic(), Box::pin(self.news()));
         loop {
             let beats = matches!(self.state, MemberState::Out | MemberState::In { .. });
             tokio::select! {
@@ -131,19 +139,37 @@ impl Membership {
                     }
                     Some(MemberCommand::Commit { offsets, done }) => {
                         let committed = self.commit(&offsets).await;
-                        if let Err(error) = &committed {
-                            tracing::warn!(group = self.group, %error, "offsets were not committed");
-                        }
+                        self.report(&offsets, &committed);
                         // Nobody may wait for it.
                         let _ = done.send(committed);
                     }
                     None => return self.leave().await,
                 },
-                () = tokio::time::sleep_until(next_beat), if beats => {
+                _ = tokio::time::timeout_at(next_beat, &mut news), if beats => {
                     let interval = self.beat().await;
                     next_beat = clock::monotonic() + interval;
+                    news.set(self.news());
                 }
             }
+        }
+    }
+
+    /// Ends once the coordinator has news for this member. It changes nothing, so commits go on beside it.
+    fn news(&self) -> impl Future<Output = ()> + use<> {
+        let (admin, state, group, member_id) =
+            (self.admin.clone(), self.state, self.group.clone(), self.member_id.clone());
+        async move {
+            let MemberState::In { epoch: member_epoch } = state else { return std::future::pending().await };
+            tokio::time::sleep(HOLD_PAUSE).await;
+            admin.hold_heartbeat(&api::HoldHeartbeatRequest { group, member_id, member_epoch }).await;
+        }
+    }
+
+    fn report(&self, offsets: &Positions, committed: &Result<(), CommitError>) {
+        crate::meters::committed(&self.group, committed);
+        match committed {
+            Ok(()) => self.interceptors.iter().for_each(|hook| hook.0.on_commit(offsets)),
+            Err(error) => tracing::warn!(group = self.group, %error, "offsets were not committed"),
         }
     }
 
@@ -242,15 +268,15 @@ impl Membership {
             rebalance_timeout_ms: self.rebalance_timeout_ms,
             assignor: self.assignor.to_owned(),
             client_id: self.client_id.clone(),
-            instance_id: None,
-            subscribed_regex: None,
+            instance_id: self.instance_id.clone(),
+            subscribed_regex: self.pattern.clone(),
         }
     }
 
     fn take(&mut self, reply: &api::ConsumerGroupHeartbeatReply) {
         self.session_timeout = Some(Duration::from_millis(u64::from(reply.session_timeout_ms)));
         self.state = MemberState::In { epoch: reply.member_epoch };
-        let partitions: BTreeSet<TopicPartition> = each(&reply.assignment).collect();
+        let partitions: BTreeSet<TopicPartition> = each(&reply.assignment.clone().convert()).collect();
         if self.assigned.as_deref() != Some(&partitions) {
             self.owned.extend(partitions.iter().cloned());
             let partitions = Arc::new(partitions);
@@ -310,7 +336,8 @@ impl Membership {
     async fn leave(self) {
         // A join whose answer is not known may have happened.
         if matches!(self.state, MemberState::In { .. } | MemberState::Out) {
-            let left = self.admin.heartbeat(LEAVE_PATIENCE, &self.request(LEAVES)).await;
+            let epoch = if self.instance_id.is_some() { LEAVES_FOR_A_WHILE } else { LEAVES };
+            let left = self.admin.heartbeat(LEAVE_PATIENCE, &self.request(epoch)).await;
             if let Err(error) = left {
                 tracing::debug!(group = self.group, %error, "the group did not hear the leave");
             }
@@ -320,6 +347,7 @@ impl Membership {
 
 const JOINS: i32 = 0;
 const LEAVES: i32 = -1;
+const LEAVES_FOR_A_WHILE: i32 = -2;
 
 #[cfg(test)]
 mod tests {

@@ -6,16 +6,23 @@
 //! so that whoever gets the partition goes on exactly there. Between two calls of `next` nothing is given up: while a
 //! record is being worked on, nobody else has its partition.
 
+mod acknowledger;
+mod announcement;
 mod membership;
+
+pub use acknowledger::Acknowledger;
 
 use crate::admin::Admin;
 use crate::client::Client;
 use crate::clock;
-use crate::config::{AutoCommit, GroupConsumerConfig};
+use crate::config::{AutoCommit, GroupConsumerConfig, Processed};
 use crate::consumer::{Consumer, StartAt};
-use crate::error::{AdminError, CommitError, GroupConsumeError};
+use crate::error::{AdminError, CommitError, ConsumeError, GroupConsumeError};
+use crate::hooks::RebalanceKind;
 use crate::limits::GROUP_ORDERS_MAX;
 use crate::record::{ConsumedRecord, TopicPartition};
+use announcement::Announcement;
+use futures_util::{Stream, stream};
 use membership::{MemberCommand, Membership, MembershipNews};
 use raftline_proto::ids::{Offset, PartitionIndex};
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,8 +66,11 @@ pub struct GroupConsumer {
     has_joined: bool,
     /// Owned: being read.
     reading: BTreeSet<TopicPartition>,
-    /// The record that was handed out last: it counts as read when the next one is asked for.
-    handed_out: Option<(TopicPartition, Offset)>,
+    /// After the records of the last call, in order: they count as read when more is asked for.
+    handed_out: Vec<(TopicPartition, Offset)>,
+    /// Holds commits back from `read`. Empty unless records are to be acknowledged.
+    acknowledger: Acknowledger,
+    announcement: Option<Announcement>,
     /// After the last record that counts as read. Only of partitions that are owned.
     read: Positions,
     committed: Positions,
@@ -90,7 +100,9 @@ impl GroupConsumer {
             round: 0,
             has_joined: false,
             reading: BTreeSet::new(),
-            handed_out: None,
+            handed_out: Vec::new(),
+            acknowledger: Acknowledger::default(),
+            announcement: None,
             read: Positions::new(),
             committed: Positions::new(),
             committing: None,
@@ -119,7 +131,94 @@ impl GroupConsumer {
     /// # Errors
     /// As [`GroupConsumer::next`].
     pub async fn next_within(&mut self, wait: Duration) -> Result<Option<ConsumedRecord>, GroupConsumeError> {
-        self.next_before(Some(clock::monotonic() + wait)).await
+        self.next_before(clock::monotonic().checked_add(wait)).await
+    }
+
+    /// Waits for one record, and takes what else has been read ahead, up to `records_max` in all. All count as read when more is asked for.
+    ///
+    /// # Errors
+    /// As [`GroupConsumer::next`]. Records before an error are handed out first.
+    pub async fn next_batch(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, GroupConsumeError> {
+        let first = self.next().await?;
+        Ok(self.batch_from(first, records_max))
+    }
+
+    pub(crate) fn batch_from(&mut self, first: ConsumedRecord, records_max: usize) -> Vec<ConsumedRecord> {
+        let more = records_max.saturating_sub(1).min(self.room());
+        let records: Vec<_> = [first].into_iter().chain(self.consumer.read_ahead().take(more)).collect();
+        records[1..].iter().for_each(|record| self.hand_out(record));
+        records
+    }
+
+    /// [`GroupConsumer::next`] over and over. Combinators that work on several records at once ask for the next before the last is
+    /// done: use them with [`Processed::WhenAcknowledged`].
+    pub fn stream(&mut self) -> impl Stream<Item = Result<ConsumedRecord, GroupConsumeError>> + Send + Unpin {
+        Box::pin(stream::unfold(self, |consumer| async { Some((consumer.next().await, consumer)) }))
+    }
+
+    /// For [`Processed::WhenAcknowledged`].
+    #[must_use]
+    pub fn acknowledger(&self) -> Acknowledger {
+        self.acknowledger.clone()
+    }
+
+    /// Goes on elsewhere in one of this member's partitions, and tells at which offset. The next commit says so, too, whatever was
+    /// unacknowledged there.
+    ///
+    /// # Errors
+    /// [`ConsumeError::NotAssigned`]; [`GroupConsumeError::Offsets`] if its leader does not tell the offset.
+    pub async fn seek(
+        &mut self,
+        topic: &str,
+        partition: PartitionIndex,
+        to: StartAt,
+    ) -> Result<Offset, GroupConsumeError> {
+        let offset = self.admin.offset(topic, partition, to).await;
+        let offset =
+            offset.map_err(|error| GroupConsumeError::Offsets { group: self.group.clone(), error })?;
+        self.consumer.seek(topic, partition, StartAt::Offset(offset))?;
+        let sought = TopicPartition::new(topic, partition);
+        self.handed_out.retain(|(partition, _)| *partition != sought);
+        self.acknowledger.forget(&sought);
+        // A commit under way may set what is known here aside.
+        self.committing = None;
+        self.committed.remove(&sought);
+        self.read.insert(sought, offset);
+        Ok(offset)
+    }
+
+    /// Keeps a partition and hands out none of its records, until it is resumed or goes to another member. Go on calling
+    /// [`GroupConsumer::next`], which follows the group.
+    ///
+    /// # Errors
+    /// [`ConsumeError::NotAssigned`].
+    pub fn pause(&mut self, topic: &str, partition: PartitionIndex) -> Result<(), ConsumeError> {
+        self.consumer.pause(topic, partition)
+    }
+
+    /// Goes on where a partition was paused.
+    ///
+    /// # Errors
+    /// [`ConsumeError::NotAssigned`].
+    pub fn resume(&mut self, topic: &str, partition: PartitionIndex) -> Result<(), ConsumeError> {
+        self.consumer.resume(topic, partition)
+    }
+
+    /// How many more records may be handed out.
+    fn room(&self) -> usize {
+        match self.config.processed {
+            Processed::WhenNextIsAsked => usize::MAX,
+            Processed::WhenAcknowledged => {
+                self.config.unacknowledged_max.max(1).saturating_sub(self.acknowledger.count())
+            }
+        }
+    }
+
+    fn hand_out(&mut self, record: &ConsumedRecord) {
+        if self.config.processed == Processed::WhenAcknowledged {
+            self.acknowledger.expect(record);
+        }
+        self.handed_out.push((record.topic_partition(), record.offset.next()));
     }
 
     async fn next_before(
@@ -130,7 +229,7 @@ impl GroupConsumer {
         loop {
             self.follow().await?;
             self.commit_if_due();
-            let due = at(self.commit_at);
+            let (due, has_room) = (at(self.commit_at), self.room() > 0);
             tokio::select! {
                 // What the group told comes first: a record may not be this member's any more.
                 biased;
@@ -138,10 +237,10 @@ impl GroupConsumer {
                     changed.map_err(|_| GroupConsumeError::Stopped { group: self.group.clone() })?;
                 }
                 () = due => {}
-                record = self.consumer.next() => {
+                () = self.acknowledger.fewer_than(self.config.unacknowledged_max.max(1)), if !has_room => {}
+                record = self.consumer.next(), if has_room => {
                     let record = record?;
-                    let partition = TopicPartition::new(record.topic.clone(), record.partition);
-                    self.handed_out = Some((partition, record.offset.next()));
+                    self.hand_out(&record);
                     return Ok(Some(record));
                 }
                 () = at(deadline) => return Ok(None),
@@ -149,7 +248,7 @@ impl GroupConsumer {
         }
     }
 
-    /// Commits everything handed out so far.
+    /// Commits everything handed out so far; with [`Processed::WhenAcknowledged`], each partition up to its first record that is not acknowledged.
     ///
     /// # Errors
     /// [`CommitError::NotAMember`] if it is not in the group any more: others may have its partitions.
@@ -171,39 +270,37 @@ impl GroupConsumer {
     }
 
     /// Commits, if that is not left to the caller, and leaves the group, so that the others get its partitions at
-    /// once. Dropping a consumer leaves as well, and commits nothing.
+    /// once. Before that it waits as for any partition that goes. Dropping a consumer leaves as well, and commits nothing.
     ///
     /// # Errors
     /// The last commit failed. The group is left nevertheless.
     pub async fn close(mut self) -> Result<(), CommitError> {
         self.count_as_read();
-        let committed = match self.config.auto_commit {
-            AutoCommit::Every(_) => self.commit_now(|_| true).await,
-            AutoCommit::Never => Ok(()),
-        };
+        let earlier = self.conclude().await;
+        self.announce(RebalanceKind::Revoking, self.reading.clone());
+        let committed = earlier.and(self.conclude().await);
         drop(self.commands);
         // It ends by itself; a runtime that shuts down ends it sooner.
         let _ = self.membership.await;
         committed
     }
 
-    /// The same, but the record handed out last does not count as read: it comes again.
+    /// The same, but what the last call has handed out does not count as read: it comes again.
     ///
     /// # Errors
     /// As [`GroupConsumer::close`].
     pub async fn close_without_last(mut self) -> Result<(), CommitError> {
-        self.handed_out = None;
+        self.handed_out.clear();
         self.close().await
     }
 
     fn count_as_read(&mut self) {
-        if let Some((partition, next)) = self.handed_out.take() {
-            self.read.insert(partition, next);
-        }
+        self.read.extend(self.handed_out.drain(..));
     }
 
     /// Does what the group told last. Begun again where a dropped future left off.
     async fn follow(&mut self) -> Result<(), GroupConsumeError> {
+        self.conclude_anyway().await;
         let told = self.told.borrow_and_update().clone();
         match told {
             MembershipNews::Nothing => {}
@@ -215,17 +312,21 @@ impl GroupConsumer {
                 return Err(GroupConsumeError::NotJoined { group: self.group.clone(), waited, last_failure });
             }
             MembershipNews::Lost { round } if round != self.round => {
-                let lost = self.reading.clone();
-                self.stop_reading(&lost);
-                self.forget(&lost);
+                self.announce(RebalanceKind::Lost, self.reading.clone());
+                self.conclude_anyway().await;
                 self.own(round).await;
             }
             MembershipNews::Assigned { round, partitions } if round != self.round => {
                 let revoked: BTreeSet<_> = self.reading.difference(&partitions).cloned().collect();
-                self.give_up(&revoked).await;
+                if !revoked.is_empty() {
+                    self.announce(RebalanceKind::Revoking, revoked);
+                    self.conclude_anyway().await;
+                    self.own(self.round).await;
+                }
                 let added = partitions.difference(&self.reading).cloned().collect();
                 self.begin(added).await?;
                 self.has_joined = true;
+                self.conclude_anyway().await;
                 self.own(round).await;
             }
             MembershipNews::Lost { .. }
@@ -235,19 +336,41 @@ impl GroupConsumer {
         Ok(())
     }
 
-    /// First reading ends, then the offset is committed, then the group may know. Another member reads on from there.
-    async fn give_up(&mut self, revoked: &BTreeSet<TopicPartition>) {
-        if revoked.is_empty() {
+    /// Stops reading partitions that go, and starts the hook. [`Self::conclude`] has to follow.
+    fn announce(&mut self, kind: RebalanceKind, partitions: BTreeSet<TopicPartition>) {
+        if partitions.is_empty() {
             return;
         }
-        self.stop_reading(revoked);
-        if let AutoCommit::Every(_) = self.config.auto_commit
-            && let Err(error) = self.commit_now(|partition| revoked.contains(partition)).await
-        {
+        if kind != RebalanceKind::Assigned {
+            self.stop_reading(&partitions);
+        }
+        if kind == RebalanceKind::Lost {
+            self.forget(&partitions);
+        }
+        crate::meters::rebalanced(&self.group, kind);
+        self.announcement = Some(Announcement::begin(&self.config, kind, partitions));
+    }
+
+    /// First the program finishes, then the offsets are committed, then the group may know. Another member reads on from there.
+    async fn conclude(&mut self) -> Result<(), CommitError> {
+        let Some(announcement) = &mut self.announcement else { return Ok(()) };
+        announcement.wait(&self.acknowledger).await;
+        let mut committed = Ok(());
+        if announcement.kind == RebalanceKind::Revoking {
+            let revoked = announcement.partitions.clone();
+            if self.config.auto_commit != AutoCommit::Never {
+                committed = self.commit_now(|partition| revoked.contains(partition)).await;
+            }
+            self.forget(&revoked);
+        }
+        self.announcement = None;
+        committed
+    }
+
+    async fn conclude_anyway(&mut self) {
+        if let Err(error) = self.conclude().await {
             tracing::warn!(group = self.group, %error, "partitions were given up without a commit");
         }
-        self.forget(revoked);
-        self.own(self.round).await;
     }
 
     /// Goes on in partitions where the group stopped, or begins where it is configured to. A beginning is committed
@@ -260,7 +383,7 @@ impl GroupConsumer {
         let unknown = |error| GroupConsumeError::Offsets { group: self.group.clone(), error };
         let found = self.admin.committed_offsets(&self.group, &added).await.map_err(unknown)?;
         let (mut known, mut new) = (Positions::new(), Vec::new());
-        for (partition, found) in added.into_iter().zip(found) {
+        for (partition, found) in added.iter().cloned().zip(found) {
             match found.offset {
                 Some(offset) => drop(known.insert(partition, Offset(offset))),
                 None => new.push(partition),
@@ -277,6 +400,7 @@ impl GroupConsumer {
             self.consumer.assign(partition.topic.clone(), partition.partition, StartAt::Offset(offset));
             self.reading.insert(partition);
         }
+        self.announce(RebalanceKind::Assigned, added.into_iter().collect());
         Ok(())
     }
 
@@ -284,10 +408,10 @@ impl GroupConsumer {
     /// not have the configured offset begins at the nearest that it has.
     async fn starts(&self, new: &[TopicPartition]) -> Result<Vec<Offset>, AdminError> {
         let StartAt::Offset(asked) = self.config.start else {
-            return self.admin.offsets(new, self.config.start).await;
+            return self.admin.list_offsets(new, self.config.start).await;
         };
-        let firsts = self.admin.offsets(new, StartAt::Start).await?;
-        let ends = self.admin.offsets(new, StartAt::End).await?;
+        let firsts = self.admin.list_offsets(new, StartAt::Start).await?;
+        let ends = self.admin.list_offsets(new, StartAt::End).await?;
         Ok(firsts.into_iter().zip(ends).map(|(first, end)| asked.clamp(first, end)).collect())
     }
 
@@ -301,6 +425,7 @@ impl GroupConsumer {
         for partition in partitions {
             self.reading.remove(partition);
             self.read.remove(partition);
+            self.acknowledger.forget(partition);
             self.committed.remove(partition);
         }
     }
@@ -356,10 +481,11 @@ impl GroupConsumer {
     }
 
     fn uncommitted(&self, of: impl Fn(&TopicPartition) -> bool) -> Positions {
-        let new = self.read.iter().filter(|(partition, next)| self.committed.get(*partition) != Some(next));
-        new.filter(|(partition, _)| of(partition))
-            .map(|(partition, next)| (partition.clone(), *next))
-            .collect()
+        let processed = self.read.iter().filter(|(partition, _)| of(partition)).map(|(partition, next)| {
+            let open = self.acknowledger.first_open(partition);
+            (partition.clone(), open.map_or(*next, |open| open.min(*next)))
+        });
+        processed.filter(|(partition, next)| self.committed.get(partition) != Some(next)).collect()
     }
 }
 
@@ -373,6 +499,6 @@ async fn at(moment: Option<Instant>) {
 fn next_commit(config: &GroupConsumerConfig) -> Option<Instant> {
     match config.auto_commit {
         AutoCommit::Every(interval) => Some(clock::monotonic() + interval),
-        AutoCommit::Never => None,
+        AutoCommit::AtRelease | AutoCommit::Never => None,
     }
 }

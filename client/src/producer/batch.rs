@@ -2,6 +2,7 @@
 
 use crate::config::Compression;
 use crate::record::Record;
+use crate::wire::Convert;
 use bytes::Bytes;
 use raftline_proto::api;
 use raftline_proto::batch::{BatchView, Builder, HEADER_BYTES, Header};
@@ -45,11 +46,17 @@ pub(crate) fn single_batch_bytes(record_bytes: usize) -> usize {
 pub(crate) struct OpenBatch {
     builder: Builder,
     compression: Compression,
+    level: Option<i32>,
 }
 
 impl OpenBatch {
     pub(crate) fn new(compression: Compression) -> Self {
-        Self { builder: Builder::new(compression), compression }
+        Self { builder: Builder::new(compression.convert()), compression, level: None }
+    }
+
+    pub(crate) fn at_level(mut self, level: Option<i32>) -> Self {
+        self.builder.set_level(level);
+        Self { level, ..self }
     }
 
     /// Whether a record of at most `record_bytes` fits within `batch_bytes`. The first one always does.
@@ -73,6 +80,7 @@ impl OpenBatch {
             gathered: Some(self.builder),
             bytes: Bytes::new(),
             compression: self.compression,
+            level: self.level,
             identity: None,
         }
     }
@@ -96,6 +104,7 @@ pub(crate) struct Sealed {
     /// From then on.
     bytes: Bytes,
     compression: Compression,
+    level: Option<i32>,
     record_count: u32,
     identity: Option<Identity>,
 }
@@ -123,6 +132,7 @@ impl Sealed {
     pub(crate) fn stamp(&mut self, identity: Identity, base_sequence: u32) {
         let gathered = self.gathered.take();
         let mut builder = gathered.unwrap_or_else(|| regathered(&self.bytes, self.compression));
+        builder.set_level(self.level);
         builder.set_producer(ProducerBatch { id: identity.id, epoch: identity.epoch, base_sequence });
         self.identity = Some(identity);
         self.bytes = builder.build();
@@ -140,7 +150,7 @@ impl Sealed {
 /// The records of a batch that this client built, in a builder again.
 fn regathered(bytes: &Bytes, compression: Compression) -> Builder {
     let view = BatchView::open(bytes).expect("this client built the batch");
-    let mut builder = Builder::new(compression);
+    let mut builder = Builder::new(compression.convert());
     for record in view.records() {
         let record = record.expect("this client built the batch");
         let headers: Vec<Header<'_>> = record.headers.collect();

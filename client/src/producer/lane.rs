@@ -16,7 +16,7 @@
 use super::batch::{Identity, Sealed};
 use super::ticket::{BatchDelivery, Settler};
 use crate::error::{DeliveryError, ErrorCode, Outcome, Refusal};
-use raftline_proto::api::Durability;
+use crate::wire::Durability;
 use raftline_proto::ids::PartitionIndex;
 use std::collections::VecDeque;
 use std::sync::Arc;

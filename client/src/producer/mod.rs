@@ -42,7 +42,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot};
 /// # async fn example(client: raftline_client::Client) -> Result<(), Box<dyn std::error::Error>> {
 /// use raftline_client::{Compression, Durability, ProducerConfig, Record};
 ///
-/// let producer = client.producer(ProducerConfig { compression: Compression::Lz4, ..Default::default() });
+/// let producer = client.producer(ProducerConfig::default().compression(Compression::Lz4));
 /// let mut tickets = Vec::new();
 /// for number in 0..1000 {
 ///     // Waits only while more than `in_flight_bytes` are under way.
@@ -117,16 +117,20 @@ impl Producer {
     ///
     /// # Errors
     /// Nothing was sent: the topic or partition does not exist, the record is too large, the producer is closed.
-    pub async fn send(&self, record: Record) -> Result<Ticket, SendError> {
+    pub async fn send(&self, mut record: Record) -> Result<Ticket, SendError> {
         let shared = &self.handle.shared;
         if shared.closed.load(Ordering::Acquire) {
             return Err(SendError::Closed);
         }
+        shared.config.interceptors.iter().for_each(|hook| hook.0.on_send(&mut record));
         let known = shared.topics.read().get(&record.topic).cloned();
         let topic = match known {
             Some(topic) => topic,
             None => self.find_topic(&record.topic).await?,
         };
+        if let (None, Some(hook)) = (record.partition, &shared.config.partitioner) {
+            record.partition = hook.0.partition(&record, topic.partition_count());
+        }
         let topic = self.with_partition(topic, &record).await?;
         let record_bytes = check_size(&record, topic.message_bytes_max)?;
         let charged_bytes = (record_bytes + RECORD_OVERHEAD_BYTES).min(shared.budget_bytes);
@@ -138,7 +142,7 @@ impl Producer {
         let queue = &topic.partitions[topic.choose(&record, record_bytes)];
         let terms = Terms {
             durability: record.durability.unwrap_or(shared.config.durability),
-            compression: shared.config.compression,
+            config: &shared.config,
             batch_bytes: shared.config.batch_bytes.min(topic.message_bytes_max),
             record_bytes,
             charged_bytes,

@@ -2,12 +2,13 @@
 
 use super::Ticket;
 use super::batch::OpenBatch;
+use super::ticket::Observers;
 use super::ticket::Settler;
 use crate::clock;
-use crate::config::Compression;
+use crate::config::ProducerConfig;
 use crate::record::Record;
+use crate::wire::Durability;
 use parking_lot::Mutex;
-use raftline_proto::api::Durability;
 use raftline_proto::ids::PartitionIndex;
 use raftline_proto::time::Timestamp;
 use std::collections::VecDeque;
@@ -50,7 +51,7 @@ struct QueueState {
 #[derive(Debug)]
 pub(crate) struct Terms<'a> {
     pub(crate) durability: Durability,
-    pub(crate) compression: Compression,
+    pub(crate) config: &'a ProducerConfig,
     /// The bound on the batch.
     pub(crate) batch_bytes: usize,
     /// The most that the record adds to a batch.
@@ -90,11 +91,16 @@ impl Queue {
         let index = index.unwrap_or_else(|| {
             let full = state.open.take();
             state.closed.extend(full);
-            let mut batch = OpenBatch::new(terms.compression);
+            let mut batch = OpenBatch::new(terms.config.compression).at_level(terms.config.compression_level);
             let index =
                 batch.push(record, terms.timestamp).expect("the record's size and headers were checked");
-            let settler = Settler::new(self.partition, terms.budget.clone());
             let since = clock::monotonic();
+            let observers = Observers {
+                topic: self.topic.clone(),
+                since,
+                interceptors: terms.config.interceptors.clone(),
+            };
+            let settler = Settler::new(self.partition, terms.budget.clone()).observed_by(observers);
             state.open = Some(Gathered { batch, settler, durability: terms.durability, since });
             index
         });

@@ -15,6 +15,7 @@ use crate::cluster::{Backoff, Cluster, NO_LEADER, View, left, refusal};
 use crate::config::Idempotence;
 use crate::connection::Use;
 use crate::error::Attempts;
+use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, Offset, Term};
 use std::collections::{BTreeSet, HashMap};
@@ -483,7 +484,7 @@ impl Sender {
             topic: queue.topic.to_string(),
             partition: queue.partition.0,
             batch: outgoing.bytes,
-            durability: i32::from(outgoing.durability),
+            durability: outgoing.durability.convert().into(),
             timeout_ms: u32::try_from(timeout.as_millis())
                 .unwrap_or(u32::MAX)
                 .clamp(1, BROKER_TIMEOUT_MS_MAX),

@@ -1,7 +1,9 @@
 //! Tickets: one per record, sharing one settlement per batch, so that a record costs no allocation of its own.
 
 use crate::error::{DeliveryError, Outcome};
-use crate::record::Delivery;
+use crate::hooks::{Hook, ProducerInterceptor};
+use crate::meters;
+use crate::record::{Delivery, TopicPartition};
 use parking_lot::Mutex;
 use raftline_proto::ids::{NodeId, Offset, PartitionIndex, Term};
 use std::future::Future;
@@ -102,6 +104,17 @@ pub(crate) struct Settler {
     /// What is known if this is dropped.
     outcome: Outcome,
     settled: bool,
+    records: u32,
+    observers: Option<Observers>,
+}
+
+/// Who hears what became of a batch, beside its tickets.
+#[derive(Debug)]
+pub(crate) struct Observers {
+    pub(crate) topic: Arc<str>,
+    /// When the first record was handed over.
+    pub(crate) since: tokio::time::Instant,
+    pub(crate) interceptors: Vec<Hook<dyn ProducerInterceptor>>,
 }
 
 impl Settler {
@@ -113,12 +126,20 @@ impl Settler {
             charged_bytes: 0,
             outcome: Outcome::NotStored,
             settled: false,
+            records: 0,
+            observers: None,
         }
+    }
+
+    pub(crate) fn observed_by(mut self, observers: Observers) -> Self {
+        self.observers = Some(observers);
+        self
     }
 
     /// The ticket of the batch's record at `index`, which took `charged_bytes` of the budget.
     pub(crate) fn ticket(&mut self, index: u32, charged_bytes: usize) -> Ticket {
         self.charged_bytes += charged_bytes;
+        self.records += 1;
         Ticket { settlement: self.settlement.clone(), index, waker: None }
     }
 
@@ -137,6 +158,13 @@ impl Settler {
     }
 
     fn finish(&mut self, result: Result<BatchDelivery, DeliveryError>) {
+        if let Some(Observers { topic, since, interceptors }) = self.observers.take() {
+            meters::produced(&topic, self.records, since.elapsed(), &result);
+            let partition = TopicPartition::new(topic, self.settlement.partition);
+            for hook in interceptors {
+                hook.0.on_acknowledgement(&partition, self.records, self.watch().of_record(&result).as_ref());
+            }
+        }
         self.settled = true;
         let before = std::mem::replace(&mut *self.settlement.state.lock(), TicketState::Settled(result));
         self.budget.add_permits(self.charged_bytes);

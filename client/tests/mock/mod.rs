@@ -78,7 +78,7 @@ impl Mock {
     }
 
     pub async fn client(&self) -> Client {
-        let config = ClientConfig { request_timeout: Duration::from_secs(10), ..ClientConfig::default() };
+        let config = ClientConfig::default().request_timeout(Duration::from_secs(10));
         Client::connect(self.addresses.clone(), config).await.expect("the mock answers")
     }
 

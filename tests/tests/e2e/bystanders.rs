@@ -1,7 +1,7 @@
 //! Those who do not belong are refused by name: brokers of another cluster, swapped and emptied directories.
 
 use raftline_client::NewTopic;
-use raftline_client::proto::ids::NodeId;
+use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::{Cluster, wait_for};
 
 use crate::PROGRAM;
@@ -41,7 +41,7 @@ async fn a_broker_of_another_cluster_is_refused_by_name() {
     std::fs::rename(&kept, cluster.data_dir(THIRD)).expect("the directory comes back");
     cluster.start_broker(THIRD);
     cluster.wait_until_ready(&client, &[]).await;
-    let topic = NewTopic { name: "still-works".into(), partitions: 1, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new("still-works").partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("the cluster goes on");
 }
 

@@ -3,8 +3,8 @@
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 
-use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use raftline_client::{GroupConsumerConfig, NewTopic, ProducerConfig, Record};
+use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_tests::cluster::{Cluster, PATIENCE};
 use tempfile::TempDir;
 
@@ -23,12 +23,7 @@ async fn a_topic_that_brokers_cannot_hold_is_refused_and_a_smaller_one_works() {
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
 
-    let topic = |name: &str, partitions| NewTopic {
-        name: name.into(),
-        partitions,
-        replication: 3,
-        ..NewTopic::default()
-    };
+    let topic = |name: &str, partitions| NewTopic::new(name).partitions(partitions).replication(3);
     let refusal = client.admin().create_topic(&topic("many", 400)).await.expect_err("too many").to_string();
     assert!(refusal.contains("can hold 128 replicas") && refusal.contains("would get 400"), "{refusal}");
 
@@ -37,8 +32,7 @@ async fn a_topic_that_brokers_cannot_hold_is_refused_and_a_smaller_one_works() {
     let more = client.admin().create_topic(&topic("more", 13)).await.expect_err("one too many").to_string();
     assert!(more.contains("has 100, keeps 16 for consumer groups, and would get 13"), "{more}");
     client.admin().create_topic(&topic("rest", 12)).await.expect("that fits");
-    let producer =
-        client.producer(ProducerConfig { delivery_timeout: PATIENCE, ..ProducerConfig::default() });
+    let producer = client.producer(ProducerConfig::default().delivery_timeout(PATIENCE));
     let mut idle = Vec::new();
     for round in 0..4 {
         if round == 1 {

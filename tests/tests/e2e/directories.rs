@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use raftline_client::proto::ids::NodeId;
 use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
+use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::{Cluster, PATIENCE, wait_for};
 
 use crate::PROGRAM;
@@ -15,7 +15,7 @@ async fn begin(name: &str) -> (Cluster, Client) {
     let cluster = Cluster::start(PROGRAM, name, 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic = NewTopic { name: TOPIC.into(), partitions: 1, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     produce(&client, 100).await;

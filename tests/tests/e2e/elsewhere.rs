@@ -1,7 +1,7 @@
 //! Brokers without a replica know who leads all the same: clients may ask any of them.
 
-use raftline_client::proto::ids::NodeId;
 use raftline_client::{Client, ClientConfig, NewTopic};
+use raftline_proto::ids::NodeId;
 use raftline_tests::cluster::{Cluster, wait_for};
 
 use crate::PROGRAM;
@@ -24,7 +24,7 @@ async fn every_broker_knows_every_leader() {
     let mut cluster = Cluster::start(PROGRAM, "elsewhere", 4);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic = NewTopic { name: TOPIC.into(), partitions: 4, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(4).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     for node in cluster.nodes() {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use raftline_client::proto::api::Durability;
+use raftline_client::Durability;
 use raftline_client::{Client, ConsumerConfig, NewTopic, Producer, ProducerConfig, Record, StartAt, Ticket};
 use raftline_tests::cluster::{Cluster, PATIENCE};
 use raftline_tests::inputs::{self, FOLDER_VARIABLE, Input};
@@ -36,8 +36,7 @@ async fn round_trip(name: &str, inputs: Vec<Input>) {
     cluster.wait_until_ready(&client, &[]).await;
     let topics: Vec<&str> = inputs.iter().map(|input| input.name.as_str()).collect();
     for topic in &topics {
-        let topic =
-            NewTopic { name: (*topic).into(), partitions: PARTITIONS, replication: 3, ..NewTopic::default() };
+        let topic = NewTopic::new(*topic).partitions(PARTITIONS).replication(3);
         client.admin().create_topic(&topic).await.expect("a topic is created");
     }
     cluster.wait_until_ready(&client, &topics).await;
@@ -117,7 +116,7 @@ async fn read_back(client: &Client, input: &Input) -> Vec<u8> {
         assert!(lines.insert(number, value.to_vec()).is_none(), "{}: line {number} came twice", input.name);
     }
     for partition in 0..PARTITIONS {
-        let partition = raftline_client::proto::ids::PartitionIndex(partition);
+        let partition = raftline_proto::ids::PartitionIndex(partition);
         let end =
             client.admin().offset(&input.name, partition, StartAt::End).await.expect("there is a leader");
         assert_eq!(end, next.get(&partition).copied().unwrap_or_default(), "{}: more is there", input.name);

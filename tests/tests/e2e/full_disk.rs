@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use raftline_client::proto::api::ConsumerGroupMember;
-use raftline_client::proto::ids::{Offset, PartitionIndex};
+use raftline_client::descriptions::ConsumerGroupMember;
 use raftline_client::{
     AutoCommit, Client, ConsumerConfig, GroupConsumer, GroupConsumerConfig, NewTopic, ProducerConfig, Record,
     StartAt, TopicPartition,
 };
+use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_tests::cluster::{Cluster, PATIENCE, wait_for};
 use raftline_tests::skipped;
 use tempfile::TempDir;
@@ -109,7 +109,7 @@ async fn brokers_whose_log_cannot_be_written_go_on() {
     }
     cluster.start_all();
     let client = cluster.client().await;
-    let topic = NewTopic { name: TOPIC.into(), partitions: 1, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     write(&client, "unheard", PATIENCE).await.expect("it is taken");
     assert_eq!(read(&client).await, ["unheard"]);
@@ -132,7 +132,7 @@ async fn a_broker_without_a_byte_of_room_lets_its_peers_in() {
     cluster.start_all();
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic = NewTopic { name: TOPIC.into(), partitions: 1, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     write(&client, "before", PATIENCE).await.expect("there is room");
     while disk.free_bytes() > 0 {
@@ -186,7 +186,7 @@ async fn on(disk: &SmallDisk, name: &str, reserve: &str) -> (Cluster, Client) {
     cluster.start_all();
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic = NewTopic { name: TOPIC.into(), partitions: 1, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     (cluster, client)
@@ -213,11 +213,9 @@ async fn a_group_reads_on_over_a_full_disk() {
     for number in 0..RECORDS {
         write(&client, &number.to_string(), PATIENCE).await.expect("there is room");
     }
-    let config = GroupConsumerConfig {
-        auto_commit: AutoCommit::Every(Duration::from_millis(500)),
-        heartbeat_interval_max: Duration::from_millis(500),
-        ..GroupConsumerConfig::default()
-    };
+    let config = GroupConsumerConfig::default()
+        .auto_commit(AutoCommit::Every(Duration::from_millis(500)))
+        .heartbeat_interval_max(Duration::from_millis(500));
     let mut consumer = client.group_consumer("readers", [TOPIC], config);
     let first = RECORDS / 4;
     read_on(&mut consumer, 0..first).await;
@@ -292,7 +290,7 @@ async fn refused(client: &Client) -> String {
 }
 
 async fn write(client: &Client, value: &str, patience: Duration) -> Result<(), String> {
-    let config = ProducerConfig { delivery_timeout: patience, ..ProducerConfig::default() };
+    let config = ProducerConfig::default().delivery_timeout(patience);
     let producer = client.producer(config);
     let record = Record::to(TOPIC).partition(PartitionIndex(0)).value(value.to_owned());
     let ticket = producer.send(record).await.map_err(|error| error.to_string())?;

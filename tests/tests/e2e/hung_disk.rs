@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use raftline_client::proto::ids::{NodeId, PartitionIndex};
 use raftline_client::{Client, NewTopic, ProducerConfig, Record};
+use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_tests::cluster::{Cluster, PATIENCE, wait_for};
 use raftline_tests::skipped;
 use tempfile::TempDir;
@@ -27,8 +27,7 @@ async fn a_hung_disk_takes_no_partition_with_it() {
     cluster.start_all();
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic =
-        NewTopic { name: TOPIC.into(), partitions: PARTITIONS, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     let metadata = cluster.wait_until_ready(&client, &[TOPIC]).await;
     let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -62,8 +61,7 @@ async fn a_hung_disk_takes_no_partition_with_it() {
 
 /// One record into each partition, all acknowledged.
 async fn write_everywhere(client: &Client) {
-    let producer =
-        client.producer(ProducerConfig { delivery_timeout: PATIENCE, ..ProducerConfig::default() });
+    let producer = client.producer(ProducerConfig::default().delivery_timeout(PATIENCE));
     let mut tickets = Vec::new();
     for partition in 0..PARTITIONS {
         let record = Record::to(TOPIC).partition(PartitionIndex(partition)).value("x");

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use raftline_client::proto::ids::{Offset, PartitionIndex};
 use raftline_client::{Client, ConsumerConfig, Delivery, NewTopic, ProducerConfig, Record, StartAt};
+use raftline_proto::ids::{Offset, PartitionIndex};
 use raftline_tests::cluster::{Cluster, PATIENCE};
 
 use crate::PROGRAM;
@@ -19,8 +19,7 @@ async fn nothing_acknowledged_is_lost_or_doubled_when_leaders_die() {
     let mut cluster = Cluster::start(PROGRAM, "leader-killed", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic =
-        NewTopic { name: TOPIC.into(), partitions: PARTITIONS, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
 

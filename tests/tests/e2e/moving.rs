@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raftline_client::proto::api::PartitionInfo;
-use raftline_client::proto::ids::{NodeId, PartitionIndex};
+use raftline_client::descriptions::PartitionInfo;
 use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
+use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_tests::cluster::{Cluster, wait_for};
 
 use crate::PROGRAM;
@@ -52,7 +52,7 @@ async fn a_partition_moves_under_load_and_loses_nothing() {
     let mut cluster = Cluster::start(PROGRAM, "moving", 4);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic = NewTopic { name: TOPIC.into(), partitions: 1, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     cluster.wait_until_ready(&client, &[TOPIC]).await;
     let stop = Arc::new(AtomicBool::new(false));

@@ -3,11 +3,11 @@
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-use raftline_client::proto::api::MetadataRequest;
-use raftline_client::proto::api::broker_client::BrokerClient;
-use raftline_client::proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
-use raftline_client::proto::time::Timestamp;
 use raftline_client::{Client, ConsumerConfig, NewTopic, ProducerConfig, Record, StartAt};
+use raftline_proto::api::MetadataRequest;
+use raftline_proto::api::broker_client::BrokerClient;
+use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
+use raftline_proto::time::Timestamp;
 use raftline_tests::cluster::{Cluster, PATIENCE, wait_for};
 use tonic::transport::Endpoint;
 
@@ -30,7 +30,7 @@ impl Story {
         let client = cluster.client().await;
         cluster.wait_until_ready(&client, &[]).await;
         for topic in [TOPIC, "bystander"] {
-            let topic = NewTopic { name: topic.into(), partitions: 1, replication: 3, ..NewTopic::default() };
+            let topic = NewTopic::new(topic).partitions(1).replication(3);
             client.admin().create_topic(&topic).await.expect("a topic is created");
         }
         let metadata = cluster.wait_until_ready(&client, &[TOPIC, "bystander"]).await;
@@ -43,8 +43,7 @@ impl Story {
     }
 
     async fn produce(&self, topic: &'static str, count: usize) {
-        let producer =
-            self.client.producer(ProducerConfig { batch_bytes: 4096, ..ProducerConfig::default() });
+        let producer = self.client.producer(ProducerConfig::default().batch_bytes(4096));
         let mut tickets = Vec::new();
         for number in 0..count {
             let value = format!("{number} {}", "-".repeat(100));
@@ -245,7 +244,7 @@ async fn a_broker_whose_copy_of_the_metadata_stays_closed_knows_new_topics() {
 }
 
 fn topic(name: &str) -> NewTopic {
-    NewTopic { name: name.into(), partitions: 2, replication: 1, ..NewTopic::default() }
+    NewTopic::new(name).partitions(2).replication(1)
 }
 
 /// The broker with the `closed` copy of the metadata tells its clients of topics as they are.
@@ -254,7 +253,7 @@ async fn knows_new_topics(cluster: &Cluster, client: &Client, closed: NodeId) {
     let mut made = 0;
     let later = wait_for("a topic that is placed elsewhere", async || {
         let name = format!("later-{made}");
-        client.admin().create_topic(&NewTopic { partitions: 6, ..topic(&name) }).await.ok()?;
+        client.admin().create_topic(&topic(&name).partitions(6)).await.ok()?;
         made += 1;
         let told = client.admin().cluster(vec![name.clone()]).await.ok()?;
         let partitions = &told.topics.first()?.partitions;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use raftline_client::proto::ids::{GroupId, Index, NodeId, PartitionIndex, Position};
 use raftline_client::{Client, NewTopic, ProducerConfig, Record, StartAt};
+use raftline_proto::ids::{GroupId, Index, NodeId, PartitionIndex, Position};
 use raftline_storage::{Log, RealDisk};
 use raftline_tests::cluster::{Cluster, wait_for};
 
@@ -16,7 +16,7 @@ async fn a_follower_that_hung_catches_up_and_has_the_same_log() {
     let mut cluster = Cluster::start(PROGRAM, "slow-follower", 3);
     let client = cluster.client().await;
     cluster.wait_until_ready(&client, &[]).await;
-    let topic = NewTopic { name: TOPIC.into(), partitions: 1, replication: 3, ..NewTopic::default() };
+    let topic = NewTopic::new(TOPIC).partitions(1).replication(3);
     client.admin().create_topic(&topic).await.expect("a topic is created");
     let metadata = cluster.wait_until_ready(&client, &[TOPIC]).await;
     let group = GroupId(metadata.topics[0].partitions[0].group);
@@ -61,7 +61,7 @@ async fn a_follower_that_hung_catches_up_and_has_the_same_log() {
 }
 
 async fn produce(client: &Client, count: usize) {
-    let producer = client.producer(ProducerConfig { batch_bytes: 4096, ..ProducerConfig::default() });
+    let producer = client.producer(ProducerConfig::default().batch_bytes(4096));
     let mut tickets = Vec::new();
     for number in 0..count {
         let value = format!("{number} {}", "-".repeat(100));

@@ -7,8 +7,8 @@ use crate::cli::Common;
 use crate::clock;
 use anyhow::bail;
 use clap::Args;
-use raftline_client::proto::ids::{Offset, PartitionIndex};
 use raftline_client::{Client, ConsumedRecord, ConsumerConfig, GroupConsumer, GroupConsumerConfig, StartAt};
+use raftline_proto::ids::{Offset, PartitionIndex};
 use serde_json::json;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -105,16 +105,14 @@ pub async fn run(common: &Common, args: &ConsumeBenchArgs) -> anyhow::Result<()>
     }
     let ends = ranges.iter().map(|(.., end)| *end).collect();
     let reading = Arc::new(Reading { ends, wanted, records: Arc::default(), bytes: AtomicU64::new(0) });
-    let config = ConsumerConfig { prefetch_bytes: args.prefetch_bytes, ..ConsumerConfig::default() };
+    let config = ConsumerConfig::default().prefetch_bytes(args.prefetch_bytes);
     let time = Duration::from_secs_f64(args.duration);
     let bar = tokio::spawn(show(time, Arc::clone(&reading.records)));
     let time = if let Some(groups) = args.groups {
-        let config = GroupConsumerConfig {
-            consumer: config,
-            start: StartAt::Start,
-            join_timeout: Some(common.timeout()),
-            ..GroupConsumerConfig::default()
-        };
+        let config = GroupConsumerConfig::default()
+            .consumer(config)
+            .start(StartAt::Start)
+            .join_timeout(common.timeout());
         read_in_groups(&client, args, groups, &config, &reading).await?
     } else {
         let (mut consumer, progress, began) =

@@ -2,8 +2,8 @@
 
 use super::load::Schedule;
 use raftline_client::Client;
-use raftline_client::proto::api::Spent;
-use raftline_client::proto::ids::NodeId;
+use raftline_client::descriptions::Spent;
+use raftline_proto::ids::NodeId;
 use rustix::time::{ClockId, clock_gettime};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -85,13 +85,14 @@ mod tests {
     #[test]
     fn a_sum_is_of_all_brokers_or_of_none() {
         let at = |boot, count: u64| {
-            Some(Spent {
-                boot,
-                cpu_us: count * 1_000_000,
-                sync_rounds: count,
-                synced_files: 2 * count,
-                appended_bytes: 3 * count,
-            })
+            Some(
+                Spent::default()
+                    .boot(boot)
+                    .cpu_us(count * 1_000_000)
+                    .sync_rounds(count)
+                    .synced_files(2 * count)
+                    .appended_bytes(3 * count),
+            )
         };
         let sum = BrokerCosts { cpu_seconds: 5.0, sync_rounds: 5, synced_files: 10, appended_bytes: 15 };
         assert_eq!(between([(at(1, 1), at(1, 3)), (at(2, 7), at(2, 10))].into_iter()), Some(sum));

@@ -135,15 +135,13 @@ impl LoadArgs {
     }
 
     fn producer_config(&self, common: &Common) -> ProducerConfig {
-        ProducerConfig {
-            durability: self.acks.into(),
-            compression: self.compression.into(),
-            batch_bytes: self.batch_bytes,
-            linger: Duration::from_millis(self.linger_ms),
-            in_flight_bytes: self.in_flight_bytes,
-            delivery_timeout: common.timeout(),
-            ..ProducerConfig::default()
-        }
+        ProducerConfig::default()
+            .durability(self.acks.into())
+            .compression(self.compression.into())
+            .batch_bytes(self.batch_bytes)
+            .linger(Duration::from_millis(self.linger_ms))
+            .in_flight_bytes(self.in_flight_bytes)
+            .delivery_timeout(common.timeout())
     }
 }
 
@@ -187,12 +185,7 @@ async fn ensure_topics(client: &Client, args: &LoadArgs) -> anyhow::Result<Vec<u
 }
 
 async fn ensure_topic(client: &Client, name: &str, args: &LoadArgs) -> anyhow::Result<u32> {
-    let topic = NewTopic {
-        name: name.to_owned(),
-        partitions: args.partitions,
-        replication: args.replication.unwrap_or(0),
-        ..NewTopic::default()
-    };
+    let topic = NewTopic::new(name).partitions(args.partitions).replication(args.replication.unwrap_or(0));
     match client.admin().create_topic(&topic).await {
         Ok(partitions) => Ok(partitions),
         Err(error) if error.code() == Some(ErrorCode::TopicExists) => partitions_of(client, name).await,

@@ -3,7 +3,7 @@
 use super::Sight;
 use crate::output;
 use raftline_client::Admin;
-use raftline_client::proto::api::{MetadataReply, PartitionInfo};
+use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,7 +23,7 @@ pub struct Backlog {
 
 impl Backlogs {
     /// Asks the brokers, if a replica on one that is up is not in sync. Who does not answer soon is left out.
-    pub async fn ask(admin: &Admin, metadata: &MetadataReply) -> Self {
+    pub async fn ask(admin: &Admin, metadata: &ClusterMetadata) -> Self {
         let is_up = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
         let lags = |partition: &PartitionInfo| {
             partition.replicas.iter().any(|node| !partition.in_sync.contains(node) && is_up(node))

@@ -8,7 +8,7 @@ use super::{NOT_FORMED, Sight, place};
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output;
 use raftline_client::AdminError;
-use raftline_client::proto::api::{NodeStatusReply, PartitionInfo, ReplicaStatus};
+use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How a cluster is.
@@ -92,7 +92,7 @@ impl Health {
     }
 
     /// What is wrong with one broker and its replicas, by what it says itself.
-    pub(super) fn of_broker(status: &NodeStatusReply) -> Vec<String> {
+    pub(super) fn of_broker(status: &NodeStatus) -> Vec<String> {
         let mut problems = of_node(status);
         problems.extend(closed(status));
         problems.extend(joining(status));
@@ -122,7 +122,7 @@ fn few_voters(sight: &Sight) -> Option<String> {
 }
 
 /// What it says itself of why clients should not be sent there.
-fn unready(status: &NodeStatusReply) -> Option<String> {
+fn unready(status: &NodeStatus) -> Option<String> {
     let reasons = &status.health.as_ref()?.not_ready;
     (!reasons.is_empty()).then(|| format!("node {} is not ready: {}", status.node, reasons.join("; ")))
 }
@@ -130,7 +130,7 @@ fn unready(status: &NodeStatusReply) -> Option<String> {
 /// Each partition takes two files and more: a disk that has fewer left than this is told of.
 const FILES_FEW: u64 = 1000;
 
-fn of_node(status: &NodeStatusReply) -> Vec<String> {
+fn of_node(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let mut problems = Vec::new();
     let (free, reserve) = (status.disk_free_bytes, status.disk_reserve_bytes);
@@ -212,7 +212,7 @@ fn of_node(status: &NodeStatusReply) -> Vec<String> {
 }
 
 /// What it says of others; of one that does not answer here either, that alone is told.
-fn of_peers(sight: &Sight, status: &NodeStatusReply) -> Vec<String> {
+fn of_peers(sight: &Sight, status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let answers = |peer: u32| !matches!(sight.nodes.get(&peer), Some(Err(_)));
     let unheard = status.peers.iter().filter(|peer| !peer.alive && peer.node != node && answers(peer.node));
@@ -226,7 +226,7 @@ fn of_peers(sight: &Sight, status: &NodeStatusReply) -> Vec<String> {
 }
 
 /// Replicas that are closed, and those that are not open yet. Of what hangs, [`of_node`] tells.
-fn closed(status: &NodeStatusReply) -> Vec<String> {
+fn closed(status: &NodeStatus) -> Vec<String> {
     let node = status.node;
     let told = |replica: &ReplicaStatus| match (replica.failure.as_str(), replica.role.as_str()) {
         ("", "opening" | "voteless") => Some(format!("node {node} has not opened {} yet", place(replica))),
@@ -237,7 +237,7 @@ fn closed(status: &NodeStatusReply) -> Vec<String> {
 }
 
 /// Replicas that may hold all, and would not help to elect a leader.
-fn joining(status: &NodeStatusReply) -> Option<String> {
+fn joining(status: &NodeStatus) -> Option<String> {
     let places: Vec<String> = status.replicas.iter().filter(|it| it.role == "joining").map(place).collect();
     (!places.is_empty()).then(|| {
         format!(
@@ -379,7 +379,7 @@ fn uneven(sight: &Sight) -> Option<String> {
         return None;
     }
     // Whoever cannot lead is no place for leaders.
-    let is_fit = |status: &&NodeStatusReply| {
+    let is_fit = |status: &&NodeStatus| {
         let condition = status.condition.clone().unwrap_or_default();
         !condition.disk_full && !condition.disk_slow && condition.stuck_shards.is_empty()
     };
@@ -417,56 +417,50 @@ fn uneven(sight: &Sight) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftline_client::proto::api::{
-        AlarmStatus, BrokerInfo, Condition, MetadataReply, PeerStatus, TopicInfo,
+    use raftline_client::descriptions::{
+        AlarmStatus, BrokerInfo, ClusterMetadata, Condition, PeerStatus, TopicInfo,
     };
 
     /// Three nodes, three partitions of three replicas each, one led by each node.
     fn healthy() -> Sight {
-        let partition = |partition: u32| PartitionInfo {
-            partition,
-            group: u64::from(partition) + 1,
-            leader_node: Some(partition + 1),
-            replicas: vec![1, 2, 3],
-            in_sync: vec![1, 2, 3],
-            ..PartitionInfo::default()
+        let partition = |partition: u32| {
+            PartitionInfo::default()
+                .partition(partition)
+                .group(u64::from(partition) + 1)
+                .leader_node(Some(partition + 1))
+                .replicas(vec![1, 2, 3])
+                .in_sync(vec![1, 2, 3])
         };
-        let topic = TopicInfo {
-            name: "t".into(),
-            partitions: (0..3).map(partition).collect(),
-            ..TopicInfo::default()
-        };
-        let metadata = MetadataReply {
-            cluster_id: "1".into(),
-            coordinator_node: Some(1),
-            topics: vec![topic],
-            ..MetadataReply::default()
-        };
-        let status = |node: u32| NodeStatusReply {
-            node,
-            disk_free_bytes: 200,
-            disk_reserve_bytes: 100,
-            descriptors_open: 50,
-            descriptors_max: 100,
-            replicas: (1..=3)
-                .map(|group: u32| ReplicaStatus {
-                    group: group.into(),
-                    topic: "t".into(),
-                    partition: group - 1,
-                    role: if group == node { "leader".into() } else { "follower".into() },
-                    term: 1,
-                    commit_index: 5000,
-                    last_index: 5000,
-                    voters: vec![1, 2, 3],
-                    ..ReplicaStatus::default()
-                })
-                .collect(),
-            ..NodeStatusReply::default()
+        let topic = TopicInfo::default().name("t".into()).partitions((0..3).map(partition).collect());
+        let metadata =
+            ClusterMetadata::default().cluster_id("1".into()).coordinator_node(Some(1)).topics(vec![topic]);
+        let status = |node: u32| {
+            NodeStatus::default()
+                .node(node)
+                .disk_free_bytes(200)
+                .disk_reserve_bytes(100)
+                .descriptors_open(50)
+                .descriptors_max(100)
+                .replicas(
+                    (1..=3)
+                        .map(|group: u32| {
+                            ReplicaStatus::default()
+                                .group(group.into())
+                                .topic("t".into())
+                                .partition(group - 1)
+                                .role(if group == node { "leader".into() } else { "follower".into() })
+                                .term(1)
+                                .commit_index(5000)
+                                .last_index(5000)
+                                .voters(vec![1, 2, 3])
+                        })
+                        .collect(),
+                )
         };
         Sight { metadata, nodes: (1..=3).map(|node| (node, Ok(status(node)))).collect() }
     }
 
-    fn of(change: impl FnOnce(&mut Sight, &mut NodeStatusReply)) -> Health {
+    fn of(change: impl FnOnce(&mut Sight, &mut NodeStatus)) -> Health {
         let mut sight = healthy();
         let mut status = sight.nodes[&1].clone().expect("up");
         change(&mut sight, &mut status);
@@ -476,7 +470,7 @@ mod tests {
         Health::of(&sight)
     }
 
-    fn check(change: impl FnOnce(&mut Sight, &mut NodeStatusReply), named: &str) {
+    fn check(change: impl FnOnce(&mut Sight, &mut NodeStatus), named: &str) {
         let problems = of(change).problems;
         assert!(problems.len() == 1 && problems[0].contains(named), "{problems:?} should name `{named}`");
     }
@@ -485,10 +479,10 @@ mod tests {
     fn voters_of_the_coordinator_count_once_the_change_is_committed() {
         let change = |voters: &[u32], before: &[u32]| {
             let (voters, voters_before) = (voters.to_vec(), before.to_vec());
-            move |sight: &mut Sight, status: &mut NodeStatusReply| {
-                let wanted = |node| BrokerInfo { node, voter: true, ..BrokerInfo::default() };
+            move |sight: &mut Sight, status: &mut NodeStatus| {
+                let wanted = |node| BrokerInfo::default().node(node).voter(true);
                 sight.metadata.brokers = (1..=3).map(wanted).collect();
-                status.replicas.push(ReplicaStatus { voters, voters_before, ..ReplicaStatus::default() });
+                status.replicas.push(ReplicaStatus::default().voters(voters).voters_before(voters_before));
             }
         };
         check(change(&[1], &[]), "voters change from 1 to 1,2,3");
@@ -498,7 +492,7 @@ mod tests {
 
     #[test]
     fn one_voter_among_three_brokers_is_warned_of() {
-        let broker = |node| BrokerInfo { node, voter: node == 3, ..BrokerInfo::default() };
+        let broker = |node| BrokerInfo::default().node(node).voter(node == 3);
         let health = of(|sight, _| sight.metadata.brokers = (1..=3).map(broker).collect());
         assert!(
             health.problems.is_empty() && health.warnings[0].contains("only node 3 may vote"),
@@ -513,7 +507,7 @@ mod tests {
         check(|sight, _| sight.metadata.cluster_id.clear(), "not formed");
         check(|sight, _| sight.metadata.coordinator_node = None, "coordinator");
         check(|sight, _| sight.metadata.topics[0].partitions[0].leader_node = None, "t/0 has no leader");
-        let leaderless = |sight: &mut Sight, _: &mut NodeStatusReply| {
+        let leaderless = |sight: &mut Sight, _: &mut NodeStatus| {
             for partition in &mut sight.metadata.topics[0].partitions {
                 partition.leader_node = None;
             }
@@ -523,7 +517,7 @@ mod tests {
         check(|_, status| status.disk_free_bytes = 149, "any more");
         check(|_, status| status.replicas[0].failure = "bad sector".into(), "closed t/0: bad sector");
         check(|_, status| status.replicas[1].role = "joining".into(), "node 1 does not vote in t/1 yet");
-        let untold = |role: &str| ReplicaStatus { group: 2, role: role.into(), ..ReplicaStatus::default() };
+        let untold = |role: &str| ReplicaStatus::default().group(2).role(role.into());
         check(|_, status| status.replicas[1] = untold("opening"), "node 1 has not opened group 2 yet");
         check(|_, status| status.descriptors_open = 91, "91 of 100 descriptors");
         check(|_, status| status.slow_sync_ms = 3200, "took 3 s");
@@ -533,19 +527,19 @@ mod tests {
             "its disk takes 8 more files, of 90",
         );
         check(|_, status| status.connections_refused = true, "no place for some connections");
-        let clock = Condition { clock_off: true, ..Condition::default() };
+        let clock = Condition::default().clock_off(true);
         check(|_, status| status.condition = Some(clock), "wall clock");
-        let stuck = Condition { stuck_shards: vec![2], ..Condition::default() };
+        let stuck = Condition::default().stuck_shards(vec![2]);
         check(
             |_, status| (status.condition, status.replicas[1]) = (Some(stuck), untold("stuck")),
             "shard 2 does not go on",
         );
-        let alarm = AlarmStatus { group: 2, topic: "t".into(), partition: 1, text: "Odd".into() };
+        let alarm = AlarmStatus::default().group(2).topic("t".into()).partition(1).text("Odd".into());
         check(
             |_, status| (status.alarm_count, status.alarms) = (4, vec![alarm]),
             "4 alarms since its start, the last one in t/1: Odd",
         );
-        let peer = PeerStatus { node: 2, address: "b:9".into(), ..PeerStatus::default() };
+        let peer = PeerStatus::default().node(2).address("b:9".into());
         check(|_, status| status.peers = vec![peer.clone()], "does not hear node 2 at b:9");
         // One that nobody hears is one line, as long as nobody lacks it.
         let down = AdminError::NodeSilent { node: 2, reason: "refused".into() };

@@ -5,8 +5,8 @@ use crate::cli::Common;
 
 use crate::patience;
 use raftline_client::AdminError;
-use raftline_client::proto::api::NodeStatusReply;
-use raftline_client::proto::ids::NodeId;
+use raftline_client::descriptions::NodeStatus;
+use raftline_proto::ids::NodeId;
 use serde_json::json;
 
 /// A broker that does not answer is not healthy; one that there is not is an error.
@@ -48,7 +48,7 @@ struct Judged {
 }
 
 impl Judged {
-    fn of(answer: Result<NodeStatusReply, String>) -> Self {
+    fn of(answer: Result<NodeStatus, String>) -> Self {
         let status = match answer {
             Ok(status) => status,
             Err(reason) => {
@@ -100,16 +100,16 @@ impl Judged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use raftline_client::proto::api::NodeHealth;
+    use raftline_client::descriptions::NodeHealth;
 
     #[test]
     fn what_is_against_a_broker_is_said_and_only_stopping_does_not_count() {
-        let status = |health| NodeStatusReply { health, descriptors_max: 10, ..NodeStatusReply::default() };
-        let last = NodeHealth { not_safe_to_stop: vec!["t/0".into()], ..NodeHealth::default() };
+        let status = |health| NodeStatus::default().health(health).descriptors_max(10);
+        let last = NodeHealth::default().not_safe_to_stop(vec!["t/0".into()]);
         let judged = Judged::of(Ok(status(Some(last))));
         assert!(judged.is_healthy());
         assert_eq!(judged.text(NodeId(3)), "node 3 is healthy\n  live\n  ready\n  not safe to stop: t/0\n");
-        let late = NodeHealth { not_ready: vec!["behind".into()], ..NodeHealth::default() };
+        let late = NodeHealth::default().not_ready(vec!["behind".into()]);
         assert!(!Judged::of(Ok(status(Some(late)))).is_healthy());
         assert!(!Judged::of(Ok(status(None))).not_safe_to_stop.is_empty(), "an older version does not know");
         let silent = Judged::of(Err("refused".into()));

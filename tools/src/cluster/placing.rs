@@ -2,7 +2,7 @@
 //! and each partition is in as many racks as it can be.
 
 use crate::partition::destination;
-use raftline_client::proto::api::{MetadataReply, PartitionInfo, TopicInfo};
+use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, TopicInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition, and the brokers that are to have it, the preferred leader first.
@@ -22,7 +22,7 @@ impl Placed {
     }
 
     /// The partitions that have a replica on this broker still, and are to have none.
-    pub fn leaving(metadata: &MetadataReply, node: u32) -> impl Iterator<Item = Self> {
+    pub fn leaving(metadata: &ClusterMetadata, node: u32) -> impl Iterator<Item = Self> {
         metadata.topics.iter().flat_map(move |topic| {
             let held = topic.partitions.iter().filter(move |found| found.replicas.contains(&node));
             held.map(|found| Self::of(topic, found)).filter(move |placed| !placed.replicas.contains(&node))
@@ -44,7 +44,7 @@ pub struct Layout {
 impl Layout {
     /// As the cluster tells it: partitions that move already count where they are wanted.
     #[must_use]
-    pub fn of(metadata: &MetadataReply) -> Self {
+    pub fn of(metadata: &ClusterMetadata) -> Self {
         let partitions = metadata
             .topics
             .iter()
@@ -207,12 +207,14 @@ mod tests {
     #[test]
     fn a_replica_that_is_being_rebuilt_is_not_dropped_by_the_drain_of_another() {
         let (replicas, destination) = (vec![1, 3, 2], vec![1, 2, 3]);
-        let partitions = vec![PartitionInfo { replicas, removing: vec![2], destination, ..<_>::default() }];
-        let broker = |node| raftline_client::proto::api::BrokerInfo { node, alive: true, ..<_>::default() };
+        let partitions =
+            vec![PartitionInfo::default().replicas(replicas).removing(vec![2]).destination(destination)];
+        let broker = |node| raftline_client::descriptions::BrokerInfo::default().node(node).alive(true);
         let (brokers, topics) =
-            ((1..=4).map(broker).collect(), vec![TopicInfo { partitions, ..<_>::default() }]);
-        let moves =
-            Layout::of(&MetadataReply { brokers, topics, ..<_>::default() }).without(3).expect("4 takes it");
+            ((1..=4).map(broker).collect(), vec![TopicInfo::default().partitions(partitions)]);
+        let moves = Layout::of(&ClusterMetadata::default().brokers(brokers).topics(topics))
+            .without(3)
+            .expect("4 takes it");
         assert_eq!(moves[0].replicas, [1, 2, 4]);
     }
 

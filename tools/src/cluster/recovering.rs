@@ -6,8 +6,8 @@ use crate::cli::Common;
 use crate::output;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use raftline_client::proto::api::{BrokerInfo, PartitionInfo, RecoverPartitionRequest, ReplicaStatus};
-use raftline_client::proto::ids::NodeId;
+use raftline_client::descriptions::{BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus};
+use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -77,7 +77,7 @@ struct Scope {
 /// The recovery of one partition, and what the operator reads of it.
 #[derive(Clone, Debug)]
 struct Order {
-    request: RecoverPartitionRequest,
+    request: PartitionRecovery,
     line: String,
 }
 
@@ -177,7 +177,12 @@ impl<'s> Loss<'s> {
         let survivor = self.survivor.as_ref().ok().map(|(node, replica)| (*node, replica.term));
         let (node, term) = survivor.or(self.anew.map(|node| (node, 0)))?;
         let PartitionInfo { partition, change, .. } = *self.partition;
-        let request = RecoverPartitionRequest { topic: self.topic.to_owned(), partition, node, term, change };
+        let request = PartitionRecovery::default()
+            .topic(self.topic.to_owned())
+            .partition(partition)
+            .node(node)
+            .term(term)
+            .change(change);
         Some(Order { request, line: self.line() })
     }
 }
@@ -260,7 +265,7 @@ async fn give_orders(common: &Common, accepted: &[Order], scope: Scope) -> anyho
     let admin = common.client().await?.admin();
     let (mut current, mut looked) = (Vec::<Order>::new(), Instant::now());
     for (done, order) in accepted.iter().enumerate() {
-        let RecoverPartitionRequest { topic, partition, .. } = &order.request;
+        let PartitionRecovery { topic, partition, .. } = &order.request;
         let so_far = format!("{done} of {} partitions are recovered", accepted.len());
         let mut looks = 0;
         let request = loop {
@@ -368,7 +373,7 @@ mod tests {
     #[test]
     fn an_accepted_loss_outlasts_elections_and_no_other_change() {
         let order = |term, change, line: &str| Order {
-            request: RecoverPartitionRequest { term, change, ..RecoverPartitionRequest::default() },
+            request: PartitionRecovery::default().term(term).change(change),
             line: line.to_owned(),
         };
         let accepted = order(5, 1, "up to 10");

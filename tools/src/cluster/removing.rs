@@ -7,8 +7,8 @@ use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{OutputFormat, print, print_json};
 use raftline_client::Removal;
-use raftline_client::proto::api::{MetadataReply, PartitionInfo};
-use raftline_client::proto::ids::NodeId;
+use raftline_client::descriptions::{ClusterMetadata, PartitionInfo};
+use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -140,12 +140,12 @@ pub async fn count_voters(common: &Common, count: u32) -> anyhow::Result<()> {
     )
 }
 
-fn partitions(metadata: &MetadataReply) -> impl Iterator<Item = &PartitionInfo> {
+fn partitions(metadata: &ClusterMetadata) -> impl Iterator<Item = &PartitionInfo> {
     metadata.topics.iter().flat_map(|topic| &topic.partitions)
 }
 
 /// The partitions that have no replica but on this node.
-fn only_copies(metadata: &MetadataReply, node: u32) -> Vec<String> {
+fn only_copies(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
     let is_alone =
         |found: &&PartitionInfo| found.replicas.iter().filter(|on| !found.awaited.contains(on)).eq([&node]);
     let mut names = Vec::new();

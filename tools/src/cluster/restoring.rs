@@ -5,7 +5,7 @@ use crate::cli::Common;
 use crate::log::disk::ReadOnlyDisk;
 use clap::Args;
 use raftline_broker::restore::{BestLog, Restore, RestoredPartition};
-use raftline_client::proto::ids::NodeId;
+use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 

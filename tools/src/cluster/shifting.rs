@@ -7,9 +7,11 @@ use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
 use crate::partition::{check_aim, has_arrived};
 use anyhow::{Context as _, bail, ensure};
-use raftline_client::proto::api::{BrokerInfo, ErrorCode, MetadataReply, PartitionInfo, Pinning, TopicInfo};
-use raftline_client::proto::ids::{NodeId, PartitionIndex};
+use raftline_client::ErrorCode;
+use raftline_client::Pinning;
+use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, TopicInfo};
 use raftline_client::{Admin, MoveOptions};
+use raftline_proto::ids::{NodeId, PartitionIndex};
 use serde_json::{Value, json};
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -61,7 +63,7 @@ pub async fn run(common: &Common, shift: Shift, node: u32, no_wait: bool) -> any
 ///
 /// # Errors
 /// There is none; names those that there are.
-pub fn find_broker(metadata: &MetadataReply, node: u32) -> anyhow::Result<&BrokerInfo> {
+pub fn find_broker(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<&BrokerInfo> {
     metadata.brokers.iter().find(|broker| broker.node == node).ok_or_else(|| {
         let known: Vec<u32> = metadata.brokers.iter().map(|broker| broker.node).collect();
         anyhow::anyhow!("the cluster has no node {node}: its nodes are {}", output::nodes(&known))
@@ -72,7 +74,7 @@ pub fn find_broker(metadata: &MetadataReply, node: u32) -> anyhow::Result<&Broke
 ///
 /// # Errors
 /// What the cluster says; or the partitions that nobody else can take.
-pub async fn drain(admin: &Admin, metadata: &MetadataReply, node: u32) -> anyhow::Result<usize> {
+pub async fn drain(admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyhow::Result<usize> {
     let moved = carry_out(admin, drained(metadata, node)?, false).await?;
     until_empty(admin, node).await?;
     Ok(moved.len() + Placed::leaving(metadata, node).count())
@@ -104,7 +106,7 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
     }
 }
 
-fn drained(metadata: &MetadataReply, node: u32) -> anyhow::Result<Vec<Placed>> {
+fn drained(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<Vec<Placed>> {
     let stuck = without_majority(metadata, node);
     ensure!(
         stuck.is_empty(),
@@ -122,7 +124,7 @@ fn drained(metadata: &MetadataReply, node: u32) -> anyhow::Result<Vec<Placed>> {
 }
 
 /// The partitions that have a replica on this broker, and cannot decide to move.
-fn without_majority(metadata: &MetadataReply, node: u32) -> Vec<String> {
+fn without_majority(metadata: &ClusterMetadata, node: u32) -> Vec<String> {
     let answers = |node: &u32| metadata.brokers.iter().any(|broker| broker.node == *node && broker.alive);
     let is_stuck = |found: &&PartitionInfo| {
         let voters = found.replicas.iter().filter(|node| !found.adding.contains(node));
@@ -169,7 +171,7 @@ pub async fn replicate(
     tell(common, json!({ "topic": topic, "replication": count }), &moved, no_wait, &said)
 }
 
-async fn cancel(common: &Common, admin: &Admin, metadata: &MetadataReply, node: u32) -> anyhow::Result<()> {
+async fn cancel(common: &Common, admin: &Admin, metadata: &ClusterMetadata, node: u32) -> anyhow::Result<()> {
     let (mut taken_back, mut refused) = (Vec::new(), Vec::new());
     for topic in &metadata.topics {
         let of_node = |found: &&PartitionInfo| {
@@ -207,7 +209,7 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
             let Some(next) = waiting.next() else { break };
             let Placed { topic, partition, replicas, .. } = next;
             let replicas: Vec<NodeId> = replicas.iter().copied().map(NodeId).collect();
-            let options = MoveOptions { witness: None, pinning: Pinning::Unchanged };
+            let options = MoveOptions::default().witness(None).pinning(Pinning::Unchanged);
             let asked = admin.move_with(topic, PartitionIndex(*partition), &replicas, options).await;
             asked.with_context(|| {
                 format!(

@@ -8,7 +8,7 @@ use crate::cli::Common;
 use crate::output::{OutputFormat, print, print_json, table};
 use crate::patience;
 use clap::Subcommand;
-use raftline_client::proto::api::NodeStatusReply;
+use raftline_client::descriptions::NodeStatus;
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -41,7 +41,7 @@ impl Levels {
     pub fn of(sight: &Sight) -> Option<Self> {
         let told = sight.nodes.values().filter_map(|status| status.as_ref().ok());
         let now = told.map(|status| status.feature_level.max(1)).max()?;
-        let known = |status: &Result<NodeStatusReply, _>| status.as_ref().ok().map(knows);
+        let known = |status: &Result<NodeStatus, _>| status.as_ref().ok().map(knows);
         let known: Option<Vec<u32>> = sight.nodes.values().map(known).collect();
         Some(Self { now, known_by_all: known.and_then(|known| known.into_iter().min()) })
     }
@@ -54,7 +54,7 @@ impl Levels {
 }
 
 /// Versions that do not say so know the first.
-fn knows(status: &NodeStatusReply) -> u32 {
+fn knows(status: &NodeStatus) -> u32 {
     status.feature_level_max.max(1)
 }
 

@@ -5,7 +5,7 @@ use super::{look, one};
 use crate::cli::Common;
 use crate::{NOT_HEALTHY, clock, patience, time};
 use clap::Args;
-use raftline_client::proto::ids::NodeId;
+use raftline_proto::ids::NodeId;
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::Duration;

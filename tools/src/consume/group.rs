@@ -7,12 +7,12 @@ use crate::clock;
 use crate::patience::{self, Source};
 use crate::schema::codec::SchemaReader;
 use anyhow::{Context as _, anyhow};
-use raftline_client::proto::api::CommittedOffset;
-use raftline_client::proto::ids::Offset;
+use raftline_client::descriptions::CommittedOffset;
 use raftline_client::{
     Admin, Client, ConsumeError, ConsumedRecord, GroupConsumeError, GroupConsumer, GroupConsumerConfig,
     StartAt, TopicPartition,
 };
+use raftline_proto::ids::Offset;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -54,11 +54,7 @@ pub(super) async fn run(
         // For what it says.
         starts(&admin, &all, &args).await?;
     }
-    let config = GroupConsumerConfig {
-        start: args.from,
-        join_timeout: Some(common.left()),
-        ..GroupConsumerConfig::default()
-    };
+    let config = GroupConsumerConfig::default().start(args.from).join_timeout(common.left());
     let mut consumer = client.group_consumer(group, topics, config);
     let mut printer = Printer::new(common, &mut args);
     let mut schemas = args.schema.then(|| SchemaReader::new(client.admin(), args.skip_unreadable));

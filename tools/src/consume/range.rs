@@ -2,8 +2,8 @@
 
 use super::ConsumeArgs;
 use crate::partition::offset_ranges;
-use raftline_client::proto::ids::Offset;
 use raftline_client::{Admin, ConsumeError, ConsumedRecord, Consumer, StartAt, TopicPartition};
+use raftline_proto::ids::Offset;
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 
@@ -66,11 +66,11 @@ impl End {
             return Ok(None);
         }
         let partitions: Vec<TopicPartition> = starts.keys().cloned().collect();
-        let mut ends = admin.offsets(&partitions, StartAt::End).await?;
+        let mut ends = admin.list_offsets(&partitions, StartAt::End).await?;
         if let Some(until) = args.until {
             ends = ends
                 .into_iter()
-                .zip(admin.offsets(&partitions, until).await?)
+                .zip(admin.list_offsets(&partitions, until).await?)
                 .map(|(end, until)| end.min(until))
                 .collect();
         }

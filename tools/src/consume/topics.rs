@@ -2,9 +2,9 @@
 
 use anyhow::{bail, ensure};
 use clap::Args;
-use raftline_client::proto::api::MetadataReply;
-use raftline_client::proto::ids::PartitionIndex;
+use raftline_client::descriptions::ClusterMetadata;
 use raftline_client::{Admin, Consumer, StartAt, TopicPartition};
+use raftline_proto::ids::PartitionIndex;
 use regex::RegexSet;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -46,7 +46,7 @@ impl TopicsArgs {
     }
 
     pub(super) async fn look(&self, admin: &Admin) -> anyhow::Result<Matched> {
-        let (MetadataReply { topics, applied, .. }, mut topic_ids) =
+        let (ClusterMetadata { topics, applied, .. }, mut topic_ids) =
             (self.metadata(admin).await?, BTreeMap::new());
         for topic in topics {
             if let Some(error) = topic.error {
@@ -84,7 +84,7 @@ impl TopicsArgs {
         changes
     }
 
-    async fn metadata(&self, admin: &Admin) -> anyhow::Result<MetadataReply> {
+    async fn metadata(&self, admin: &Admin) -> anyhow::Result<ClusterMetadata> {
         if !self.regex {
             return Ok(admin.cluster(self.names.clone()).await?);
         }

@@ -3,8 +3,8 @@
 use super::story::Progress;
 use crate::clock;
 use bytes::Bytes;
-use raftline_client::proto::ids::{Offset, PartitionIndex};
 use raftline_client::{Outcome, Producer, Record, Ticket, partition_of_key};
+use raftline_proto::ids::{Offset, PartitionIndex};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};

@@ -19,8 +19,8 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use clap::Args;
 use load::{Fate, Load, PartitionHistory};
-use raftline_client::proto::ids::PartitionIndex;
 use raftline_client::{Client, NewTopic, ProducerConfig};
+use raftline_proto::ids::PartitionIndex;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -166,12 +166,7 @@ struct Stage<'a> {
 impl Stage<'_> {
     async fn play(&mut self, lines: &Arc<Vec<Bytes>>, spread: Duration) -> anyhow::Result<Act> {
         let client = self.processes.client().await?;
-        let topic = NewTopic {
-            name: TOPIC.into(),
-            partitions: PARTITIONS,
-            replication: self.nodes.min(REPLICATION_MAX),
-            ..NewTopic::default()
-        };
+        let topic = NewTopic::new(TOPIC).partitions(PARTITIONS).replication(self.nodes.min(REPLICATION_MAX));
         client.admin().create_topic(&topic).await?;
         let total_bytes = lines.iter().map(|line| line.len() as u64).sum();
         self.teller.say(&format!(

@@ -2,8 +2,8 @@
 
 use super::load::{Fate, PartitionHistory};
 use bytes::Bytes;
-use raftline_client::proto::ids::{Offset, PartitionIndex};
 use raftline_client::{Client, ConsumedRecord, ConsumerConfig, StartAt};
+use raftline_proto::ids::{Offset, PartitionIndex};
 use serde::Serialize;
 use std::collections::{HashMap, HashSet};
 

@@ -4,7 +4,7 @@ use super::disk::ReadOnlyDisk;
 use anyhow::{Context as _, bail};
 use raftline_broker::engine::shard_dirs::{self, check_promised, current_dir, is_staged};
 use raftline_broker::identity::{Copies, Identity};
-use raftline_client::proto::ids::{GroupId, Position};
+use raftline_proto::ids::{GroupId, Position};
 use raftline_storage::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
 use raftline_storage::{Disk, DiskFile, Log, OpenError, Overlay, StateFile, log_dir};
 use std::collections::BTreeMap;

@@ -3,9 +3,9 @@
 use super::place::{LogPlace, find, lost_part};
 use crate::cli::Common;
 use crate::output::{self, OutputFormat, print, print_json, table};
-use raftline_client::proto::batch::BatchView;
-use raftline_client::proto::entry::EntryKind;
-use raftline_client::proto::ids::Index;
+use raftline_proto::batch::BatchView;
+use raftline_proto::entry::EntryKind;
+use raftline_proto::ids::Index;
 use serde_json::json;
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -85,10 +85,7 @@ pub fn check(place: &LogPlace) -> Checked {
 }
 
 /// How many records a batch holds. In a compacted log they may be fewer than the offsets that it takes.
-fn check_batch(
-    header: &raftline_client::proto::entry::EntryHeader,
-    payload: &bytes::Bytes,
-) -> Result<u64, String> {
+fn check_batch(header: &raftline_proto::entry::EntryHeader, payload: &bytes::Bytes) -> Result<u64, String> {
     let view = BatchView::open(payload).map_err(|error| error.to_string())?;
     let batch = view.header();
     if batch.base_offset != header.base_offset {

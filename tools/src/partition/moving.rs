@@ -5,9 +5,10 @@ use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
 use clap::Args;
-use raftline_client::proto::api::{PartitionInfo, Pinning};
-use raftline_client::proto::ids::NodeId;
+use raftline_client::Pinning;
+use raftline_client::descriptions::PartitionInfo;
 use raftline_client::{Admin, MoveOptions};
+use raftline_proto::ids::NodeId;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
@@ -41,7 +42,12 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
     let replicas: Vec<NodeId> = args.replicas.iter().copied().map(NodeId).collect();
     let pinning = if args.unpinned { Pinning::Unpinned } else { Pinning::Pinned };
     admin
-        .move_with(topic, *partition, &replicas, MoveOptions { witness: args.witness.map(NodeId), pinning })
+        .move_with(
+            topic,
+            *partition,
+            &replicas,
+            MoveOptions::default().witness(args.witness.map(NodeId)).pinning(pinning),
+        )
         .await?;
     let mut say_at = Instant::now();
     let mut info = lookup(admin, &args.partition).await?;
@@ -156,10 +162,9 @@ mod tests {
 
     #[test]
     fn a_move_is_not_done_while_a_broker_is_awaited_or_if_it_has_ended_elsewhere() {
-        let there =
-            PartitionInfo { replicas: vec![1, 2], destination: vec![1, 2], ..PartitionInfo::default() };
+        let there = PartitionInfo::default().replicas(vec![1, 2]).destination(vec![1, 2]);
         assert!(has_arrived(&there) && check_aim("t", &there, &[2, 1]).is_ok());
         assert!(check_aim("t", &there, &[1, 3]).is_err());
-        assert!(!has_arrived(&PartitionInfo { awaited: vec![2], ..there }));
+        assert!(!has_arrived(&there.awaited(vec![2])));
     }
 }

@@ -4,9 +4,9 @@ use crate::time;
 use anyhow::{Context as _, anyhow, bail};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
-use raftline_client::proto::ids::PartitionIndex;
-use raftline_client::proto::time::Timestamp;
 use raftline_client::{Header, Record};
+use raftline_proto::ids::PartitionIndex;
+use raftline_proto::time::Timestamp;
 use serde_json::value::RawValue;
 use std::collections::BTreeMap;
 

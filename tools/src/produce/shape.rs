@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use clap::Args;
 use raftline_client::Record;
-use raftline_client::proto::ids::PartitionIndex;
-use raftline_client::proto::time::Timestamp;
+use raftline_proto::ids::PartitionIndex;
+use raftline_proto::time::Timestamp;
 use std::sync::Arc;
 
 #[derive(Debug, Args)]

@@ -6,13 +6,13 @@ use crate::clusters::address;
 use crate::load::{Due, Producer, Tally};
 use anyhow::Context as _;
 use bytes::Bytes;
-use raftline_client::proto::ids::PartitionIndex;
+use raftline_client::PartitionIndex;
 use raftline_client::{Client, ClientConfig, ConsumerConfig, ProducerConfig, Record, StartAt, Ticket};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 
 pub(super) fn settings() -> String {
-    let ProducerConfig { linger, batch_bytes, in_flight_batches, in_flight_bytes, .. } =
+    let .linger(linger).batch_bytes(batch_bytes).in_flight_batches(in_flight_batches).in_flight_bytes(in_flight_bytes) =
         ProducerConfig::default();
     let linger = linger.as_millis();
     format!(

@@ -1,0 +1,163 @@
+//! Topics: made, listed, described, changed and deleted.
+
+use super::{Admin, Whom};
+use crate::descriptions::{ConfigEntry, TopicDescription, TopicInfo};
+use crate::error::AdminError;
+#[cfg(doc)]
+use crate::error::ErrorCode;
+use crate::record::TopicPartition;
+use crate::wire::Convert;
+use raftline_proto::api;
+use raftline_proto::ids::Offset;
+use std::collections::BTreeMap;
+
+/// A topic to make. Zero partitions or replicas mean the cluster's default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NewTopic {
+    /// Letters, digits, `.`, `_` and `-`; at most 249.
+    pub name: String,
+    /// How many partitions.
+    pub partitions: u32,
+    /// How many replicas of each.
+    pub replication: u32,
+    /// Only what differs from the defaults.
+    pub configs: BTreeMap<String, String>,
+}
+
+impl NewTopic {
+    /// With the cluster's defaults.
+    #[must_use]
+    pub fn new(name: impl Into<String>) -> Self {
+        Self { name: name.into(), ..Self::default() }
+    }
+
+    /// Sets one more, by Kafka's name: `retention.ms`, `cleanup.policy`.
+    #[must_use]
+    pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.configs.insert(name.into(), value.into());
+        self
+    }
+}
+
+setters!(NewTopic { partitions: u32, replication: u32, configs: BTreeMap<String, String> });
+
+impl Admin {
+    /// Makes a topic and tells how many partitions it has.
+    ///
+    /// # Errors
+    /// [`ErrorCode::TopicExists`] and the other refusals. After a broken connection the topic may have been made by
+    /// an attempt whose answer was lost, and "exists" is then good news.
+    pub async fn create_topic(&self, topic: &NewTopic) -> Result<u32, AdminError> {
+        let request = api::CreateTopicRequest {
+            name: topic.name.clone(),
+            partitions: topic.partitions,
+            replication: topic.replication,
+            configs: topic.configs.clone(),
+            assignment: Vec::new(),
+        };
+        let question = format!("create topic `{}`", topic.name);
+        let reply = self
+            .ask(&question, Whom::Coordinator, |mut stub| {
+                let request = request.clone();
+                async move { stub.create_topic(request).await }
+            })
+            .await?;
+        Ok(reply.partitions)
+    }
+
+    /// Deletes a topic and all its records.
+    ///
+    /// # Errors
+    /// [`ErrorCode::UnknownTopicOrPartition`] if there is none.
+    pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
+        let question = format!("delete topic `{name}`");
+        self.ask(&question, Whom::Coordinator, |mut stub| {
+            let request = api::DeleteTopicRequest { name: name.to_owned(), id: String::new() };
+            async move { stub.delete_topic(request).await }
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Sets some configs of a topic and resets others to their defaults.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InvalidConfig`] names the entry and its range.
+    pub async fn alter_topic(
+        &self,
+        name: &str,
+        set: BTreeMap<String, String>,
+        reset: Vec<String>,
+    ) -> Result<(), AdminError> {
+        let request = api::AlterTopicRequest { name: name.to_owned(), set, reset };
+        let question = format!("alter topic `{name}`");
+        self.ask(&question, Whom::Coordinator, |mut stub| {
+            let request = request.clone();
+            async move { stub.alter_topic(request).await }
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// Adds partitions to a topic until it has `total`. Keys map to other partitions from then on.
+    ///
+    /// # Errors
+    /// [`ErrorCode::InvalidPartitions`] if it has that many already.
+    pub async fn add_partitions(&self, name: &str, total: u32) -> Result<(), AdminError> {
+        let question = format!("add partitions to topic `{name}`");
+        self.ask(&question, Whom::Coordinator, |mut stub| {
+            let request = api::AddPartitionsRequest { name: name.to_owned(), total, assignment: Vec::new() };
+            async move { stub.add_partitions(request).await }
+        })
+        .await?;
+        Ok(())
+    }
+
+    /// A topic's partitions, and all its configs with defaults and documentation.
+    ///
+    /// # Errors
+    /// [`ErrorCode::UnknownTopicOrPartition`] if there is none.
+    pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
+        let question = format!("describe topic `{name}`");
+        self.ask(&question, Whom::Coordinator, |mut stub| {
+            let request = api::DescribeTopicRequest { name: name.to_owned() };
+            async move { stub.describe_topic(request).await }
+        })
+        .await
+        .map(Convert::convert)
+    }
+
+    /// All that this client may describe, by name; those of the brokers themselves begin with `__`.
+    ///
+    /// # Errors
+    /// No broker answered in time.
+    pub async fn list_topics(&self) -> Result<Vec<TopicInfo>, AdminError> {
+        Ok(self.overview(Vec::new()).await?.topics)
+    }
+
+    /// Every config of a topic, set or not. Without the right to describe them, only `max.message.bytes`.
+    ///
+    /// # Errors
+    /// As [`Admin::describe_topic`].
+    pub async fn describe_configs(&self, topic: &str) -> Result<Vec<ConfigEntry>, AdminError> {
+        Ok(self.describe_topic(topic).await?.configs)
+    }
+
+    /// Deletes the records below `up_to` on every replica, for ever, and tells the first offset that is left.
+    ///
+    /// # Errors
+    /// [`ErrorCode::OffsetOutOfRange`] beyond the end; [`ErrorCode::InvalidRequest`] if the topic is only compacted.
+    pub async fn delete_records(&self, of: &TopicPartition, up_to: Offset) -> Result<Offset, AdminError> {
+        let (topic, partition) = (&*of.topic, of.partition);
+        let request =
+            &api::DeleteRecordsRequest { topic: topic.to_owned(), partition: partition.0, up_to: up_to.0 };
+        self.ask(
+            &format!("delete records of {of}"),
+            Whom::Leader { topic, partition },
+            |mut stub| async move { stub.delete_records(request.clone()).await },
+        )
+        .await
+        .map(|reply| Offset(reply.start_offset))
+    }
+}

@@ -1,0 +1,42 @@
+//! What [`Admin`](crate::Admin) tells of a cluster, and what it takes. Later versions add fields, so programs begin one with `default()`.
+
+/// Structs that have fields of a message, under the same names.
+macro_rules! received {
+    ($($(#[$doc:meta])* $name:ident = $message:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })+) => {$(
+        $(#[$doc])*
+        #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub struct $name {
+            $($(#[$field_doc])* pub $field: $type,)+
+        }
+
+        setters!($name { $($field: $type),+ });
+
+        impl crate::wire::Convert<$name> for raftline_proto::api::$message {
+            fn convert(self) -> $name {
+                $name { $($field: self.$field.convert(),)+ }
+            }
+        }
+    )+};
+}
+
+/// The same of those that are sent, too.
+macro_rules! exchanged {
+    ($($(#[$doc:meta])* $name:ident = $message:ident { $($(#[$field_doc:meta])* $field:ident: $type:ty,)+ })+) => {$(
+        received! { $(#[$doc])* $name = $message { $($(#[$field_doc])* $field: $type,)+ } }
+
+        impl crate::wire::Convert<raftline_proto::api::$message> for $name {
+            fn convert(self) -> raftline_proto::api::$message {
+                raftline_proto::api::$message { $($field: self.$field.convert(),)+ }
+            }
+        }
+    )+};
+}
+
+mod access;
+mod cluster;
+mod groups;
+mod node;
+mod schemas;
+
+pub use {access::*, cluster::*, groups::*, node::*, schemas::*};

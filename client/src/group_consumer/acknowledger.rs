@@ -1,0 +1,64 @@
+//! Which records are still being worked on, so that no commit passes one.
+
+use crate::record::{ConsumedRecord, TopicPartition};
+use raftline_proto::ids::Offset;
+use std::collections::{BTreeMap, BTreeSet};
+use tokio::sync::watch;
+
+/// Tells a [`GroupConsumer`](crate::GroupConsumer) from any task or thread that records are processed. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct Acknowledger(watch::Sender<Unacknowledged>);
+
+#[derive(Debug, Default)]
+struct Unacknowledged {
+    /// By offset and not by range: compaction leaves gaps.
+    offsets: BTreeMap<TopicPartition, BTreeSet<Offset>>,
+    /// Invariant: the sum of their sizes.
+    count: usize,
+}
+
+impl Acknowledger {
+    /// The record may be committed once all before it may. Does nothing a second time, nor after its partition has gone.
+    pub fn acknowledge(&self, record: &ConsumedRecord) {
+        self.0.send_if_modified(|open| {
+            let offsets = open.offsets.get_mut(&record.topic_partition());
+            let was_open = offsets.is_some_and(|offsets| offsets.remove(&record.offset));
+            open.count -= usize::from(was_open);
+            was_open
+        });
+    }
+
+    pub(super) fn expect(&self, record: &ConsumedRecord) {
+        self.0.send_modify(|open| {
+            open.count +=
+                usize::from(open.offsets.entry(record.topic_partition()).or_default().insert(record.offset));
+        });
+    }
+
+    pub(super) fn forget(&self, partition: &TopicPartition) {
+        self.0.send_modify(|open| {
+            open.count -= open.offsets.remove(partition).map_or(0, |offsets| offsets.len())
+        });
+    }
+
+    pub(super) fn first_open(&self, partition: &TopicPartition) -> Option<Offset> {
+        self.0.borrow().offsets.get(partition)?.first().copied()
+    }
+
+    pub(super) fn count(&self) -> usize {
+        self.0.borrow().count
+    }
+
+    pub(super) async fn fewer_than(&self, count: usize) {
+        // The sender is `self`.
+        let _ = self.0.subscribe().wait_for(|open| open.count < count).await;
+    }
+
+    pub(super) async fn none_open(&self, partition: &TopicPartition) {
+        let _ = self
+            .0
+            .subscribe()
+            .wait_for(|open| open.offsets.get(partition).is_none_or(BTreeSet::is_empty))
+            .await;
+    }
+}

@@ -1,0 +1,227 @@
+//! The client crate against a real broker: its examples as they stand, and what they promise.
+#![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
+
+mod common;
+#[allow(dead_code, reason = "each has a main")]
+#[path = "../../client/examples"]
+mod examples {
+    pub mod blocking;
+    pub mod fan_out;
+    pub mod group_member;
+    pub mod hooks;
+    pub mod idempotent_writes;
+    pub mod replay;
+    pub mod secured;
+    pub mod worker_pool;
+}
+
+use common::Broker;
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use raftline_client::*;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+const PATIENCE: Duration = Duration::from_secs(40);
+
+/// With so many records in each partition of `t`.
+async fn filled(broker: &Broker, partitions: u32, records: u32) -> Client {
+    let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
+    client.admin().create_topic(&NewTopic::new("t").partitions(partitions)).await.unwrap();
+    let producer = client.producer(ProducerConfig::default());
+    for number in 0..partitions * records {
+        drop(
+            producer
+                .send(Record::to("t").partition(PartitionIndex(number % partitions)).value("v"))
+                .await
+                .unwrap(),
+        );
+    }
+    producer.close().await.unwrap();
+    client
+}
+
+#[tokio::test]
+async fn the_examples_run() {
+    let broker = Broker::start();
+    let client = filled(&broker, 1, 0).await;
+    timeout(PATIENCE, Box::pin(examples::worker_pool::run(&client))).await.unwrap().unwrap();
+    timeout(PATIENCE, Box::pin(examples::idempotent_writes::run(&client))).await.unwrap().unwrap();
+    timeout(PATIENCE, Box::pin(examples::fan_out::run(&client))).await.unwrap().unwrap();
+    timeout(PATIENCE, Box::pin(examples::replay::run(&client))).await.unwrap().unwrap();
+    timeout(PATIENCE, Box::pin(examples::group_member::run(&client))).await.unwrap().unwrap();
+    timeout(PATIENCE, Box::pin(examples::hooks::run(&client))).await.unwrap().unwrap();
+    tokio::task::spawn_blocking(move || {
+        let broker = broker;
+        examples::blocking::run(&broker.address).unwrap()
+    })
+    .await
+    .unwrap();
+}
+
+#[tokio::test]
+async fn the_secured_example_runs() {
+    let (mut broker, folder) = (Broker::start(), tempfile::tempdir().unwrap());
+    let out = folder.path().to_str().unwrap();
+    broker.ok(&["cert", "dev", "--out", out], b"");
+    broker.kill();
+    let address = broker.address.clone();
+    broker.address = format!("sasl+tls://{address}");
+    let files = [("cert", "node-1.pem"), ("key", "node-1.key"), ("ca", "ca.pem")]
+        .map(|(key, name)| format!("--tls-{key}={out}/{name}"));
+    broker.start_unwell(&files.each_ref().map(String::as_str));
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    while let Err(error) = examples::secured::run(&address, folder.path()).await {
+        assert!(error.is::<ConnectError>() && tokio::time::Instant::now() < deadline, "{error}");
+    }
+}
+
+#[tokio::test]
+async fn no_commit_passes_a_record_that_is_not_acknowledged() {
+    let broker = Broker::start();
+    let client = filled(&broker, 1, 5).await;
+    let config = GroupConsumerConfig::default().processed(Processed::WhenAcknowledged).unacknowledged_max(4);
+    let (mut consumer, mut records) = (client.group_consumer("g", ["t"], config), Vec::new());
+    while records.len() < 4 {
+        records.extend(consumer.next_batch(100).await.unwrap());
+    }
+    assert_eq!((records.len(), consumer.next_within(Duration::from_millis(100)).await), (4, Ok(None)));
+    for (done, committed) in [(2, 0), (0, 1), (0, 1), (3, 1), (1, 4)] {
+        consumer.acknowledger().acknowledge(&records[done]);
+        consumer.commit().await.unwrap();
+        assert_eq!(client.admin().committed_offsets("g", &[]).await.unwrap()[0].offset, Some(committed));
+    }
+    assert_eq!(consumer.next().await.unwrap().offset, Offset(4));
+}
+
+/// No heartbeat is due while this runs: only those that are held can move the partition.
+#[tokio::test]
+async fn a_partition_moves_between_heartbeats_once_its_work_is_done() {
+    let mut broker = Broker::start();
+    broker.kill();
+    broker.start_again(&[
+        "--group-consumer-heartbeat-interval-ms=60000",
+        "--group-consumer-session-timeout-ms=400000",
+    ]);
+    let client = filled(&broker, 2, 2).await;
+    let (tell, mut told) = mpsc::unbounded_channel();
+    let config = GroupConsumerConfig::default().heartbeat_interval_max(Duration::from_secs(100));
+    let never_ends = config
+        .clone()
+        .processed(Processed::WhenAcknowledged)
+        .revoke_timeout(Duration::from_secs(1))
+        .on_rebalance(move |news| {
+            drop(tell.send(news));
+            std::future::pending()
+        });
+    let (mut first, mut records) = (client.group_consumer("g", ["t"], never_ends), Vec::new());
+    while records.len() < 4 {
+        records.push(first.next().await.unwrap());
+    }
+    assert_eq!(told.try_recv().unwrap().kind, RebalanceKind::Assigned);
+    let done = first.acknowledger();
+    // Calls that are dropped neither skip the hook nor run it again.
+    tokio::spawn(async move { while timeout(Duration::from_millis(100), first.next()).await.is_err() {} });
+
+    let mut second = client.group_consumer("g", ["t"], config);
+    let news = timeout(PATIENCE, told.recv()).await.unwrap().unwrap();
+    assert_eq!((news.kind, news.partitions.len()), (RebalanceKind::Revoking, 1));
+    records.iter().filter(|record| record.offset == Offset(0)).for_each(|record| done.acknowledge(record));
+    let record = timeout(PATIENCE, second.next()).await.unwrap().unwrap();
+    assert!(tokio::time::Instant::now().into_std() >= news.deadline, "the hook had its time");
+    assert!(news.partitions.contains(&record.topic_partition()) && told.is_empty());
+    assert_eq!(record.offset, Offset(1));
+}
+
+/// Counts by name, as a recorder and as an interceptor.
+#[derive(Clone, Default)]
+struct Tally(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);
+
+impl Tally {
+    fn of(&self, name: &str) -> Arc<AtomicU64> {
+        self.0.lock().unwrap().entry(name.to_owned()).or_default().clone()
+    }
+}
+
+impl Recorder for Tally {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        Counter::from_arc(self.of(key.name()))
+    }
+    fn register_gauge(&self, key: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::from_arc(self.of(key.name()))
+    }
+    fn register_histogram(&self, key: &Key, _: &Metadata<'_>) -> Histogram {
+        self.of(key.name());
+        Histogram::noop()
+    }
+}
+
+impl ProducerInterceptor for Tally {
+    fn on_acknowledgement(
+        &self,
+        _: &TopicPartition,
+        records: u32,
+        result: Result<&Delivery, &DeliveryError>,
+    ) {
+        self.of("acknowledged").store(result.unwrap().offset.0 + u64::from(records), Ordering::Relaxed);
+    }
+}
+
+impl ConsumerInterceptor for Tally {
+    fn on_consume(&self, record: &mut ConsumedRecord) {
+        (record.value, record.offset) = (None, Offset(99));
+    }
+    fn on_commit(&self, offsets: &BTreeMap<TopicPartition, Offset>) {
+        self.of("committed").store(offsets.values().map(|offset| offset.0).sum(), Ordering::Relaxed);
+    }
+}
+
+#[tokio::test]
+async fn interceptors_and_metrics_see_what_passes() {
+    let (broker, tally) = (Broker::start(), Tally::default());
+    let _recording = metrics::set_default_local_recorder(&tally);
+    let client = filled(&broker, 1, 0).await;
+    let config =
+        GroupConsumerConfig::default().consumer(ConsumerConfig::default().interceptor(tally.clone()));
+    let (mut consumer, mut sizes) = (client.group_consumer("g", ["t"], config), Vec::new());
+    for level in [-5, 19] {
+        let config = ProducerConfig::default()
+            .interceptor(tally.clone())
+            .compression(Compression::Zstd)
+            .compression_level(level);
+        client
+            .producer(config)
+            .send(Record::to("t").value(include_str!("client.rs")))
+            .await
+            .unwrap()
+            .await
+            .unwrap();
+        assert_eq!(consumer.next().await.unwrap().value, None);
+        sizes.push(tally.of("raftline_client_consumed_bytes_total").swap(0, Ordering::Relaxed));
+    }
+    assert!(sizes[1] < sizes[0], "{sizes:?}");
+    consumer.close().await.unwrap();
+    for name in [
+        "acknowledged",
+        "committed",
+        "raftline_client_produced_records_total",
+        "raftline_client_consumed_records_total",
+    ] {
+        assert_eq!(tally.of(name).load(Ordering::Relaxed), 2, "{name}");
+    }
+    for listed in
+        include_str!("../../docs/client.md").split('`').filter(|name| name.starts_with("raftline_client_"))
+    {
+        assert!(tally.0.lock().unwrap().contains_key(listed), "{listed}");
+    }
+
+    let astray = client
+        .producer(ProducerConfig::default().partitioner(|_: &Record, count| Some(PartitionIndex(count))));
+    assert!(matches!(astray.send(Record::to("t")).await, Err(SendError::NoSuchPartition { .. })));
+}
