@@ -2,6 +2,7 @@
 //! cluster as all brokers together know it in `overview`; schemas in `schemas`; brokers and replicas that change in `members`.
 
 mod access;
+mod diagnostics;
 mod groups;
 mod members;
 
@@ -75,7 +76,7 @@ macro_rules! replies {
 }
 
 replies!(true: CreateTopicReply, FinalizeUpgradeReply, AdminReply, ConsumerGroupHeartbeatReply, CommitOffsetsReply, DeleteOffsetsReply,
-    RegisterSchemaReply, DeleteSchemaReply, DeleteRecordsReply);
+    RegisterSchemaReply, DeleteSchemaReply, DeleteRecordsReply, TraceProduceReply);
 replies!(false: DescribeTopicReply, ListOffsetReply, ListConsumerGroupsReply, DescribeConsumerGroupReply, FetchOffsetsReply, CheckSchemaReply, GetSchemaReply,
     ListSubjectsReply, DescribeSubjectReply, ListUsersReply, ListAclsReply, TestAclReply, ListQuotasReply, HoldHeartbeatReply);
 
@@ -218,14 +219,25 @@ impl Admin {
         node: NodeId,
         request: api::NodeStatusRequest,
     ) -> Result<NodeStatus, AdminError> {
+        self.ask_once(node, |mut stub| async move { stub.node_status(request).await })
+            .await
+            .map(Convert::convert)
+    }
+
+    /// A node that is down is an answer, too.
+    async fn ask_once<R, F: Future<Output = Result<tonic::Response<R>, tonic::Status>>>(
+        &self,
+        node: NodeId,
+        call: impl FnOnce(Stub) -> F,
+    ) -> Result<R, AdminError> {
         let waited = METADATA_ATTEMPT_TIMEOUT.min(self.cluster.config.request_timeout);
-        let mut stub = self.node_stub(node, waited).await?;
-        let failed = |reason| AdminError::NodeSilent { node: node.get(), reason };
-        let asked = stub.node_status(request);
-        match tokio::time::timeout(waited, asked).await {
-            Ok(Ok(reply)) => Ok(reply.into_inner().convert()),
+        match tokio::time::timeout(waited, call(self.node_stub(node, waited).await?)).await {
+            Ok(Ok(reply)) => Ok(reply.into_inner()),
             Ok(Err(status)) => Err(unanswered(node, &status)),
-            Err(_) => Err(failed(format!("nothing within {}", shown(waited)))),
+            Err(_) => Err(AdminError::NodeSilent {
+                node: node.get(),
+                reason: format!("nothing within {}", shown(waited)),
+            }),
         }
     }
 
@@ -250,14 +262,9 @@ impl Admin {
     /// # Errors
     /// There is no such node, or it does not answer.
     pub async fn trust_clock(&self, node: NodeId) -> Result<Timestamp, AdminError> {
-        let waited = METADATA_ATTEMPT_TIMEOUT.min(self.cluster.config.request_timeout);
-        let mut stub = self.node_stub(node, waited).await?;
-        let failed = |reason| AdminError::NodeSilent { node: node.get(), reason };
-        match tokio::time::timeout(waited, stub.trust_clock(api::TrustClockRequest {})).await {
-            Ok(Ok(reply)) => Ok(Timestamp(reply.into_inner().wall_time_ms)),
-            Ok(Err(status)) => Err(unanswered(node, &status)),
-            Err(_) => Err(failed(format!("nothing within {}", shown(waited)))),
-        }
+        let asked =
+            self.ask_once(node, |mut stub| async move { stub.trust_clock(api::TrustClockRequest {}).await });
+        Ok(Timestamp(asked.await?.wall_time_ms))
     }
 
     /// The way to one broker, which may have joined since the brokers were learnt.

@@ -69,6 +69,55 @@ pub struct Produced {
     #[prost(uint32, tag = "5")]
     pub throttle_ms: u32,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct TraceProduceReply {
+    #[prost(message, optional, tag = "1")]
+    pub error: ::core::option::Option<Error>,
+    /// 32 hex digits, as in the broker's log, in exemplars and in OTLP.
+    #[prost(string, tag = "2")]
+    pub trace_id: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub leader_node: u32,
+    #[prost(uint64, tag = "4")]
+    pub base_offset: u64,
+    /// By their beginnings. Syncs overlap each other and the commit.
+    #[prost(message, repeated, tag = "5")]
+    pub stages: ::prost::alloc::vec::Vec<TraceStage>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct TraceStage {
+    /// "door", "queue", "turn", "append", "sync here", "sync there", "commit" or "reply".
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The follower of "sync there".
+    #[prost(uint32, optional, tag = "2")]
+    pub node: ::core::option::Option<u32>,
+    /// Microseconds since the request was let in, by the leader's clock.
+    #[prost(uint64, tag = "3")]
+    pub from_us: u64,
+    /// Not set: it had not ended when the trace did.
+    #[prost(uint64, optional, tag = "4")]
+    pub up_to_us: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadMetricsRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadMetricsReply {
+    /// Prometheus' text format 0.0.4.
+    #[prost(string, tag = "1")]
+    pub text: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadDiagnosticsRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReadDiagnosticsReply {
+    /// As `raftlined --print-config` has it.
+    #[prost(string, tag = "1")]
+    pub config: ::prost::alloc::string::String,
+    /// The last lines that this process has logged, up to 1 MiB.
+    #[prost(string, tag = "2")]
+    pub log: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FetchRequest {
     #[prost(string, tag = "1")]
@@ -725,6 +774,11 @@ pub struct ReplicaStatus {
     /// While the voters change, and until that is known here to be committed: those of before, of whom a majority may be needed still.
     #[prost(uint32, repeated, tag = "18")]
     pub voters_before: ::prost::alloc::vec::Vec<u32>,
+    /// For how long this replica has known of no leader, in milliseconds, and who led before, if it has seen one since its start.
+    #[prost(uint64, optional, tag = "19")]
+    pub leaderless_ms: ::core::option::Option<u64>,
+    #[prost(uint32, optional, tag = "20")]
+    pub last_leader_node: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowerStatus {
@@ -1875,6 +1929,31 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "Produce"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Appends one batch as Produce does, and tells where its time went. Waits up to a second longer for replicas that lag.
+        pub async fn trace_produce(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ProduceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TraceProduceReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/TraceProduce",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "TraceProduce"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Reads record batches once: answers when min_bytes are there, or after max_wait_ms.
         pub async fn fetch(
             &mut self,
@@ -2186,6 +2265,56 @@ pub mod broker_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "NodeStatus"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// What /metrics of the HTTP listener tells, also where there is none.
+        pub async fn read_metrics(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadMetricsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadMetricsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/ReadMetrics",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ReadMetrics"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// This broker's configuration without secrets, and the end of its log.
+        pub async fn read_diagnostics(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ReadDiagnosticsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadDiagnosticsReply>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftline.api.v1.Broker/ReadDiagnostics",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftline.api.v1.Broker", "ReadDiagnostics"));
             self.inner.unary(req, path, codec).await
         }
         /// Hands a partition's leadership over; answers when the hand-over has begun. NOT_LEADER names the one to ask.
@@ -2970,6 +3099,14 @@ pub mod broker_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::ProduceRequest>>,
         ) -> std::result::Result<tonic::Response<Self::ProduceStream>, tonic::Status>;
+        /// Appends one batch as Produce does, and tells where its time went. Waits up to a second longer for replicas that lag.
+        async fn trace_produce(
+            &self,
+            request: tonic::Request<super::ProduceRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::TraceProduceReply>,
+            tonic::Status,
+        >;
         /// Reads record batches once: answers when min_bytes are there, or after max_wait_ms.
         async fn fetch(
             &self,
@@ -3059,6 +3196,22 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::NodeStatusRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeStatusReply>, tonic::Status>;
+        /// What /metrics of the HTTP listener tells, also where there is none.
+        async fn read_metrics(
+            &self,
+            request: tonic::Request<super::ReadMetricsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadMetricsReply>,
+            tonic::Status,
+        >;
+        /// This broker's configuration without secrets, and the end of its log.
+        async fn read_diagnostics(
+            &self,
+            request: tonic::Request<super::ReadDiagnosticsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ReadDiagnosticsReply>,
+            tonic::Status,
+        >;
         /// Hands a partition's leadership over; answers when the hand-over has begun. NOT_LEADER names the one to ask.
         async fn transfer(
             &self,
@@ -3379,6 +3532,49 @@ pub mod broker_server {
                                 max_encoding_message_size,
                             );
                         let res = grpc.streaming(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/TraceProduce" => {
+                    #[allow(non_camel_case_types)]
+                    struct TraceProduceSvc<T: Broker>(pub Arc<T>);
+                    impl<T: Broker> tonic::server::UnaryService<super::ProduceRequest>
+                    for TraceProduceSvc<T> {
+                        type Response = super::TraceProduceReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ProduceRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::trace_produce(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = TraceProduceSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
                         Ok(res)
                     };
                     Box::pin(fut)
@@ -3944,6 +4140,96 @@ pub mod broker_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = NodeStatusSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/ReadMetrics" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadMetricsSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::ReadMetricsRequest>
+                    for ReadMetricsSvc<T> {
+                        type Response = super::ReadMetricsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadMetricsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::read_metrics(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadMetricsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftline.api.v1.Broker/ReadDiagnostics" => {
+                    #[allow(non_camel_case_types)]
+                    struct ReadDiagnosticsSvc<T: Broker>(pub Arc<T>);
+                    impl<
+                        T: Broker,
+                    > tonic::server::UnaryService<super::ReadDiagnosticsRequest>
+                    for ReadDiagnosticsSvc<T> {
+                        type Response = super::ReadDiagnosticsReply;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ReadDiagnosticsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Broker>::read_diagnostics(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ReadDiagnosticsSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

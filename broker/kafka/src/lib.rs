@@ -27,6 +27,7 @@ pub mod frame;
 pub mod leader;
 pub mod limits;
 pub mod messages;
+pub mod outcome;
 pub mod produce;
 pub mod refusals;
 pub mod request;

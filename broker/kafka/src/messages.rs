@@ -5,6 +5,7 @@
 
 use crate::api::Api;
 use crate::fetch::FetchRequest;
+use crate::outcome::MayFail;
 use crate::produce::ProduceRequest;
 use crate::request::Request;
 use crate::screen::{Cost, ScreenError, Shape, screen};
@@ -180,7 +181,7 @@ messages! {
 }
 
 /// An answer of one API.
-pub trait Response: Encodable {
+pub trait Response: Encodable + MayFail {
     /// Whose answer it is.
     const API: Api;
 

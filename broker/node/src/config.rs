@@ -15,7 +15,6 @@ use crate::security::SecurityConfig;
 use raftline_machines::consumer_groups::limits::{GroupsConfig, MigrationPolicy};
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::{PARTITIONS_MAX, REPLICAS_MAX, VOTERS_MAX};
-use sources::Values;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -23,7 +22,7 @@ use std::time::Duration;
 
 pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
-pub use sources::{Origin, command};
+pub use sources::{Origin, Values, command};
 
 /// A broker's configuration, every value checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,6 +67,12 @@ pub struct Config {
     pub disk_reserve_bytes: Option<u64>,
     /// So many topics, and so many groups, are told of one by one in metrics.
     pub metrics_series_max: usize,
+    /// One request in so many is traced; 0: none.
+    pub trace_every: u32,
+    /// The collector that spans are sent to.
+    pub otlp_endpoint: Option<String>,
+    /// Every key as it was given, and by whom.
+    pub values: Values,
     /// What becomes of a data directory that was copied.
     pub copies: Copies,
     /// Every timeout.
@@ -271,6 +276,18 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         copies,
         disk_reserve_bytes: reader.size("disk-reserve", 0, 1 << 50)?,
         metrics_series_max: reader.number("metrics-series-max", 0, 10_000)?,
+        trace_every: reader.number("trace-every", 0, 1_000_000_000)?,
+        otlp_endpoint: reader.optional(
+            "otlp-endpoint",
+            "http://HOST:PORT, and a broker that was built with --features otlp",
+            |text| {
+                text.strip_prefix("http://")
+                    .and_then(host_port)
+                    .filter(|_| cfg!(feature = "otlp"))
+                    .map(|_| text.to_owned())
+            },
+        )?,
+        values: values.clone(),
         timings: reader.timings()?,
         groups: reader.groups()?,
         log_format: reader.required("log-format", "text or json", |text| match text {

@@ -15,6 +15,7 @@ pub mod fetch_budget;
 mod freer;
 pub mod handle;
 pub mod inbox;
+pub(crate) mod latency;
 mod leader_lines;
 pub(crate) mod leader_news;
 mod leaderships;
@@ -34,6 +35,8 @@ pub(crate) mod shard_thread;
 mod sinks;
 pub mod sync_pool;
 pub mod thread_pool;
+pub(crate) mod trace;
+pub(crate) mod tracer;
 pub mod view;
 pub(crate) mod window;
 

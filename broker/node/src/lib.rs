@@ -108,9 +108,6 @@ fn tell_systemd(state: &[NotifyState<'_>]) {
 }
 
 fn run_broker(config: Config, unread: &[String]) -> ExitCode {
-    logging::start(config.log_format, &config.log_level);
-    unread.iter().for_each(|line| tracing::warn!("{line}"));
-    raise_descriptor_limit();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .on_thread_park(allocator::trim_own_end)
         .worker_threads(config.workers)
@@ -121,11 +118,14 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
-            tracing::error!(%error, "the socket threads could not be started");
+            complain(&format_args!("the socket threads could not be started: {error}"));
             return ExitCode::FAILURE;
         }
     };
     let served = runtime.block_on(async {
+        logging::start(&config);
+        unread.iter().for_each(|line| tracing::warn!("{line}"));
+        raise_descriptor_limit();
         let asked = Stop::on_signals().map_err(server::ServeError::Signals)?;
         // A reload must not end a broker that has nothing to reload. One for development ends with its terminal.
         let _reloads = (!config.dev)

@@ -1,6 +1,12 @@
 //! Log lines: structured, to standard error, for people or for machines.
 
-use crate::config::LogFormat;
+#[cfg(feature = "otlp")]
+mod otlp;
+
+use crate::config::{Config, LogFormat};
+use parking_lot::Mutex;
+use std::collections::VecDeque;
+use std::io::{self, Write};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::layer::SubscriberExt as _;
@@ -25,24 +31,69 @@ pub fn most(filter: &Targets) -> LevelFilter {
     Layer::<Registry>::max_level_hint(filter).unwrap_or(LevelFilter::TRACE)
 }
 
-/// Starts the process's logging. A second call in one process (tests, tools) changes nothing.
-pub fn start(format: LogFormat, level: &str) {
-    let filter = filter(level).unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
-    let builder = tracing_subscriber::fmt()
-        .with_max_level(most(&filter))
+/// That of the spans of requests.
+pub(crate) const SPAN_TARGET: &str = "raftline_broker::spans";
+
+/// So much of the log is kept for `raftline debug bundle`.
+const RECENT_BYTES_MAX: usize = 1 << 20;
+
+static RECENT: Mutex<VecDeque<u8>> = Mutex::new(VecDeque::new());
+
+/// Starts the process's logging. A second call in one process (tests, tools) changes nothing. Spans are exported on the runtime that
+/// it is called in.
+pub fn start(config: &Config) {
+    let mut filter =
+        filter(&config.log_level).unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
+    if config.otlp_endpoint.is_some() {
+        filter = filter.with_target(SPAN_TARGET, LevelFilter::INFO);
+    }
+    let lines = tracing_subscriber::fmt::layer()
         .with_timer(SystemTime)
-        .with_writer(std::io::stderr)
+        .with_writer(|| LogWriter)
         // The library would complain where it has just failed to write, and end the thread when it fails again.
         .log_internal_errors(false)
         .with_target(false);
-    let started = match format {
-        LogFormat::Text => {
-            let colours = std::io::IsTerminal::is_terminal(&std::io::stderr());
-            builder.with_ansi(colours).finish().with(filter).try_init()
-        }
-        LogFormat::Json => builder.json().flatten_event(true).finish().with(filter).try_init(),
+    let lines = match config.log_format {
+        LogFormat::Text => lines.with_ansi(io::IsTerminal::is_terminal(&io::stderr())).boxed(),
+        LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
-    drop(started);
+    let subscriber = Registry::default().with(lines);
+    #[cfg(feature = "otlp")]
+    let subscriber = subscriber.with(otlp::layer(config));
+    drop(subscriber.with(filter).try_init());
+}
+
+/// The exporter's, if there is one.
+#[cfg_attr(not(feature = "otlp"), expect(unused_variables))]
+pub(crate) fn trace_id(span: &tracing::Span) -> u128 {
+    #[cfg(feature = "otlp")]
+    if let Some(id) = otlp::trace_id(span) {
+        return id;
+    }
+    rand::random()
+}
+
+/// The end of what this process has logged; the first line may lack its beginning.
+pub(crate) fn recent() -> String {
+    String::from_utf8_lossy(RECENT.lock().make_contiguous()).into_owned()
+}
+
+/// Takes a whole line at a time.
+struct LogWriter;
+
+impl Write for LogWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        let (mut recent, kept) = (RECENT.lock(), &line[..line.len().min(RECENT_BYTES_MAX)]);
+        let excess = (recent.len() + kept.len()).saturating_sub(RECENT_BYTES_MAX);
+        recent.drain(..excess);
+        recent.extend(kept);
+        drop(recent);
+        io::stderr().write_all(line).map(|()| line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
 }
 
 #[cfg(test)]

@@ -388,7 +388,7 @@ fn services(
     let links = Links { shards: shards.clone(), view: Arc::clone(view), clock, own: identity.node() };
     let groups = Arc::new(GroupCoordinators::new(links, config.groups.clone(), stop.clone()));
     let connections = Connections::of_this_process();
-    let metrics = Arc::new(Metrics::new(config.metrics_series_max));
+    let metrics = Arc::new(Metrics::new(config.metrics_series_max, config.trace_every));
     let grpc_places = Arc::new(ConnectionSlots::new(connections.grpc));
     let kafka_places = Arc::new(ConnectionSlots::new(connections.kafka));
     let http_places = Arc::new(ConnectionSlots::with_idle_min(connections.http, limits::HTTP_IDLE_MIN));
@@ -429,6 +429,7 @@ fn services(
         process,
         metrics,
         budgets: Budgets::default(),
+        settings: config.values.clone(),
         stop: stop.clone(),
     });
     Services { broker, grpc_places, kafka_places, http_places }

@@ -47,6 +47,12 @@ async fn what_happens_is_counted() {
             tokio::time::timeout(PATIENCE, committed).await.expect("the coordinator begins");
         }
     }
+    let from = Some(api::fetch_request::From::Start(true));
+    for topic in ["busy", "busy", "none"] {
+        broker.client.fetch(api::FetchRequest { topic: topic.into(), from, ..<_>::default() }).await.unwrap();
+    }
+    broker.client.create_topic(CreateTopicRequest { name: "busy".into(), ..<_>::default() }).await.unwrap();
+    door.get("/schemas/ids/7").await;
     let answer = door.get("/metrics").await;
     assert!(answer.headers.contains("content-type: text/plain; version=0.0.4"), "{}", answer.headers);
     let (samples, described) = read(&answer.body);
@@ -64,6 +70,14 @@ async fn what_happens_is_counted() {
         (r#"raftline_brokers{state="up"}"#, 1.0),
         ("raftline_partitions_led", 3.0 + f64::from(GROUP_PARTITIONS)),
         ("raftline_partitions_leaderless", 0.0),
+        (r#"raftline_api_duration_seconds_count{door="grpc",api="Fetch"}"#, 3.0),
+        (r#"raftline_api_errors_total{door="grpc",api="Fetch"}"#, 1.0),
+        (r#"raftline_api_errors_total{door="grpc",api="Produce"}"#, 0.0),
+        (r#"raftline_api_errors_total{door="http",api="GetSchema"}"#, 1.0),
+        (r#"raftline_topic_commit_latency_seconds_count{topic="busy"}"#, 2.0),
+        (r#"raftline_topic_end_to_end_latency_seconds_count{topic="busy"}"#, 1.0),
+        (r#"raftline_topic_partitions_led{topic="(others)"}"#, 3.0),
+        (r#"raftline_memory_budget_used_bytes{budget="produce"}"#, 0.0),
         ("raftline_coordinator_leader", 1.0),
         (r#"raftline_connections{door="grpc"}"#, 1.0),
     ] {
@@ -77,9 +91,35 @@ async fn what_happens_is_counted() {
         "process_resident_memory_bytes",
         "process_start_time_seconds",
         "raftline_disk_free_bytes",
+        r#"raftline_api_errors_total{door="grpc",api="CreateTopic"}"#,
+        r#"raftline_topic_size_bytes{topic="(others)"}"#,
     ] {
         assert!(samples.get(name).is_some_and(|value| *value > 0.0), "{name}: {}", answer.body);
     }
+    broker.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_traced_record_is_the_exemplar_of_its_bucket() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut broker = lone(directory.path(), &[]).await;
+    create(&mut broker.client, "t", 1, &[]).await;
+    let request = api::ProduceRequest { topic: "t".into(), batch: batch(0, &["one"]), ..<_>::default() };
+    let trace = broker.client.trace_produce(request).await.unwrap().into_inner();
+    let ended: Vec<&str> =
+        trace.stages.iter().filter(|it| it.up_to_us >= Some(it.from_us)).map(|it| &*it.name).collect();
+    assert_eq!(ended, ["door", "queue", "turn", "append", "sync here", "commit", "reply"], "{trace:?}");
+    assert!(trace.stages[4].up_to_us <= trace.stages[5].up_to_us, "{trace:?}");
+
+    let asked = b"GET /metrics HTTP/1.0\r\nAccept: application/openmetrics-text\r\n\r\n";
+    let text = broker.http.as_ref().unwrap().raw(asked).await;
+    let mut buckets =
+        text.lines().filter(|line| line.starts_with("raftline_topic_commit_latency_seconds_bucket"));
+    let first = buckets.find(|line| !line.ends_with("} 0")).unwrap();
+    assert!(
+        first.contains(&format!("}} 1 # {{trace_id=\"{}\"}} ", trace.trace_id)) && text.ends_with("# EOF\n"),
+        "{text}"
+    );
     broker.stop().await.unwrap();
 }
 

@@ -133,6 +133,9 @@ received! {
         last_term: u64,
         /// While the voters change, and until that is known here to be committed: those of before, of whom a majority may be needed still.
         voters_before: Vec<u32>,
+        /// For how long it has known of no leader, in milliseconds, and who led before, if it has seen one since its start.
+        leaderless_ms: Option<u64>,
+        last_leader_node: Option<u32>,
     }
 
     /// What a leader knows of another replica.
@@ -146,6 +149,35 @@ received! {
         bytes_behind: u64,
         /// How fast it caught up lately; zero if it does not.
         bytes_per_second: u64,
+    }
+
+    /// What helps to find out what a broker has done.
+    Diagnostics = ReadDiagnosticsReply {
+        /// As `raftlined --print-config` has it, without secrets.
+        config: String,
+        /// The last lines of its process, up to 1 MiB.
+        log: String,
+    }
+
+    /// Where one record's time went in its leader.
+    ProduceTrace = TraceProduceReply {
+        /// 32 hex digits, as in the broker's log, in exemplars and in OTLP.
+        trace_id: String,
+        leader_node: u32,
+        base_offset: u64,
+        /// By their beginnings. Syncs overlap each other and the commit.
+        stages: Vec<TraceStage>,
+    }
+
+    /// One step on the way; docs/tracing.md explains them.
+    TraceStage = TraceStage {
+        name: String,
+        /// The follower of "sync there".
+        node: Option<u32>,
+        /// Microseconds since the request was let in.
+        from_us: u64,
+        /// `None`: it had not ended a second after the answer.
+        up_to_us: Option<u64>,
     }
 
     /// Another broker, as this one hears it.

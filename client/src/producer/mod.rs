@@ -11,6 +11,7 @@ mod stalls;
 mod stream;
 mod ticket;
 
+pub(crate) use batch::OpenBatch;
 pub use ticket::Ticket;
 
 use crate::clock;

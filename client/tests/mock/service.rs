@@ -191,6 +191,18 @@ impl Broker for Node {
         Err(Status::unimplemented("not in the mock"))
     }
 
+    async fn trace_produce(&self, _: Request<ProduceRequest>) -> Answer<TraceProduceReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn read_metrics(&self, _: Request<ReadMetricsRequest>) -> Answer<ReadMetricsReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
+    async fn read_diagnostics(&self, _: Request<ReadDiagnosticsRequest>) -> Answer<ReadDiagnosticsReply> {
+        Err(Status::unimplemented("not in the mock"))
+    }
+
     async fn list_users(&self, _: Request<api::ListUsersRequest>) -> Answer<api::ListUsersReply> {
         Err(Status::unimplemented("not in the mock"))
     }

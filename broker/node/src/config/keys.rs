@@ -201,6 +201,12 @@ pub const KEYS: &[Key] = &[
         "100",
         "Topics, and consumer groups, that metrics tell of one by one; the other topics are told of together",
     ),
+    one("trace-every", "N", "0", "Trace one request in N, and at most 100 a second; 0: none"),
+    unset(
+        "otlp-endpoint",
+        "URL",
+        "Send traces to this collector, by OTLP over gRPC; needs a build with --features otlp",
+    ),
     unset(
         "disk-reserve",
         "SIZE",

@@ -46,7 +46,7 @@ pub struct Value {
 }
 
 /// Every key that has a value.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Values(BTreeMap<&'static str, Value>);
 
 impl Values {

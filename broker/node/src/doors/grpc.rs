@@ -25,6 +25,7 @@ use crate::peer::forwarding::{CLIENT_HOST, PASSED_ON};
 use crate::services::audit::{self, Outcome, changes};
 use crate::services::broker::Broker;
 use crate::services::gate::RequestContext;
+use crate::services::metrics::exposition::ExpositionFormat;
 use crate::services::partitions::NotHere;
 use errors::{PartitionName, Refusable};
 use fetch_body::FetchBody;
@@ -82,6 +83,16 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(Response::new(Box::pin(replies)))
     }
 
+    async fn trace_produce(
+        &self,
+        request: Request<pb::ProduceRequest>,
+    ) -> Result<Response<pb::TraceProduceReply>, Status> {
+        let context = context(&request)?;
+        // Counted as one request of a stream is.
+        let traced = produce::trace(Arc::clone(&self.0), context, request.into_inner()).await;
+        Ok(Response::new(traced.unwrap_or_else(Refusable::refused)))
+    }
+
     async fn fetch(&self, request: Request<pb::FetchRequest>) -> Result<Response<pb::FetchReply>, Status> {
         let (sender, body) = FetchBody::channel();
         let context = self.allowed(&request)?;
@@ -104,7 +115,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::ListOffsetRequest>,
     ) -> Result<Response<pb::ListOffsetReply>, Status> {
         self.allowed(&request)?;
-        Ok(Response::new(fetch::list_offset(&self.0, request.into_inner()).await))
+        Ok(respond(fetch::list_offset(&self.0, request.into_inner()).await))
     }
 
     async fn delete_records(
@@ -127,7 +138,15 @@ impl pb::broker_server::Broker for BrokerService {
                 .await
         };
         let told = tokio::spawn(asked).await;
-        told.map_err(|_| Status::internal("the answer was lost"))?.map(Response::new)
+        let mut response = Response::new(told.map_err(|_| Status::internal("the answer was lost"))??);
+        // Who asks for no valid name only wants the brokers.
+        let is_refused = |topic: &pb::TopicInfo| {
+            topic.error.is_some() && raftline_shard::coordinator::names::check_topic_name(&topic.name).is_ok()
+        };
+        if response.get_ref().topics.iter().any(is_refused) {
+            response.extensions_mut().insert(errors::HasError);
+        }
+        Ok(response)
     }
 
     async fn init_producer(
@@ -135,7 +154,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::InitProducerRequest>,
     ) -> Result<Response<pb::InitProducerReply>, Status> {
         self.allowed(&request)?;
-        Ok(Response::new(admin::init_producer(&self.0).await))
+        Ok(respond(admin::init_producer(&self.0).await))
     }
 
     async fn create_topic(
@@ -143,7 +162,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CreateTopicRequest>,
     ) -> Result<Response<pb::CreateTopicReply>, Status> {
         let deadline = self.allowed(&request)?.deadline;
-        Ok(Response::new(admin::create_topic(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::create_topic(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn delete_topic(
@@ -151,7 +170,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DeleteTopicRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = self.allowed(&request)?.deadline;
-        Ok(Response::new(admin::delete_topic(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::delete_topic(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn alter_topic(
@@ -159,7 +178,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::AlterTopicRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = self.allowed(&request)?.deadline;
-        Ok(Response::new(admin::alter_topic(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::alter_topic(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn add_partitions(
@@ -167,7 +186,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::AddPartitionsRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = self.allowed(&request)?.deadline;
-        Ok(Response::new(admin::add_partitions(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::add_partitions(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn move_partition(
@@ -175,7 +194,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::MovePartitionRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::move_partition(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::move_partition(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn describe_topic(
@@ -183,7 +202,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::DescribeTopicRequest>,
     ) -> Result<Response<pb::DescribeTopicReply>, Status> {
         let context = self.allowed(&request)?;
-        Ok(Response::new(metadata::describe_topic(&self.0, &context, &request.into_inner())))
+        Ok(respond(metadata::describe_topic(&self.0, &context, &request.into_inner())))
     }
 
     async fn node_status(
@@ -193,11 +212,30 @@ impl pb::broker_server::Broker for BrokerService {
         Ok(Response::new(status::node_status(&self.0, request.into_inner()).await))
     }
 
+    async fn read_metrics(
+        &self,
+        _: Request<pb::ReadMetricsRequest>,
+    ) -> Result<Response<pb::ReadMetricsReply>, Status> {
+        Ok(Response::new(pb::ReadMetricsReply {
+            text: self.0.metrics_text(ExpositionFormat::Prometheus).await,
+        }))
+    }
+
+    async fn read_diagnostics(
+        &self,
+        _: Request<pb::ReadDiagnosticsRequest>,
+    ) -> Result<Response<pb::ReadDiagnosticsReply>, Status> {
+        Ok(Response::new(pb::ReadDiagnosticsReply {
+            config: self.0.settings.listing(),
+            log: crate::logging::recent(),
+        }))
+    }
+
     async fn transfer(
         &self,
         request: Request<pb::TransferRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
-        Ok(Response::new(status::transfer(&self.0, request.into_inner()).await))
+        Ok(respond(status::transfer(&self.0, request.into_inner()).await))
     }
 
     async fn finalize_upgrade(
@@ -205,7 +243,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::FinalizeUpgradeRequest>,
     ) -> Result<Response<pb::FinalizeUpgradeReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::finalize_upgrade(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::finalize_upgrade(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn remove_broker(
@@ -213,7 +251,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::RemoveBrokerRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::remove_broker(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::remove_broker(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn count_voters(
@@ -221,7 +259,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CountVotersRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::count_voters(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::count_voters(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn cordon_broker(
@@ -229,7 +267,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::CordonBrokerRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::cordon_broker(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::cordon_broker(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn prioritize_broker(
@@ -237,7 +275,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::PrioritizeBrokerRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::prioritize_broker(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::prioritize_broker(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn recover_metadata(
@@ -245,7 +283,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::RecoverMetadataRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::recover_metadata(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::recover_metadata(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn recover_partition(
@@ -253,7 +291,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::RecoverPartitionRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::recover_partition(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::recover_partition(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn snapshot_metadata(
@@ -261,7 +299,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::SnapshotMetadataRequest>,
     ) -> Result<Response<pb::AdminReply>, Status> {
         let deadline = context(&request)?.deadline;
-        Ok(Response::new(admin::snapshot_metadata(&self.0, request.into_inner(), deadline).await))
+        Ok(respond(admin::snapshot_metadata(&self.0, request.into_inner(), deadline).await))
     }
 
     async fn trust_clock(
@@ -282,7 +320,7 @@ impl pb::broker_server::Broker for BrokerService {
         let context = context(&request)?;
         // An older broker gathers them itself.
         let here_only = self.passed_on(&request);
-        Ok(Response::new(groups::list(&self.0, &context, request.into_inner(), here_only).await))
+        Ok(respond(groups::list(&self.0, &context, request.into_inner(), here_only).await))
     }
 
     async fn describe_consumer_group(
@@ -471,5 +509,13 @@ impl BrokerService {
 
 /// The reply, or one that says why there is none.
 fn or_refused<R: Refusable>(decided: Result<R, pb::Error>) -> Response<R> {
-    Response::new(decided.unwrap_or_else(R::refused))
+    respond(decided.unwrap_or_else(R::refused))
+}
+
+fn respond<R: Refusable>(reply: R) -> Response<R> {
+    let mut response = Response::new(reply);
+    if response.get_ref().is_refusal() {
+        response.extensions_mut().insert(errors::HasError);
+    }
+    response
 }

@@ -182,7 +182,7 @@ async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) 
     let visitor: Arc<Visitor> = request.extensions_mut().remove().expect("its connection has put it there");
     let deadline = Some(broker.clock.after(limits::HTTP_REQUEST_TIMEOUT));
     let mut context = RequestContext {
-        client_id: client_id(request.headers()).into(),
+        client_id: header_text(request.headers(), "user-agent").into(),
         api,
         work,
         deadline,
@@ -196,7 +196,7 @@ async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) 
         return not_logged_in(&visitor, error);
     }
     let mut context = Arc::new(context);
-    let Ok(_admitted) = broker.admit_in_time(&mut context).await else {
+    let Ok(admitted) = broker.admit_in_time(&mut context).await else {
         let text = format!("{} may not ask for this ({api})", context.principal);
         return HttpRefusal::new(StatusCode::FORBIDDEN, 40301, text).into_response();
     };
@@ -212,6 +212,7 @@ async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) 
         (Right::Public | Right::ByName, _) => Ok(()),
     };
     if let Err(denial) = allowed {
+        admitted.count_error();
         return HttpRefusal::from(denial).into_response();
     }
     request.extensions_mut().insert(Arc::clone(&context));
@@ -219,8 +220,13 @@ async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) 
     let answer =
         async { if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await } };
     match timeout(limits::HTTP_REQUEST_TIMEOUT, broker.serve(&context, std::pin::pin!(answer))).await {
-        Ok(response) => response,
+        Ok(response) if response.status() < StatusCode::BAD_REQUEST => response,
+        Ok(refusal) => {
+            admitted.count_error();
+            refusal
+        }
         Err(_) => {
+            admitted.count_error();
             let text = "the request took too long to arrive or to be answered; whether it was done is unknown: look, then \
                         try again";
             HttpRefusal::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, text).into_response()
@@ -245,6 +251,7 @@ fn not_logged_in(visitor: &Visitor, error: LoginError) -> Response {
     }
 }
 
-fn client_id(headers: &HeaderMap) -> &str {
-    headers.get(header::USER_AGENT).and_then(|agent| agent.to_str().ok()).unwrap_or_default()
+/// Empty if there is none, or it is no text.
+fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+    headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }

@@ -78,7 +78,10 @@ pub(crate) async fn serve(
     signposts: Arc<Signposts>,
     stop: CancellationToken,
 ) {
-    let frames = Arc::new(frame_budget::FrameBudget::new(broker.security.config.acls));
+    let frames = Arc::new(frame_budget::FrameBudget::new(
+        Arc::clone(&broker.budgets.kafka_frames),
+        broker.security.config.acls,
+    ));
     let (sessions, connections) = (Arc::new(Sessions::default()), Arc::default());
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
     let transactional = Arc::new(OnceEach::new(limits::REPEATED_LINE_EVERY));

@@ -2,8 +2,9 @@
 //! somebody asks.
 
 use crate::engine::refusals::Refusals;
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -34,6 +35,20 @@ pub(crate) struct EngineCounts {
     behind: RwLock<HashMap<GroupId, Vec<(NodeId, u64)>>>,
     /// What partitions refused.
     pub(crate) refusals: Refusals,
+    /// Reads that another thread did, because they were large or not in memory.
+    pub(crate) deferred_reads: Count,
+    /// Since when replicas here know of no leader, and whom they knew before.
+    pub(crate) leaderless: Mutex<BTreeMap<GroupId, (Monotonic, Option<NodeId>)>>,
+}
+
+/// What only a shard's own thread can tell, in bytes.
+#[derive(Debug, Default)]
+pub(crate) struct ShardSizes {
+    pub(crate) logs: Vec<(GroupId, u64)>,
+    /// Sent to each peer, and not acknowledged.
+    pub(crate) in_flight: BTreeMap<NodeId, u64>,
+    /// Read for clients that have not taken it yet, by all shards.
+    pub(crate) read_and_held: u64,
 }
 
 impl EngineCounts {
@@ -103,7 +118,11 @@ pub(crate) struct Distribution {
     /// Up to each of [`BOUNDS`], and longer.
     buckets: [AtomicU64; BOUNDS.len() + 1],
     microseconds: AtomicU64,
+    exemplars: Mutex<Exemplars>,
 }
+
+/// By bucket, the id of the last trace that fell into it, and what that took.
+pub(crate) type Exemplars = BTreeMap<usize, (u128, Duration)>;
 
 /// In microseconds: 100 µs to 10 s.
 pub(crate) const BOUNDS: [u64; 16] = [
@@ -118,15 +137,33 @@ pub(crate) struct Measured {
     pub(crate) count: u64,
     /// Each with its upper bound in seconds; not those below it.
     pub(crate) buckets: Vec<(f64, u64)>,
+    pub(crate) exemplars: Exemplars,
+}
+
+impl Measured {
+    pub(crate) fn merge(&mut self, other: &Self) {
+        self.seconds += other.seconds;
+        self.count += other.count;
+        self.buckets.iter_mut().zip(&other.buckets).for_each(|((_, count), (_, more))| *count += more);
+        self.exemplars.extend(&other.exemplars);
+    }
 }
 
 impl Distribution {
     pub(crate) fn add(&self, took: Duration) {
+        self.add_traced(took, None);
+    }
+
+    #[inline]
+    pub(crate) fn add_traced(&self, took: Duration, trace_id: Option<u128>) {
         let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         // Most are in one of the first.
         let bucket = BOUNDS.iter().position(|bound| microseconds <= *bound).unwrap_or(BOUNDS.len());
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
         self.microseconds.fetch_add(microseconds, Ordering::Relaxed);
+        if let Some(id) = trace_id {
+            self.exemplars.lock().insert(bucket, (id, took));
+        }
     }
 
     #[allow(clippy::cast_precision_loss, reason = "for people")]
@@ -137,6 +174,7 @@ impl Distribution {
             seconds: self.microseconds.load(Ordering::Relaxed) as f64 / 1e6,
             count: counts.iter().sum(),
             buckets: bounds.zip(counts).collect(),
+            exemplars: self.exemplars.lock().clone(),
         }
     }
 }

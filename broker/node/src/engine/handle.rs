@@ -12,11 +12,14 @@ use raftline_proto::ids::GroupId;
 use raftline_shard::types::{Event, FetchRequest, LogRead, ProduceRequest, RequestId, SnapshotWrite};
 use tokio::sync::{mpsc, oneshot};
 
+use crate::engine::counts::ShardSizes;
 use crate::engine::fetch_budget::FetchShare;
 use crate::engine::inbox::{Class, Sender};
+use crate::engine::latency::BatchTimer;
 use crate::engine::payload::{OutReply, Payload};
 use crate::engine::shard_thread::Completion;
 use crate::engine::sinks::{Kind, Sinks};
+use crate::engine::trace::Trace;
 
 /// The shard cannot take it now (its inbox is full) or not any more (the process is stopping). Nothing was done:
 /// trying again is safe.
@@ -42,6 +45,8 @@ pub enum ReplySink {
     Holding(Box<ReplySink>, Permits),
     /// Into another sink, as one partition's part of an answer that may be full without it.
     Sharing(Box<ReplySink>, FetchShare),
+    /// Into another sink, and how long that took is noted.
+    Timed(Box<(ReplySink, BatchTimer)>),
 }
 
 /// Shares of the broker's budgets. The batches of one request hold them together.
@@ -54,6 +59,10 @@ impl ReplySink {
             Self::One(sender) => drop(sender.send(reply)),
             Self::Stream { replies, tag } => drop(replies.send((tag, reply))),
             Self::Sharing(sink, _) => sink.send(reply),
+            Self::Timed(timed) => {
+                timed.1.stop(&reply);
+                timed.0.send(reply);
+            }
             Self::Holding(sink, permits) => {
                 drop(permits);
                 sink.send(reply);
@@ -66,6 +75,7 @@ impl ReplySink {
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) event: Event<Payload>,
+    pub(crate) trace: Option<Arc<Trace>>,
 }
 
 /// The way to all shards of this node. Cheap to clone; a long-lived task should have its own clone, so that tasks
@@ -98,6 +108,22 @@ impl Shards {
     /// Of each shard, how much waits for its thread.
     pub(crate) fn queued(&self) -> impl Iterator<Item = usize> {
         self.senders.iter().map(Sender::queued)
+    }
+
+    /// Of payloads, in all inboxes.
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.senders.iter().map(Sender::queued_bytes).sum()
+    }
+
+    /// Asks each shard that goes on.
+    pub(crate) async fn sizes(&self) -> Vec<ShardSizes> {
+        let mut sizes = Vec::new();
+        for shard in (0..self.count()).filter(|shard| !self.sinks.is_stuck(*shard)) {
+            let (sender, told) = oneshot::channel();
+            self.notify(shard, Completion::Measure(sender));
+            sizes.extend(told.await);
+        }
+        sizes
     }
 
     /// Submits an event that wants no answer. Goes to the shard of its group; node-level events go to shard 0, and
@@ -134,7 +160,7 @@ impl Shards {
         }
         let (class, bytes) = weigh(&event);
         tokio::select! {
-            pushed = self.senders[shard].push_when_room(Submission { event }, bytes, class) => pushed.map_err(|_| Busy),
+            pushed = self.senders[shard].push_when_room(Submission { event, trace: None }, bytes, class) => pushed.map_err(|_| Busy),
             () = self.sinks.until_stuck(shard) => Ok(()),
         }
     }
@@ -146,7 +172,10 @@ impl Shards {
             Route::Group(_) | Route::First | Route::All => return Some(event),
         };
         let (class, bytes) = weigh(&event);
-        self.senders[shard].push(Submission { event }, bytes, class).err().map(|refused| refused.event)
+        self.senders[shard]
+            .push(Submission { event, trace: None }, bytes, class)
+            .err()
+            .map(|refused| refused.event)
     }
 
     /// Submits a request whose answer goes into `sink`. `make` gets the request's id, for the event; it is returned, to
@@ -179,6 +208,16 @@ impl Shards {
         sink: ReplySink,
         make: impl FnOnce(RequestId) -> Event<Payload>,
     ) -> Result<(), Busy> {
+        self.request_traced(sink, None, make).await
+    }
+
+    /// The same for a batch that may be traced.
+    pub(crate) async fn request_traced(
+        &self,
+        sink: ReplySink,
+        trace: Option<Arc<Trace>>,
+        make: impl FnOnce(RequestId) -> Event<Payload>,
+    ) -> Result<(), Busy> {
         let request = self.next_request();
         let event = make(request);
         let shard = match route(&event) {
@@ -191,7 +230,7 @@ impl Shards {
         let (class, (_, bytes)) = (Class::Producer, weigh(&event));
         let mut unsent = UnsentRequest { sinks: &self.sinks, shard, request: Some(request) };
         tokio::select! {
-            pushed = self.senders[shard].push_when_room(Submission { event }, bytes, class) => pushed.map_err(|_| Busy)?,
+            pushed = self.senders[shard].push_when_room(Submission { event, trace }, bytes, class) => pushed.map_err(|_| Busy)?,
             // The sink is answered.
             () = self.sinks.until_stuck(shard) => {}
         }
@@ -282,7 +321,7 @@ impl Shards {
 
     fn push(&self, shard: usize, event: Event<Payload>) -> Result<(), Busy> {
         let (class, bytes) = weigh(&event);
-        self.senders[shard].push(Submission { event }, bytes, class).map_err(|_| Busy)
+        self.senders[shard].push(Submission { event, trace: None }, bytes, class).map_err(|_| Busy)
     }
 
     fn push_request(
@@ -404,7 +443,7 @@ mod tests {
         let (sender, _inbox) = inbox(InboxBounds { backlog_max: 1, ..InboxBounds::default() });
         let shards = Shards::new(vec![sender.clone()]);
         shards.submit(Event::CompleteFetch { group: GroupId(1), request: RequestId(1) }).unwrap();
-        assert!(sender.push(Submission { event: Event::Tick }, 0, Class::Producer).is_ok());
+        assert!(sender.push(Submission { event: Event::Tick, trace: None }, 0, Class::Producer).is_ok());
     }
 
     #[tokio::test]

@@ -198,6 +198,10 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         self.shared.queued.load(Ordering::Relaxed)
     }
 
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.shared.bytes.load(Ordering::Relaxed)
+    }
+
     /// Whether the consumer is gone.
     #[must_use]
     pub fn is_closed(&self) -> bool {

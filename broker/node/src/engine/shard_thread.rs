@@ -23,10 +23,11 @@ use raftline_shard::limits::JOURNAL_LEVEL;
 use raftline_shard::shard::Counters;
 use raftline_shard::types::{CoordinatorCommand, Effect, Event, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, Listing, RealDisk, Suspect};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::Clock;
 use crate::engine::AbortOnPanic;
+use crate::engine::counts::ShardSizes;
 use crate::engine::executor::trash::Trash;
 use crate::engine::executor::{
     CompactionDone, CompactionJob, Executor, FileWork, FileWorkDone, OpenJob, OpenedLog, Outside, ReadDone,
@@ -42,6 +43,7 @@ use crate::engine::relay::{self, After, Turns};
 use crate::engine::sinks::TurnReplies;
 use crate::engine::sync_pool::SyncPool;
 use crate::engine::thread_pool::ThreadPool;
+use crate::engine::tracer::Tracer;
 use crate::engine::view::{GroupLeader, NodeView};
 use crate::identity::Recorded;
 use crate::limits;
@@ -71,6 +73,8 @@ pub(crate) enum Completion {
     Listed(Arc<Listing>),
     /// Other brokers have told their terms.
     Readmitted(Readmitted),
+    /// Somebody looks at the metrics.
+    Measure(oneshot::Sender<ShardSizes>),
     /// Sync, flush and end.
     Stop,
 }
@@ -106,6 +110,7 @@ pub(crate) struct ShardThread<S: PeerSender> {
     stopping: bool,
     /// What the shard had dropped when that was last passed on.
     counted: Counters,
+    tracer: Tracer,
 }
 
 impl<S: PeerSender> ShardThread<S> {
@@ -148,6 +153,7 @@ impl<S: PeerSender> ShardThread<S> {
                 answers: Vec::new(),
                 stopping: false,
                 counted: Counters::default(),
+                tracer: Tracer::default(),
             };
             thread.run()
         })
@@ -217,13 +223,20 @@ impl<S: PeerSender> ShardThread<S> {
                     self.executor.check_listed(&listing, &mut self.world, &mut self.answers);
                 }
                 Completion::Readmitted(readmitted) => self.executor.readmit(readmitted),
+                Completion::Measure(asker) => drop(
+                    asker.send(ShardSizes { in_flight: self.shard.in_flight(), ..self.executor.sizes() }),
+                ),
                 Completion::Stop => self.stopping = true,
             }
         }
-        let events = events.into_iter().chain(self.submissions.drain(..).map(|Submission { event }| event));
+        self.tracer.take_in(&mut self.submissions, &self.answers, now.monotonic);
+        let events = events.into_iter().chain(self.submissions.drain(..).map(|it| it.event));
         let appends = |produce: &_| self.shard.may_append(produce);
         let events = self.executor.admit(now.monotonic, events, appends, &mut self.world);
         self.shard.turn(now, self.answers.drain(..), events, &mut self.effects);
+        if !self.tracer.is_idle() {
+            self.tracer.decided(&self.effects, self.clock.monotonic());
+        }
         self.executor.perform(&mut self.effects, &mut self.world, &mut self.answers);
         let appended = self.executor.take_bytes_appended();
         self.world.bytes_gathered += appended;
@@ -245,6 +258,9 @@ impl<S: PeerSender> ShardThread<S> {
         }
         self.world.peers.flush_unhurried(now.monotonic);
         self.world.flush();
+        if !self.tracer.is_idle() {
+            self.tracer.flushed(self.clock.monotonic());
+        }
     }
 
     /// Until the next turn is due, though nothing comes in.
@@ -254,6 +270,7 @@ impl<S: PeerSender> ShardThread<S> {
         }
         let deadlines = [self.shard.deadline(), self.executor.deadline(), self.world.peers.deadline()];
         let deadline = deadlines.into_iter().flatten().min();
+        let deadline = self.tracer.deadline().map_or(deadline, |own| Some(deadline.unwrap_or(own).min(own)));
         deadline.map_or(limits::PARK_MAX, |due| due.since(self.clock.monotonic()).min(limits::PARK_MAX))
     }
 }
@@ -406,6 +423,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     }
 
     fn read(&mut self, job: ReadJob<RealDisk>) -> Option<ReadJob<RealDisk>> {
+        self.links.view.counts.deferred_reads.add(1);
         self.links.readers.submit([(self.links.shard, job)]);
         None
     }
@@ -470,6 +488,10 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
             }
         }
         let counts = &self.links.view.counts;
+        match leader {
+            Some(_) => drop(counts.leaderless.lock().remove(&group)),
+            None => drop(counts.leaderless.lock().entry(group).or_insert((self.clock.monotonic(), known))),
+        }
         match role {
             Role::Candidate => counts.elections.add(1),
             Role::Leader => counts.leaderships_won.add(1),
@@ -550,6 +572,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         // By now its topic has no name: that was told when the topic went.
         tracing::debug!(%group, "replica deleted with its topic");
         self.links.view.remove_group(group);
+        self.links.view.counts.leaderless.lock().remove(&group);
     }
 
     fn drained(&mut self) {

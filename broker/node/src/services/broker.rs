@@ -13,6 +13,7 @@ use super::outlook::Outlooks;
 use super::partitions::Partitions;
 use super::schemas::SchemaRegistry;
 use crate::clock::Clock;
+use crate::config::Values;
 use crate::engine::handle::Shards;
 use crate::engine::pulse::PulseLine;
 use crate::engine::view::NodeView;
@@ -67,6 +68,8 @@ pub struct Broker {
     pub metrics: Arc<Metrics>,
     /// What may be on its way, all connections together.
     pub budgets: Budgets,
+    /// Its configuration as it was given.
+    pub(crate) settings: Values,
     /// Cancelled when the process stops.
     pub stop: CancellationToken,
 }
@@ -85,6 +88,8 @@ impl Broker {
 pub struct Budgets {
     /// Of batches, to a quorum.
     pub produce: Arc<Semaphore>,
+    /// Of large requests in Kafka's protocol, while they arrive.
+    pub(crate) kafka_frames: Arc<Semaphore>,
     /// How many subscriptions there are.
     subscriptions: AtomicU64,
 }
@@ -93,6 +98,7 @@ impl Default for Budgets {
     fn default() -> Self {
         Self {
             produce: Arc::new(Semaphore::new(limits::PRODUCE_KIBIBYTES_MAX)),
+            kafka_frames: Arc::new(Semaphore::new(limits::KAFKA_FRAME_KIBIBYTES_MAX)),
             subscriptions: AtomicU64::new(0),
         }
     }

@@ -114,7 +114,7 @@ impl Partitions {
                     found.batches.clear();
                 }
                 answer.truncate(&mut found.batches);
-                self.note_sent(read.group, found);
+                self.traffic.sent(read.group, &found.batches);
             }
         }
     }

@@ -5,6 +5,7 @@
 use super::broker::Broker;
 use super::metrics::Metrics;
 use crate::clock::Clock;
+use crate::engine::trace::Trace;
 use raftline_proto::access::QuotaKind;
 use raftline_proto::time::Monotonic;
 use std::net::{IpAddr, SocketAddr};
@@ -146,14 +147,29 @@ impl Gatehouse {
 pub(crate) struct Admitted {
     gatehouse: Arc<Gatehouse>,
     request: Arc<RequestContext>,
-    since: Monotonic,
+    pub(crate) arrival: Arrival,
+}
+
+/// When a request was let in, and its trace if it is sampled.
+#[derive(Clone, Debug)]
+pub(crate) struct Arrival {
+    pub(crate) at: Monotonic,
+    pub(crate) trace: Option<Arc<Trace>>,
+}
+
+impl Admitted {
+    /// Its answer is an error, or has one.
+    pub(crate) fn count_error(&self) {
+        self.gatehouse.metrics.count_error(&self.request);
+    }
 }
 
 impl Drop for Admitted {
     fn drop(&mut self) {
         let Gatehouse { gate, metrics, clock } = &*self.gatehouse;
-        let took = clock.monotonic().since(self.since);
-        metrics.measure(&self.request, took);
+        let now = clock.monotonic();
+        let took = now.since(self.arrival.at);
+        metrics.measure(&self.request, took, self.arrival.trace.as_ref().map(|trace| trace.answered(now)));
         gate.measure(&self.request, took);
     }
 }
@@ -218,6 +234,7 @@ impl Broker {
 
     fn admitted(&self, request: &Arc<RequestContext>, since: Monotonic) -> Admitted {
         let gatehouse = Arc::clone(&self.gatehouse);
-        Admitted { gatehouse, request: Arc::clone(request), since }
+        let arrival = Arrival { at: since, trace: self.metrics.sample(request, since) };
+        Admitted { gatehouse, request: Arc::clone(request), arrival }
     }
 }

@@ -90,6 +90,12 @@ pub(crate) fn memory_limit() -> u64 {
     found.filter(|bytes| *bytes < 1 << 60).unwrap_or(0)
 }
 
+/// What the page cache did not have, since the start; 0 where the system does not say (proc_pid_io(5)).
+pub(crate) fn bytes_read_from_disk() -> u64 {
+    let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+    text.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

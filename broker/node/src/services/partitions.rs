@@ -2,13 +2,16 @@
 
 use super::audit::{self, Outcome, changes};
 use super::batches::{stamp, validate};
+use super::gate::Arrival;
 use super::metrics::traffic::Traffic;
 use crate::clock::Clock;
 use crate::engine::handle::{Busy, ReplySink, Shards};
+use crate::engine::latency::BatchTimer;
 use crate::engine::payload::{FetchedBatches, OutReply, Payload};
+use crate::engine::{trace, tracer};
 use crate::limits;
 use bytes::Bytes;
-use raftline_proto::batch::{self, BatchError};
+use raftline_proto::batch::BatchError;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::metadata::PartitionRecord;
@@ -65,6 +68,7 @@ pub(crate) struct Append {
     /// What [`Broker::check`](super::broker::Broker::check) found.
     pub(crate) info: BatchInfo,
     pub(crate) durability: Durability,
+    pub(crate) arrival: Arrival,
     /// When it is refused at the latest, if too few replicas have it by then.
     pub(crate) deadline: Monotonic,
 }
@@ -138,16 +142,24 @@ impl Partitions {
         append: Append,
         sink: ReplySink,
     ) -> Result<(), Busy> {
-        let Append { group, bytes, info, durability, deadline } = append;
+        let Append { group, bytes, info, durability, deadline, arrival } = append;
         let (bytes, batch) = stamp(&topic.0.configs, &self.clock, bytes, info);
         let payload = Payload::Batch(bytes);
         let event = |request| {
             let produce = ProduceRequest { request, group, in_term: None, batch, durability, deadline };
             Event::Produce { produce, payload }
         };
-        self.shards.request_when_room(sink, event).await?;
-        self.traffic.received(group, info.record_count.into(), info.batch_bytes.into());
-        Ok(())
+        let partition = self.traffic.received(
+            (topic.0.id, group),
+            info.record_count.into(),
+            info.batch_bytes.into(),
+            self.clock,
+        );
+        // Of a request with several batches the first is followed.
+        let trace = arrival.trace.filter(|it| it.advance(trace::DOOR, tracer::QUEUE, self.clock.monotonic()));
+        let timer =
+            BatchTimer { partition, arrived: arrival.at, trace_id: trace.as_ref().map(|trace| trace.id) };
+        self.shards.request_traced(ReplySink::Timed(Box::new((sink, timer))), trace, event).await
     }
 
     /// Begins to read. What is found goes into `sink`, for [`fetched`].
@@ -175,23 +187,16 @@ impl Partitions {
     /// # Errors
     /// As the partition refuses it.
     pub(crate) async fn fetch(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
-        self.until_known(|| async {
-            let reply = self.shards.ask(|request| fetch_event(request, fetch)).await;
-            let found = fetched(reply.map_err(|Busy| FetchError::Busy)?)?;
-            self.note_sent(fetch.group, &found);
-            Ok(found)
-        })
-        .await
+        self.peek(fetch).await.inspect(|found| self.traffic.sent(fetch.group, &found.batches))
     }
 
-    /// A client gets these.
-    pub(super) fn note_sent(&self, group: GroupId, found: &FetchedBatches) {
-        let (mut records, mut bytes) = (0, 0);
-        for batch in &found.batches {
-            records += u64::from(batch::record_count(batch));
-            bytes += batch.len() as u64;
-        }
-        self.traffic.sent(group, records, bytes);
+    /// The same for who is no consumer.
+    pub(super) async fn peek(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
+        self.until_known(|| async {
+            let reply = self.shards.ask(|request| fetch_event(request, fetch)).await;
+            fetched(reply.map_err(|Busy| FetchError::Busy)?)
+        })
+        .await
     }
 
     /// Finds an offset; waits as [`Partitions::fetch`] does.

@@ -1,6 +1,8 @@
 //! How much a shard holds beside what its groups are made of: what would grow for ever if something were forgotten.
 
 use crate::Shard;
+use alloc::collections::BTreeMap;
+use raftline_proto::ids::NodeId;
 
 /// Counts of what comes and goes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,6 +16,18 @@ pub struct Footprint {
 }
 
 impl Shard {
+    /// Bytes that its leaders have sent to each peer, and that are not acknowledged. Looks at every group.
+    #[must_use]
+    pub fn in_flight(&self) -> BTreeMap<NodeId, u64> {
+        let mut bytes = BTreeMap::new();
+        for led in self.groups.values().filter_map(|replica| replica.group.status()).filter(|it| it.leads()) {
+            for follower in led.followers() {
+                *bytes.entry(follower.node).or_default() += follower.in_flight_bytes;
+            }
+        }
+        bytes
+    }
+
     /// How much it holds now.
     #[must_use]
     pub fn footprint(&self) -> Footprint {

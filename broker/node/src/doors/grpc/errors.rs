@@ -33,7 +33,12 @@ pub(crate) fn shown(name: &str) -> String {
 /// A reply that may say that there is none.
 pub(super) trait Refusable {
     fn refused(error: Error) -> Self;
+    fn is_refusal(&self) -> bool;
 }
+
+/// Marks a response whose status is OK, and whose reply has an error.
+#[derive(Clone)]
+pub(super) struct HasError;
 
 macro_rules! refusable {
     ($($reply:ident)+) => {
@@ -42,6 +47,10 @@ macro_rules! refusable {
             fn refused(error: Error) -> Self {
                 Self { error: Some(error), ..Self::default() }
             }
+
+            fn is_refusal(&self) -> bool {
+                self.error.is_some()
+            }
         })+
     };
 }
@@ -49,6 +58,7 @@ macro_rules! refusable {
 refusable!(AdminReply DescribeConsumerGroupReply ConsumerGroupHeartbeatReply CommitOffsetsReply FetchOffsetsReply DeleteOffsetsReply);
 refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply DeleteSchemaReply DescribeSubjectReply);
 refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
+refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply FinalizeUpgradeReply ListConsumerGroupsReply TraceProduceReply);
 
 impl From<Denial> for Error {
     fn from(Denial(why): Denial) -> Self {

@@ -48,9 +48,9 @@ pub(super) async fn fetch(broker: &Broker, context: &RequestContext, request: Fe
                 pay(broker, context, &batches).await;
                 reply(resolved, batches)
             }
-            Err(error) => failed(error),
+            Err(error) => failed(broker, context, error),
         },
-        Err(error) => failed(error),
+        Err(error) => failed(broker, context, error),
     }
 }
 
@@ -66,12 +66,12 @@ pub(super) async fn subscribe(
     // The first answer is let in before anything is looked up for it, each that follows once there is one.
     let mut first = match admit(&broker, &mut context, place).await {
         Ok(first) => Some(first),
-        Err(error) => return drop(replies.send(failed(error)).await),
+        Err(error) => return drop(replies.send(failed(&broker, &context, error)).await),
     };
     let share = broker.budgets.subscribe();
     let mut resolved = match resolve(&broker, place, &request).await {
         Ok(resolved) => ResolvedFetch { wait: Duration::ZERO, ..resolved },
-        Err(error) => return drop(replies.send(failed(error)).await),
+        Err(error) => return drop(replies.send(failed(&broker, &context, error)).await),
     };
     // The channel holds one reply: a slow client stops the reading here.
     while let Ok(room) = replies.reserve().await {
@@ -82,11 +82,11 @@ pub(super) async fn subscribe(
         };
         let batches = match found {
             Ok(batches) => batches,
-            Err(error) => return room.send(failed(error)),
+            Err(error) => return room.send(failed(&broker, &context, error)),
         };
         let next = match next_offset(place, &batches) {
             Ok(next) => next.unwrap_or(resolved.from),
-            Err(error) => return room.send(failed(error)),
+            Err(error) => return room.send(failed(&broker, &context, error)),
         };
         if first.is_some() || next > resolved.from {
             let _admitted = match first.take() {
@@ -98,7 +98,7 @@ pub(super) async fn subscribe(
                     };
                     match admitted {
                         Ok(admitted) => admitted,
-                        Err(error) => return room.send(failed(error)),
+                        Err(error) => return room.send(failed(&broker, &context, error)),
                     }
                 }
             };
@@ -243,7 +243,8 @@ fn reply(resolved: ResolvedFetch, found: FetchedBatches) -> ReplyPieces {
     ReplyPieces::new(&fields, found.batches)
 }
 
-fn failed(error: Error) -> ReplyPieces {
+fn failed(broker: &Broker, context: &RequestContext, error: Error) -> ReplyPieces {
+    broker.metrics.count_error(context);
     ReplyPieces::new(&FetchReply { error: Some(error), ..FetchReply::default() }, Vec::new())
 }
 

@@ -104,7 +104,13 @@ where
             }
             request.extensions_mut().insert(Arc::clone(&context));
             request.extensions_mut().insert((context.address, visitor.peer));
-            broker.serve(&context, std::pin::pin!(service.call(request))).await.map(with_own_body)
+            let response = broker.serve(&context, std::pin::pin!(service.call(request))).await?;
+            if response.headers().contains_key(Status::GRPC_STATUS)
+                || response.extensions().get::<errors::HasError>().is_some()
+            {
+                broker.metrics.count_error(&context);
+            }
+            Ok(with_own_body(response))
         })
     }
 }
@@ -126,7 +132,9 @@ async fn admit(
     };
     let admitted = admitted.map_err(|Denied| Status::permission_denied(errors::denied(&context).message))?;
     if let OnCluster(operation) = right {
-        broker.demand(&context, operation, Resource::CLUSTER)?;
+        broker
+            .demand(&context, operation, Resource::CLUSTER)
+            .inspect_err(|_| broker.metrics.count_error(&context))?;
     }
     Ok((context, admitted))
 }
@@ -154,11 +162,13 @@ fn patience(value: &str) -> Option<Duration> {
 }
 
 /// These are let in to begin. What goes by them then: of the native API each request, or each answer, is let in by itself.
-const STREAMS: [&str; 6] = ["Authenticate", "Produce", "Subscribe", "Watch", "Bulk", "Control"];
+const STREAMS: [&str; 7] =
+    ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch", "Bulk", "Control"];
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, what work they make, and what they need.
-const METHODS: [(&str, Work, Right); 50] = [
+const METHODS: [(&str, Work, Right); 53] = [
     ("Produce", Work::Produce, ByName),
+    ("TraceProduce", Work::Produce, ByName),
     ("Fetch", Work::Fetch, ByName),
     ("Subscribe", Work::Fetch, ByName),
     ("ListOffset", Work::Describe, ByName),
@@ -172,6 +182,9 @@ const METHODS: [(&str, Work, Right); 50] = [
     ("MovePartition", Work::Alter, OnCluster(Alter)),
     ("DescribeTopic", Work::Describe, ByName),
     ("NodeStatus", Work::Describe, OnCluster(Describe)),
+    ("ReadMetrics", Work::Describe, OnCluster(Describe)),
+    // The log names users, addresses and every topic.
+    ("ReadDiagnostics", Work::Describe, OnCluster(Alter)),
     ("Transfer", Work::Alter, OnCluster(Alter)),
     ("TrustClock", Work::Alter, OnCluster(Alter)),
     ("FinalizeUpgrade", Work::Alter, OnCluster(Alter)),

@@ -6,6 +6,7 @@ use super::errors::{self, PartitionName};
 use crate::engine::handle::ReplySink;
 use crate::engine::payload::OutReply;
 use crate::engine::seat::calling_once;
+use crate::engine::trace::{Trace, TraceStage};
 use crate::engine::window::ProduceFlow;
 use crate::limits;
 use crate::services::gate::{Admitted, Denied, RequestContext};
@@ -22,7 +23,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt};
 use tonic::{Status, Streaming};
 
@@ -32,6 +33,44 @@ pub(super) fn serve(
     context: Arc<RequestContext>,
     requests: Streaming<ProduceRequest>,
 ) -> Replies {
+    let (reader, replies) = halves(broker, context);
+    tokio::spawn(calling_once(reader.run(requests)));
+    replies
+}
+
+/// A stream of one request, which is traced whatever is sampled.
+pub(super) async fn trace(
+    broker: Arc<Broker>,
+    context: Arc<RequestContext>,
+    request: ProduceRequest,
+) -> Result<api::TraceProduceReply, api::Error> {
+    let ((listener, traced), leader_node) = (oneshot::channel(), broker.identity.node().0);
+    let trace = Some(Trace::begin(("grpc", context.api), broker.clock.monotonic(), Some(listener)));
+    let (reader, mut replies) = halves(broker, context);
+    Box::pin(ProduceReader { trace, ..reader }.run(tokio_stream::once(Ok(request)))).await;
+    let base_offset =
+        match replies.next().await.and_then(|reply| reply.ok()?.result).ok_or_else(errors::stopping)? {
+            ReplyResult::Produced(produced) => produced.base_offset,
+            ReplyResult::Error(error) => return Err(error),
+        };
+    let (id, stages) = traced.await.map_err(|_| errors::stopping())?;
+    let micros = |time: Duration| time.as_micros().try_into().unwrap_or(u64::MAX);
+    let stages = stages.into_iter().map(|TraceStage { name, node, from, up_to }| api::TraceStage {
+        name: name.to_owned(),
+        node: node.map(|node| node.0),
+        from_us: micros(from),
+        up_to_us: up_to.map(micros),
+    });
+    Ok(api::TraceProduceReply {
+        error: None,
+        trace_id: format!("{id:032x}"),
+        leader_node,
+        base_offset,
+        stages: stages.collect(),
+    })
+}
+
+fn halves(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceReader, Replies) {
     let (decided, decided_here) = mpsc::unbounded_channel();
     let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
     let flight = Arc::new(Mutex::new(HashMap::new()));
@@ -45,9 +84,9 @@ pub(super) fn serve(
         flight: Arc::clone(&flight),
         places,
         next_tag: 0,
+        trace: None,
     };
-    tokio::spawn(calling_once(reader.run(requests)));
-    Replies { decided: decided_here, refused: refused_here, flight }
+    (reader, Replies { decided: decided_here, refused: refused_here, flight })
 }
 
 /// What is known of a request until its answer.
@@ -58,7 +97,7 @@ struct InFlight {
     /// How long it was held up by quotas.
     throttled: Duration,
     /// Given back with the answer: the stream's own place.
-    _held: Held,
+    held: Held,
 }
 
 /// What a request has from its beginning to its answer: a place in the stream, and its way through the gate.
@@ -77,6 +116,8 @@ struct ProduceReader {
     places: Arc<Semaphore>,
     flow: ProduceFlow,
     next_tag: u64,
+    /// For the next request.
+    trace: Option<Arc<Trace>>,
 }
 
 impl ProduceReader {
@@ -121,11 +162,14 @@ impl ProduceReader {
     }
 
     async fn take(&mut self, request: ProduceRequest, place: OwnedSemaphorePermit) -> Result<(), api::Error> {
-        let admitted = self
+        let mut admitted = self
             .broker
             .admit_in_time(&mut self.context)
             .await
             .map_err(|Denied| errors::denied(&self.context))?;
+        if self.trace.is_some() {
+            admitted.arrival.trace = self.trace.take();
+        }
         let (broker, context) = (Arc::clone(&self.broker), Arc::clone(&self.context));
         let for_bytes = broker.charge(&context, QuotaKind::Produce, request.batch.len());
         broker.hold_up(for_bytes).await;
@@ -140,6 +184,7 @@ impl ProduceReader {
 
     /// Waits while refusals pile up that the client does not read.
     async fn refuse(&self, correlation_id: u64, error: api::Error) {
+        self.broker.metrics.count_error(&self.context);
         drop(
             self.refused
                 .send(Ok(ProduceReply { correlation_id, result: Some(ReplyResult::Error(error)) }))
@@ -174,13 +219,13 @@ impl ProduceReader {
             0 => limits::PRODUCE_TIMEOUT,
             ms => Duration::from_millis(u64::from(ms)).min(limits::PRODUCE_TIMEOUT_MAX),
         });
-        let tag = self.next_tag;
+        let (tag, arrival) = (self.next_tag, held.1.arrival.clone());
         self.next_tag += 1;
-        let in_flight = InFlight { correlation_id, topic, partition, throttled, _held: held };
+        let in_flight = InFlight { correlation_id, topic, partition, throttled, held };
         self.flight.lock().insert(tag, in_flight);
         let sink = ReplySink::Stream { replies: self.decided.clone(), tag };
         let sink = ReplySink::Holding(Box::new(sink), Arc::new((permit, share)));
-        let append = Append { group, bytes, info, durability, deadline };
+        let append = Append { group, bytes, info, durability, deadline, arrival };
         partitions.append(writable, append, sink).await.map_err(|_| {
             self.flight.lock().remove(&tag);
             errors::stopping()
@@ -220,7 +265,10 @@ impl Replies {
                 duplicate: produced.duplicate,
                 throttle_ms: in_flight.throttled.as_micros().div_ceil(1000).try_into().unwrap_or(u32::MAX),
             }),
-            Err(found) => ReplyResult::Error(errors::produce(place, &found)),
+            Err(found) => {
+                in_flight.held.1.count_error();
+                ReplyResult::Error(errors::produce(place, &found))
+            }
         };
         Some(ProduceReply { correlation_id: in_flight.correlation_id, result: Some(result) })
     }
@@ -298,7 +346,7 @@ mod tests {
             NewTopics { auto_create: false, replication: Some(1), partitions: 1, segment_bytes: None },
             CancellationToken::new(),
         ));
-        let metrics = Arc::new(Metrics::new(0));
+        let metrics = Arc::new(Metrics::new(0, 0));
         Arc::new(Broker {
             shards: shards.clone(),
             view: Arc::clone(&view),
@@ -325,6 +373,7 @@ mod tests {
             process: ProcessState::new(CancellationToken::new()),
             metrics,
             budgets: Budgets::default(),
+            settings: <_>::default(),
             stop: CancellationToken::new(),
         })
     }
@@ -352,7 +401,7 @@ mod tests {
             correlation_id: 1,
             topic: "t".to_owned(),
             partition: 0,
-            _held: (Arc::clone(&places).try_acquire_owned().unwrap(), admitted),
+            held: (Arc::clone(&places).try_acquire_owned().unwrap(), admitted),
         };
         let flight: InFlightRequests = Arc::new(Mutex::new(HashMap::from([(0, in_flight)])));
         let reader = ProduceReader {
@@ -364,6 +413,7 @@ mod tests {
             flight: Arc::clone(&flight),
             places: Arc::clone(&places),
             next_tag: 1,
+            trace: None,
         };
         let replies = Replies { decided: decided_here, refused: refused_here, flight };
         let mut reading = stepped(reader.run(tokio_stream::pending()));

@@ -140,6 +140,10 @@ fn replica(
         (status.start_offset, status.high_watermark, status.end_offset) =
             (offsets.start.0, offsets.start.0, offsets.end.0);
     }
+    if let Some((since, last_leader)) = broker.view.counts.leaderless.lock().get(&group) {
+        status.leaderless_ms = broker.clock.monotonic().since(*since).as_millis().try_into().ok();
+        status.last_leader_node = last_leader.map(NodeId::get);
+    }
     status.topic.clone_from(topic);
     status.partition = *partition;
     status
@@ -184,6 +188,7 @@ fn describe(description: ReplicaDescription) -> ReplicaStatus {
         end_offset: description.end_offset.0,
         followers: followers.collect(),
         failure: description.failure.unwrap_or_default(),
+        ..ReplicaStatus::default()
     }
 }
 

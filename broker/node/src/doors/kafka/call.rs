@@ -3,7 +3,9 @@
 use super::gaps::OwnGaps;
 use super::sessions::ConnectionId;
 use crate::engine::handle::Permits;
+use crate::engine::trace::Trace;
 use crate::services::gate::RequestContext;
+use crate::services::metrics::Metrics;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_kafka::messages;
@@ -22,6 +24,7 @@ pub(super) struct Call {
     pub(super) correlation_id: i32,
     /// When it came.
     pub(super) arrived: Monotonic,
+    pub(super) trace: Option<Arc<Trace>>,
     /// Which of this process's connections it came by.
     pub(super) connection: ConnectionId,
     /// Of that connection.
@@ -58,18 +61,21 @@ pub(super) type Later = Pin<Box<dyn Future<Output = Result<ResponseFrames, Close
 /// What a handler gives back.
 pub(super) trait Decision {
     /// As it goes out.
-    fn later(self, call: &Call) -> Result<Later, Close>;
+    fn later(self, call: &Call, metrics: &Metrics) -> Result<Later, Close>;
 }
 
 impl<A: messages::Response> Decision for A {
-    fn later(mut self, call: &Call) -> Result<Later, Close> {
+    fn later(mut self, call: &Call, metrics: &Metrics) -> Result<Later, Close> {
+        if self.has_error() {
+            metrics.count_error(&call.context);
+        }
         self.tell_throttle(call.throttle_ms());
         let frame = messages::encode(call.version(), call.correlation_id, &self).map_err(Close::refused)?;
         Ok(Box::pin(ready(Ok(vec![frame]))))
     }
 }
 
-/// An answer that its handler has written itself.
+/// An answer that its handler has written itself, and counted if it is an error.
 pub(super) struct Written(pub(super) Later);
 
 impl Written {
@@ -79,7 +85,7 @@ impl Written {
 }
 
 impl Decision for Written {
-    fn later(self, _: &Call) -> Result<Later, Close> {
+    fn later(self, _: &Call, _: &Metrics) -> Result<Later, Close> {
         Ok(self.0)
     }
 }

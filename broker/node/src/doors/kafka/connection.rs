@@ -248,6 +248,7 @@ impl ConnectionReader {
         let admitted = match self.admit(&mut call, &body, frame.len()) {
             Ok(admitted) => admitted,
             Err(Denied) => {
+                self.listener.broker.metrics.count_error(&call.context);
                 let refusal = refusals::refuse(body, call.version(), call.correlation_id, dispatch::SERVED);
                 let refusal = refusal.map_err(Close::refused)?;
                 if refusal.is_empty() {
@@ -312,6 +313,7 @@ impl ConnectionReader {
     fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
         let admitted = broker.admit(&mut call.context, call.arrived)?;
+        call.trace.clone_from(&admitted.arrival.trace);
         if let Body::Produce(_) = body {
             call.throttle(broker.charge(&call.context, QuotaKind::Produce, frame_bytes));
         }
@@ -352,6 +354,7 @@ impl ConnectionReader {
             connection: self.number,
             gaps: Arc::clone(&self.gaps),
             permits: None,
+            trace: None,
         }
     }
 

@@ -50,7 +50,7 @@ macro_rules! apis {
         /// Decides a request.
         pub(super) async fn handle(listener: &Arc<ListenerState>, call: &Call, body: Body) -> Result<Later, Close> {
             match body {
-                $(Body::$api(body) => $handler(listener, call, body).await.later(call),)+
+                $(Body::$api(body) => $handler(listener, call, body).await.later(call, &listener.broker.metrics),)+
             }
         }
     };
@@ -104,8 +104,11 @@ apis! {
 }
 
 /// Answers ApiVersions.
-async fn versions(_: &ListenerState, call: &Call, request: ApiVersionsRequest) -> Written {
+async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsRequest) -> Written {
     let error = api_versions::check(call.version(), &request);
+    if error != raftline_kafka::error::ErrorCode::None {
+        listener.broker.metrics.count_error(&call.context);
+    }
     Written::now(Ok(vec![api_versions::answer(
         call.version(),
         call.correlation_id,

@@ -4,6 +4,7 @@ use super::call::{Call, Close, ResponseFrames, Written};
 use super::listener::ListenerState;
 use super::sessions::{self, FetchedPartition, SessionAnswer, TopicKey};
 use super::{errors, metadata};
+use crate::engine::trace;
 use crate::limits;
 use crate::services::fetches::{Enough, PartitionFetch, ReadRoute};
 use crate::services::partitions::NotHere;
@@ -52,7 +53,12 @@ async fn decide(
     let deadline = waits.then(|| listener.broker.clock.after(wait));
     let mut fetches: Vec<_> = reads.iter_mut().filter_map(|read| read.fetch.as_mut().ok()).collect();
     let enough = Enough { bytes_min: bytes(bytes_min), bytes_max, deadline };
+    let advance = |from, to| {
+        call.trace.as_ref().map(|trace| trace.advance(from, to, listener.broker.clock.monotonic()))
+    };
+    advance(trace::DOOR, trace::READ);
     listener.broker.partitions.fetch_all(&mut fetches, enough).await;
+    advance(trace::READ, trace::ENCODE);
     if listener.stop.is_cancelled()
         && fetches.iter().any(|read| matches!(read.found, Some(Err(FetchError::Busy))))
     {
@@ -112,6 +118,9 @@ fn readable<'a>(
 /// The whole answer, its partitions by topic.
 fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> ResponseFrames {
     let SessionAnswer { error, session_id, partitions } = told;
+    if error != ErrorCode::None || partitions.iter().any(|found| found.answer.error != ErrorCode::None) {
+        listener.broker.metrics.count_error(&call.context);
+    }
     let (mut call, records) = (call.clone(), partitions.iter().flat_map(|found| &found.answer.records));
     call.throttle(listener.broker.charge(
         &call.context,

@@ -1,6 +1,6 @@
 //! Memory for large requests, from when they begin to arrive until they are served. It is taken before any right is known.
 
-use crate::limits::{KAFKA_FRAME_KIBIBYTES_MAX, KAFKA_FRAME_TIMEOUT};
+use crate::limits::KAFKA_FRAME_TIMEOUT;
 use crate::security::AclMode;
 use parking_lot::Mutex;
 use raftline_kafka::limits::FRAME_BYTES_MAX;
@@ -24,11 +24,8 @@ pub(super) struct FrameShare {
 }
 
 impl FrameBudget {
-    pub(super) fn new(acls: AclMode) -> Self {
-        Self {
-            all: Arc::new(Semaphore::new(KAFKA_FRAME_KIBIBYTES_MAX)),
-            by_principal: (acls == AclMode::Enforce).then(Mutex::default),
-        }
+    pub(super) fn new(all: Arc<Semaphore>, acls: AclMode) -> Self {
+        Self { all, by_principal: (acls == AclMode::Enforce).then(Mutex::default) }
     }
 
     /// Waits until there is room.
@@ -75,7 +72,8 @@ mod tests {
 
     #[tokio::test]
     async fn one_principal_cannot_take_all() {
-        let budget = FrameBudget::new(AclMode::Enforce);
+        let budget =
+            FrameBudget::new(crate::services::broker::Budgets::default().kafka_frames, AclMode::Enforce);
         let take = async |principal: &str| {
             tokio::time::timeout(Duration::ZERO, budget.take(&principal.into(), FRAME_BYTES_MAX as usize))
                 .await

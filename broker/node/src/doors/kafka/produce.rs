@@ -9,6 +9,7 @@ use crate::engine::handle::{Permits, ReplySink};
 use crate::engine::payload::OutReply;
 use crate::limits;
 use crate::services::batches::blamed;
+use crate::services::gate::Arrival;
 use crate::services::partitions::{Append, NotHere, Writable, produced};
 use crate::services::schemas::{BatchRefusal, SCHEMAS_UNDECIDED};
 use bytes::Bytes;
@@ -50,6 +51,7 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
         version,
         deadline: listener.broker.clock.after(wait),
         permits: call.permits.clone(),
+        arrival: Arrival { at: call.arrived, trace: call.trace.clone() },
     };
     let of_transaction = request.transactional_id.as_deref().map(Resource::transactional_id);
     let denied =
@@ -76,7 +78,7 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
         // A copy: the name as it came would keep the whole request in memory until the client reads its answer.
         topics.push((text(topic.name.to_string()), topic.id, image.map(|image| image.id), waiting));
     }
-    let (listener, gaps) = (Arc::clone(listener), Arc::clone(&call.gaps));
+    let (listener, gaps, context) = (Arc::clone(listener), Arc::clone(&call.gaps), Arc::clone(&call.context));
     Written(Box::pin(async move {
         let mut answer = ProduceAnswer { throttle_ms, ..ProduceAnswer::default() };
         for (name, id, known, waiting) in topics {
@@ -90,6 +92,9 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
             }
             answer.topics.push(ProduceTopicAnswer { name, id, partitions });
         }
+        if answer.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.error != ErrorCode::None) {
+            listener.broker.metrics.count_error(&context);
+        }
         finish(&listener, acks, version, correlation_id, answer)
     }))
 }
@@ -101,6 +106,7 @@ struct RequestTerms {
     version: i16,
     deadline: Monotonic,
     permits: Option<Permits>,
+    arrival: Arrival,
 }
 
 /// A batch on its way, or its refusal.
@@ -165,7 +171,8 @@ async fn begin(
     }
     let (sender, reply) = oneshot::channel();
     let (group, deadline) = (record.group, terms.deadline);
-    let append = Append { group, bytes: detached(bytes), info, durability, deadline };
+    let append =
+        Append { group, bytes: detached(bytes), info, durability, deadline, arrival: terms.arrival.clone() };
     let mut sink = ReplySink::One(sender);
     if let Some(permits) = terms.permits.clone() {
         sink = ReplySink::Holding(Box::new(sink), permits);

@@ -10,6 +10,7 @@ use raftline_storage::{BatchesRead, BegunRead, DeferredRead, Disk, Excerpt, Read
 
 use super::deferring::{ReadKey, ReadResult};
 use super::{Executor, Outside};
+use crate::engine::counts::ShardSizes;
 use crate::engine::payload::{FetchedBatches, OutReply, Payload};
 use crate::limits;
 
@@ -147,6 +148,12 @@ impl<D: Disk> Executor<D> {
         {
             self.read(&read, outside, answers);
         }
+    }
+
+    /// Of its logs, and of what was read from them.
+    pub(crate) fn sizes(&self) -> ShardSizes {
+        let logs = self.groups.iter().map(|(group, open)| (*group, open.log.bytes())).collect();
+        ShardSizes { logs, read_and_held: self.disk.bytes_held(), ..ShardSizes::default() }
     }
 
     /// Clients that take their answers slowly hold what was read for them: then everybody gets a batch at a time.

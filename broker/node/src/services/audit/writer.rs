@@ -5,6 +5,7 @@ use crate::limits;
 use crate::limits::security::{AUDIT_BATCH_MAX, AUDIT_WAIT};
 use crate::services::broker::Broker;
 use crate::services::forward::LeaderRoute;
+use crate::services::gate::Arrival;
 use crate::services::partitions::{Append, Writable, produced};
 use bytes::Bytes;
 use raftline_proto::batch::{Builder, Codec};
@@ -65,7 +66,8 @@ impl Broker {
         let (info, deadline) =
             (self.partitions.check(writable, &bytes).ok()?, self.clock.after(limits::FORWARD_TIMEOUT));
         let (sender, reply) = oneshot::channel();
-        let append = Append { group, bytes, info, durability: Durability::Quorum, deadline };
+        let arrival = Arrival { at: self.clock.monotonic(), trace: None };
+        let append = Append { group, arrival, bytes, info, durability: Durability::Quorum, deadline };
         self.partitions.append(writable, append, ReplySink::One(sender)).await.ok()?;
         produced(reply.await.ok()?).ok().map(drop)
     }

@@ -2,6 +2,8 @@
 
 use super::table::{METRICS, MetricKey};
 use super::{DOORS, Sample, SampleValue, WORKS};
+use crate::engine::counts::Measured;
+use crate::limits;
 use crate::services::broker::Broker;
 use crate::services::host;
 use crate::services::replicas::ReplicaReport;
@@ -12,9 +14,6 @@ use std::collections::BTreeMap;
 
 /// What topics and groups are told as that are not told one by one: no topic can be called so.
 pub(super) const OTHERS: &str = "(others)";
-
-/// After so many the thread does what else waits for it: clients would notice milliseconds.
-const PARTITIONS_AT_ONCE: usize = 256;
 
 /// Of so many partitions the followers are told one by one.
 const LAGGING_MAX: usize = 10;
@@ -32,7 +31,12 @@ impl Gathered {
         self.0.entry(name).or_default().push(Sample { labels, value });
     }
 
-    fn set(&mut self, name: &'static str, value: u64) {
+    pub(super) fn budget(&mut self, budget: &str, used: u64, max: u64) {
+        self.by("raftline_memory_budget_used_bytes", budget, used);
+        self.by("raftline_memory_budget_max_bytes", budget, max);
+    }
+
+    pub(super) fn set(&mut self, name: &'static str, value: u64) {
         self.put(name, &[], SampleValue::Whole(value));
     }
 
@@ -51,11 +55,17 @@ impl Broker {
         let mut found = Gathered::default();
         self.gather_cluster(&mut found);
         self.gather_partitions(&mut found).await;
+        self.gather_traffic(&mut found);
+        self.gather_budgets(&mut found);
         self.gather_requests(&mut found);
         self.gather_security(&mut found);
         self.gather_engine(&mut found);
         // Metrics are needed most when a shard hangs.
-        let _ = tokio::time::timeout(crate::limits::ENDS_WAIT, self.gather_followers(&mut found)).await;
+        let of_shards = async {
+            self.gather_sizes(&mut found).await;
+            self.gather_followers(&mut found).await;
+        };
+        let _ = tokio::time::timeout(limits::ENDS_WAIT, of_shards).await;
         self.gather_host(&mut found);
         self.gather_groups(&mut found).await;
         METRICS.iter().map(|key| (key, found.0.remove(key.name).unwrap_or_default())).collect()
@@ -79,49 +89,6 @@ impl Broker {
         let subjects = schemas.subjects("").filter(|(_, subject)| is_live(&subject.versions)).count();
         found.count("raftline_schema_subjects", subjects);
         found.set("raftline_schema_text_bytes", schemas.bytes());
-    }
-
-    async fn gather_partitions(&self, found: &mut Gathered) {
-        let (image, outlook, own) = (self.view.image(), self.outlook(), self.identity.node());
-        let (mut partitions, mut leaderless, mut led, mut lacking, mut held) = (0, 0, 0, 0, 0);
-        for record in image.topics.iter().flat_map(|topic| &topic.partitions) {
-            partitions += 1;
-            if partitions % PARTITIONS_AT_ONCE == 0 {
-                tokio::task::yield_now().await;
-            }
-            held += usize::from(record.replicas.contains(&own));
-            let leader = self.view.leader(record.group).and_then(|known| known.leader);
-            let leader = leader.filter(|leader| outlook.hears(*leader));
-            leaderless += usize::from(leader.is_none());
-            if leader == Some(own) {
-                led += 1;
-                let in_sync = outlook.replicas(&self.view, record, leader).in_sync.len();
-                lacking += usize::from(in_sync < record.replicas.len() + record.awaited().count());
-            }
-        }
-        found.count("raftline_topics", image.topics.iter().count());
-        found.count("raftline_partitions", partitions);
-        found.count("raftline_partitions_leaderless", leaderless);
-        found.count("raftline_partitions_led", led);
-        found.count("raftline_partitions_under_replicated", lacking);
-        found.count("raftline_replicas", held);
-        found.count("raftline_replicas_closed", self.view.closed().len());
-        // Before the counts are read: an older reading must not come after a newer one.
-        let mut shares = self.metrics.shares.lock();
-        let (busiest, others) = shares.of(self.partitions.traffic.by_topic(&image), self.metrics.series_max);
-        drop(shares);
-        let names = busiest.iter().filter_map(|(id, volume)| Some((&*image.topics.get(*id)?.name, *volume)));
-        for (topic, volume) in names.chain([(OTHERS, others)]) {
-            let names = [
-                "raftline_received_records",
-                "raftline_received_bytes",
-                "raftline_sent_records",
-                "raftline_sent_bytes",
-            ];
-            for (name, value) in names.into_iter().zip(volume) {
-                found.by(name, topic, value);
-            }
-        }
     }
 
     async fn gather_followers(&self, found: &mut Gathered) {
@@ -169,15 +136,18 @@ impl Broker {
     }
 
     fn gather_requests(&self, found: &mut Gathered) {
-        for (door, (works, denied)) in
-            DOORS.iter().zip(self.metrics.requests.iter().zip(&self.metrics.denied))
-        {
-            for ((_, work), times) in WORKS.iter().zip(works) {
-                let times = times.measured();
-                if times.count > 0 {
-                    found.put("raftline_request_duration_seconds", &[door, work], SampleValue::Times(times));
-                }
-            }
+        let mut by_work: BTreeMap<[&str; 2], Measured> = BTreeMap::new();
+        for counts in self.metrics.apis.iter() {
+            let (door, times) = (DOORS[counts.door], counts.times.measured());
+            let work = WORKS.iter().find(|(work, _)| *work == counts.work).map_or("", |(_, name)| name);
+            by_work.entry([door, work]).and_modify(|sum| sum.merge(&times)).or_insert_with(|| times.clone());
+            found.put("raftline_api_duration_seconds", &[door, counts.api], SampleValue::Times(times));
+            found.put("raftline_api_errors", &[door, counts.api], SampleValue::Whole(counts.errors.get()));
+        }
+        for (labels, times) in by_work {
+            found.put("raftline_request_duration_seconds", &labels, SampleValue::Times(times));
+        }
+        for (door, denied) in DOORS.iter().zip(&self.metrics.denied) {
             found.by("raftline_requests_denied", door, denied.get());
         }
         for (door, places) in ["grpc", "kafka", "http"].into_iter().zip(&self.places) {
@@ -185,6 +155,30 @@ impl Broker {
             found.by("raftline_connections_max", door, places.count() as u64);
             found.by("raftline_connections_refused", door, places.refused());
         }
+    }
+
+    fn gather_budgets(&self, found: &mut Gathered) {
+        for (budget, permits, kibibytes) in [
+            ("produce", &self.budgets.produce, limits::PRODUCE_KIBIBYTES_MAX),
+            ("kafka_frames", &self.budgets.kafka_frames, limits::KAFKA_FRAME_KIBIBYTES_MAX),
+        ] {
+            found.budget(
+                budget,
+                kibibytes.saturating_sub(permits.available_permits()) as u64 * 1024,
+                kibibytes as u64 * 1024,
+            );
+        }
+        found.budget(
+            "inboxes",
+            self.shards.queued_bytes() as u64,
+            (self.shards.count() * limits::INBOX_BYTES_MAX) as u64,
+        );
+        let queued: Vec<u64> = self.peers.queued_bytes().into_iter().map(|(_, bytes)| bytes).collect();
+        found.budget(
+            "peers",
+            queued.iter().sum(),
+            queued.len() as u64 * (limits::PEER_BULK_BYTES_MAX + limits::PEER_CONTROL_BYTES_MAX),
+        );
     }
 
     fn gather_engine(&self, found: &mut Gathered) {
@@ -200,6 +194,8 @@ impl Broker {
         found.set("raftline_produce_window_bytes", self.view.window.size());
         found.set("raftline_log_appended_bytes", counts.appended_bytes.get());
         found.set("raftline_log_fetched_bytes", counts.fetched_bytes.get());
+        found.set("raftline_log_deferred_reads", counts.deferred_reads.get());
+        found.count("raftline_shard_inbox_events_max", limits::INBOX_QUEUED_MAX);
         found.set("raftline_elections", counts.elections.get());
         found.set("raftline_leaderships_won", counts.leaderships_won.get());
         found.set("raftline_leadership_transfers", counts.transfers.get());
@@ -247,6 +243,7 @@ impl Broker {
         let process = host::process();
         found.set("process_resident_memory_bytes", process.resident_bytes);
         found.set("process_virtual_memory_bytes", process.virtual_bytes);
+        found.set("raftline_page_cache_missed_bytes", host::bytes_read_from_disk());
         found.set("process_threads", process.threads);
         found.put("process_cpu_seconds", &[], SampleValue::Fraction(process.cpu_seconds));
         // Once: it must not change, though the wall clock is set.

@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// In the order in which they are told.
-pub(crate) const METRICS: [MetricKey; 71] = [
+pub(crate) const METRICS: [MetricKey; 85] = [
     key("raftline_build_info", Gauge, &["version"], "1, with the version of the broker."),
     key(
         "raftline_brokers",
@@ -121,6 +121,80 @@ pub(crate) const METRICS: [MetricKey; 71] = [
         Histogram,
         &["door", "work"],
         "From when a request was let in until its answer was decided. A fetch may wait for records. Doors are kafka, grpc, http and brokers; works are produce, fetch, groups, describe and alter.",
+    ),
+    key(
+        "raftline_api_duration_seconds",
+        Histogram,
+        &["door", "api"],
+        "The same by API, under the name that its door gives it. Its count is that of the requests.",
+    ),
+    key(
+        "raftline_api_errors",
+        Counter,
+        &["door", "api"],
+        "Answers that are an error, or have one for any partition, topic or group. Clients get over most by themselves.",
+    ),
+    key(
+        "raftline_topic_commit_latency_seconds",
+        Histogram,
+        &["topic"],
+        "From a batch's arrival until it may be acknowledged, which by default is its commit. Of the topics whose traffic is told one by one.",
+    ),
+    key(
+        "raftline_topic_end_to_end_latency_seconds",
+        Histogram,
+        &["topic"],
+        "From a batch's arrival until a consumer first fetches it from this broker. Of a partition's unfetched batches the oldest 16 are measured.",
+    ),
+    key(
+        "raftline_topic_size_bytes",
+        Gauge,
+        &["topic"],
+        "The logs of a topic's replicas here. Of this and the next three, the largest are told one by one, and none that is 0.",
+    ),
+    key("raftline_topic_partitions_led", Gauge, &["topic"], "What this broker leads of a topic."),
+    key(
+        "raftline_topic_partitions_under_replicated",
+        Gauge,
+        &["topic"],
+        "Of those, how many have a replica that is not in sync.",
+    ),
+    key(
+        "raftline_topic_partitions_leaderless",
+        Gauge,
+        &["topic"],
+        "What is offline of a topic, as far as this broker knows.",
+    ),
+    key(
+        "raftline_peer_in_flight_bytes",
+        Gauge,
+        &["peer"],
+        "Entries that were sent to another broker and are not acknowledged.",
+    ),
+    key(
+        "raftline_memory_budget_used_bytes",
+        Gauge,
+        &["budget"],
+        "Held for batches on their way to a quorum (produce), large requests that arrive (kafka_frames), shards (inboxes), other brokers (peers) and consumers (reads). A batch may count in several.",
+    ),
+    key(
+        "raftline_memory_budget_max_bytes",
+        Gauge,
+        &["budget"],
+        "Where whoever needs more of a budget waits.",
+    ),
+    key("raftline_shard_inbox_events_max", Gauge, &[], "What the inbox of a shard takes."),
+    key(
+        "raftline_log_deferred_reads",
+        Counter,
+        &[],
+        "Reads of logs that another thread did, because they were not in the page cache, or large.",
+    ),
+    key(
+        "raftline_page_cache_missed_bytes",
+        Counter,
+        &[],
+        "What the process had to read from a disk, the scrub included; 0 where the kernel does not count it.",
     ),
     key("raftline_requests_denied", Counter, &["door"], "Requests that their clients may not make."),
     key(

@@ -1,23 +1,31 @@
 //! Records and bytes by partition, counted where they pass, and told by topic: of the busiest topics one by one, of the others
 //! together.
 
+use crate::clock::Clock;
 use crate::engine::counts::Count;
+use crate::engine::latency::{PartitionLatency, TopicLatency};
+use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
-use raftline_proto::ids::{GroupId, TopicId};
+use raftline_proto::batch;
+use raftline_proto::ids::{GroupId, Offset, TopicId};
 use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::{Arc, OnceLock};
 
 /// What went in and out of each partition since the process began.
 #[derive(Debug, Default)]
 pub(in crate::services) struct Traffic {
     /// With a quick hash: there is a look-up for each batch, and nobody outside chooses the keys.
     flows: RwLock<HashMap<GroupId, Flow, RandomState>>,
+    pub(super) latencies: RwLock<BTreeMap<TopicId, Arc<TopicLatency>>>,
 }
 
 #[derive(Debug, Default)]
 struct Flow {
     counts: [Count; 4],
+    /// From its first batch on.
+    latency: OnceLock<Arc<PartitionLatency>>,
 }
 
 impl Flow {
@@ -31,26 +39,50 @@ impl Flow {
 }
 
 /// Records and bytes that came in, and records and bytes that went out.
-pub(super) type Volume = [u64; 4];
+pub(in crate::services) type Volume = [u64; 4];
 
 impl Traffic {
-    /// A batch was handed to its partition.
-    pub(in crate::services) fn received(&self, group: GroupId, records: u64, bytes: u64) {
-        self.add(group, [records, bytes, 0, 0]);
+    /// A batch is handed to its partition. Gives where its time is noted.
+    pub(in crate::services) fn received(
+        &self,
+        (topic, group): (TopicId, GroupId),
+        records: u64,
+        bytes: u64,
+        clock: Clock,
+    ) -> Arc<PartitionLatency> {
+        let new = || {
+            Arc::new(PartitionLatency::new(self.latencies.write().entry(topic).or_default().clone(), clock))
+        };
+        self.with(group, |flow| {
+            flow.add([records, bytes, 0, 0]);
+            Arc::clone(flow.latency.get_or_init(new))
+        })
     }
 
     /// Batches were read for a client.
-    pub(in crate::services) fn sent(&self, group: GroupId, records: u64, bytes: u64) {
-        if bytes > 0 {
-            self.add(group, [0, 0, records, bytes]);
+    pub(in crate::services) fn sent(&self, group: GroupId, batches: &[Bytes]) {
+        let base_offset = |batch: Option<&Bytes>| Some(Offset(u64::from_be_bytes(*batch?.first_chunk()?)));
+        let Some((first, last)) = base_offset(batches.first()).zip(base_offset(batches.last())) else {
+            return;
+        };
+        let (mut records, mut bytes) = (0, 0);
+        for batch in batches {
+            records += u64::from(batch::record_count(batch));
+            bytes += batch.len() as u64;
         }
+        self.with(group, |flow| {
+            flow.add([0, 0, records, bytes]);
+            if let Some(latency) = flow.latency.get() {
+                latency.fetched(first..=last);
+            }
+        });
     }
 
-    fn add(&self, group: GroupId, volume: Volume) {
+    fn with<T>(&self, group: GroupId, change: impl FnOnce(&Flow) -> T) -> T {
         if let Some(flow) = self.flows.read().get(&group) {
-            return flow.add(volume);
+            return change(flow);
         }
-        self.flows.write().entry(group).or_default().add(volume);
+        change(self.flows.write().entry(group).or_default())
     }
 
     /// By topic; what belongs to deleted ones is forgotten.
@@ -70,6 +102,7 @@ impl Traffic {
         drop(flows);
         if has_gone {
             self.flows.write().retain(|group, _| known.contains(group));
+            self.latencies.write().retain(|topic, _| image.topics.get(*topic).is_some());
         }
         found
     }

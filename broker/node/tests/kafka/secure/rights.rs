@@ -160,7 +160,7 @@ fn of_grpc(method: &str) -> (&'static str, Vec<u8>) {
     };
     match method {
         "Authenticate" | "Check" | "Watch" => ("", Vec::new()),
-        "Produce" => ("write topic:t", request!(ProduceRequest, topic: "t")),
+        "Produce" | "TraceProduce" => ("write topic:t", request!(ProduceRequest, topic: "t")),
         "InitProducer" => (of_kafka(Api::InitProducerId), Vec::new()),
         "Fetch" | "Subscribe" => ("read topic:t", request!(FetchRequest, topic: "t")),
         "ListOffset" => ("describe topic:t", request!(ListOffsetRequest, topic: "t")),
@@ -203,13 +203,14 @@ fn of_grpc(method: &str) -> (&'static str, Vec<u8>) {
             ("describe-configs topic:t", request!(DescribeSubjectRequest, subject: "t-value"))
         }
         "AlterSubject" => ("alter-configs topic:t", request!(AlterSubjectRequest, subject: "t-value")),
-        "NodeStatus" | "ListUsers" | "ListAcls" | "TestAcl" => ("describe cluster", Vec::new()),
+        "NodeStatus" | "ReadMetrics" | "ListUsers" | "ListAcls" | "TestAcl" => {
+            ("describe cluster", Vec::new())
+        }
         "ListQuotas" => ("describe-configs cluster", Vec::new()),
         "CordonBroker" | "PrioritizeBroker" | "AlterQuotas" => ("alter-configs cluster", Vec::new()),
         "MovePartition" | "Transfer" | "TrustClock" | "FinalizeUpgrade" | "RemoveBroker" | "CountVoters"
-        | "SnapshotMetadata" | "RecoverPartition" | "RecoverMetadata" | "SetUser" | "AlterAcls" => {
-            ("alter cluster", Vec::new())
-        }
+        | "SnapshotMetadata" | "RecoverPartition" | "RecoverMetadata" | "SetUser" | "ReadDiagnostics"
+        | "AlterAcls" => ("alter cluster", Vec::new()),
         _ => panic!("say which rights {method} needs"),
     }
 }

@@ -1,0 +1,69 @@
+//! Whether an answer tells of an error, wherever its API has the codes.
+
+use kafka_protocol::messages as m;
+
+/// Every [`Response`](crate::messages::Response) has to say it.
+pub trait MayFail {
+    /// For the whole request, or for anything that it names.
+    fn has_error(&self) -> bool;
+}
+
+macro_rules! has_error {
+    ($part:expr;) => { $part.error_code != 0 };
+    ($part:expr; $list:ident $($inner:ident)*) => { $part.$list.iter().any(|part| has_error!(part; $($inner)*)) };
+}
+
+/// For each answer, the lists that lead to its codes.
+macro_rules! codes {
+    ($($answer:ident: $([$($list:ident)*])+;)+) => {
+        $(impl MayFail for m::$answer {
+            fn has_error(&self) -> bool {
+                $(has_error!(self; $($list)*))||+
+            }
+        })+
+    };
+}
+
+codes! {
+    ListOffsetsResponse: [topics partitions];
+    MetadataResponse: [] [topics] [topics partitions];
+    OffsetCommitResponse: [topics partitions];
+    OffsetFetchResponse: [] [topics partitions] [groups] [groups topics partitions];
+    FindCoordinatorResponse: [] [coordinators];
+    JoinGroupResponse: [];
+    HeartbeatResponse: [];
+    LeaveGroupResponse: [] [members];
+    SyncGroupResponse: [];
+    DescribeGroupsResponse: [groups];
+    ListGroupsResponse: [];
+    SaslHandshakeResponse: [];
+    ApiVersionsResponse: [];
+    CreateTopicsResponse: [topics];
+    DeleteTopicsResponse: [responses];
+    DeleteRecordsResponse: [topics partitions];
+    InitProducerIdResponse: [];
+    OffsetForLeaderEpochResponse: [topics partitions];
+    DescribeAclsResponse: [];
+    CreateAclsResponse: [results];
+    DeleteAclsResponse: [filter_results];
+    DescribeConfigsResponse: [results];
+    AlterConfigsResponse: [responses];
+    DescribeLogDirsResponse: [] [results];
+    SaslAuthenticateResponse: [];
+    CreatePartitionsResponse: [results];
+    DeleteGroupsResponse: [results];
+    ElectLeadersResponse: [] [replica_election_results partition_result];
+    IncrementalAlterConfigsResponse: [responses];
+    AlterPartitionReassignmentsResponse: [] [responses partitions];
+    ListPartitionReassignmentsResponse: [];
+    OffsetDeleteResponse: [] [topics partitions];
+    DescribeClientQuotasResponse: [];
+    AlterClientQuotasResponse: [entries];
+    DescribeUserScramCredentialsResponse: [] [results];
+    AlterUserScramCredentialsResponse: [results];
+    DescribeClusterResponse: [];
+    UnregisterBrokerResponse: [];
+    ConsumerGroupHeartbeatResponse: [];
+    ConsumerGroupDescribeResponse: [groups];
+    DescribeTopicPartitionsResponse: [topics] [topics partitions];
+}

@@ -1,0 +1,69 @@
+//! What a broker does, and why: its metrics, its log, and the way of one record.
+
+use super::{Admin, Whom};
+use crate::clock;
+use crate::descriptions::{Diagnostics, ProduceTrace};
+use crate::error::{AdminError, ErrorCode, Refusal};
+use crate::partitioner::partition_of_key;
+use crate::producer::OpenBatch;
+use crate::record::Record;
+use crate::wire::{Compression, Convert};
+use raftline_proto::api;
+use raftline_proto::ids::{NodeId, PartitionIndex};
+
+impl Admin {
+    /// In Prometheus' text format. Asked once.
+    ///
+    /// # Errors
+    /// The node does not answer, or this client may not describe the cluster.
+    pub async fn node_metrics(&self, node: NodeId) -> Result<String, AdminError> {
+        Ok(self
+            .ask_once(node, |mut stub| async move { stub.read_metrics(api::ReadMetricsRequest {}).await })
+            .await?
+            .text)
+    }
+
+    /// Its configuration and the end of its log. Asked once.
+    ///
+    /// # Errors
+    /// The node does not answer, or this client may not alter the cluster.
+    pub async fn node_diagnostics(&self, node: NodeId) -> Result<Diagnostics, AdminError> {
+        self.ask_once(
+            node,
+            |mut stub| async move { stub.read_diagnostics(api::ReadDiagnosticsRequest {}).await },
+        )
+        .await
+        .map(Convert::convert)
+    }
+
+    /// **Writes the record**, and tells where to, and where its time went. Without a partition or a key it goes to partition 0. It is
+    /// not idempotent: if its leader fails meanwhile, it may be stored twice.
+    ///
+    /// # Errors
+    /// As a producer would be refused.
+    pub async fn trace_produce(&self, record: &Record) -> Result<(PartitionIndex, ProduceTrace), AdminError> {
+        let topic = &*record.topic;
+        let partitions =
+            self.describe_topic(topic).await?.topic.map_or(1, |found| found.partitions.len().max(1));
+        let by_key = record.key.as_ref().map(|key| partition_of_key(key, partitions.try_into().unwrap_or(1)));
+        let partition = record.partition.or(by_key).unwrap_or_default();
+        let mut batch = OpenBatch::new(Compression::None);
+        let too_large = || Refusal {
+            code: ErrorCode::BatchTooLarge,
+            message: "the record fits no batch: send less".into(),
+        };
+        batch.push(record, record.timestamp.unwrap_or_else(clock::wall)).ok_or_else(too_large)?;
+        let request = &api::ProduceRequest {
+            topic: topic.to_owned(),
+            partition: partition.0,
+            batch: batch.close().bytes(),
+            durability: record.durability.unwrap_or_default().convert().into(),
+            ..Default::default()
+        };
+        self.ask("trace a record", Whom::Leader { topic, partition }, |mut stub| async move {
+            stub.trace_produce(request.clone()).await
+        })
+        .await
+        .map(|trace| (partition, trace.convert()))
+    }
+}
