@@ -35,6 +35,7 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
     if let Some(http) = http {
         let scheme = if security.http.needs_tls() { "https" } else { "http" };
         let _ = writeln!(text, "  Schema registry   {scheme}://{http}");
+        let _ = writeln!(text, "  Console           {scheme}://{http}/console");
     }
     let brokers = if grpc == GRPC_DEFAULT { String::new() } else { format!(" --brokers {grpc}") };
     text.push_str(match security.insecure_listen {

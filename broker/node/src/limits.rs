@@ -1,5 +1,6 @@
 //! The bounds of this process's own queues. What both ends of a wire must agree on stands in `raftline_proto::limits`.
 
+pub mod console;
 pub mod security;
 
 use std::time::Duration;

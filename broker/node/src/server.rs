@@ -429,6 +429,7 @@ fn services(
         process,
         metrics,
         budgets: Budgets::default(),
+        survey: <_>::default(),
         settings: config.values.clone(),
         stop: stop.clone(),
     });

@@ -20,6 +20,7 @@ pub mod gate;
 pub mod groups;
 pub(crate) mod health;
 pub(crate) mod host;
+pub(crate) mod inspection;
 pub(crate) mod leadership;
 mod losses;
 pub(crate) mod machines;

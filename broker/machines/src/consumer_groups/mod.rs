@@ -77,6 +77,7 @@ mod testing;
 
 pub use names::coordinator_partition;
 pub use snapshot::Cursor;
+pub use subscription::assignment_of;
 
 use crate::machine::{Expiry, KeyValue, Machine, StatePart, TopicFacts};
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -55,7 +55,8 @@ pub(super) fn topics_of(subscription: &[u8]) -> Option<BTreeSet<String>> {
 }
 
 /// What an assignment gives; `None` if it is not one.
-pub(super) fn assignment_of(bytes: &[u8]) -> Option<Assignment> {
+#[must_use]
+pub fn assignment_of(bytes: &[u8]) -> Option<Assignment> {
     let mut reader = Reader::new(bytes);
     let version = i16::from_be_bytes(reader.array().ok()?);
     if version < 0 { None } else { partitions(&mut reader) }

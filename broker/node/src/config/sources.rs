@@ -58,12 +58,24 @@ impl Values {
     /// The listing in JSON, by key.
     pub fn document(&self) -> String {
         let entries = KEYS.iter().map(|key| {
-            let found = self.get(key.name);
-            let (value, origin) =
-                found.map(|it| (super::security::shown(&it.texts), it.origin.to_string())).unzip();
+            let (value, origin) = self.shown(key).unzip();
             (key.name, serde_json::json!({ "value": value, "origin": origin }))
         });
         format!("{}\n", entries.collect::<serde_json::Value>())
+    }
+
+    /// Every key with what it means, for the console.
+    pub(crate) fn documented(&self) -> serde_json::Value {
+        let entries = KEYS.iter().map(|key| {
+let (value, source) = self.shown(key).unzip();
+serde_json::json!({ "name": key.name, "value": value, "source": source, "documentation": key.help })
+});
+        entries.collect()
+    }
+
+    /// Its value without secrets, and where that came from.
+    fn shown(&self, key: &Key) -> Option<(String, String)> {
+        self.get(key.name).map(|it| (super::security::shown(&it.texts), it.origin.to_string()))
     }
 
     /// One line a key: name, value, origin.

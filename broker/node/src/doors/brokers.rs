@@ -11,9 +11,9 @@ use raftline_proto::peer::forwarding_server::Forwarding;
 use raftline_proto::peer::read_ends_reply::End;
 use raftline_proto::peer::{
     AppendAuditReply, AppendAuditRequest, ConsumerGroupReply, ConsumerGroupRequest, DescribeMembersReply,
-    DescribeMembersRequest, Electorate, EntryId, ListConsumerGroupsReply, ListConsumerGroupsRequest,
-    MetadataPart, ReadEndsReply, ReadEndsRequest, ReadMetadataRequest, ReadTermsReply, ReadTermsRequest,
-    TransferLeadershipReply, TransferLeadershipRequest,
+    DescribeMembersRequest, Electorate, EntryId, InspectReply, InspectRequest, ListConsumerGroupsReply,
+    ListConsumerGroupsRequest, MetadataPart, ReadEndsReply, ReadEndsRequest, ReadMetadataRequest,
+    ReadTermsReply, ReadTermsRequest, TransferLeadershipReply, TransferLeadershipRequest,
 };
 use raftline_shard::coordinator::{levels, snapshots};
 use raftline_shard::limits::MOVES_LEVEL;
@@ -91,6 +91,15 @@ impl Forwarding for ForwardingService {
             .await
             .ok_or_else(|| Status::unavailable("the audit topic is not led here"))?;
         Ok(Response::new(AppendAuditReply {}))
+    }
+
+    async fn inspect(&self, request: Request<InspectRequest>) -> Result<Response<InspectReply>, Status> {
+        let InspectRequest { cluster_name, inquiry } = request.into_inner();
+        self.check(&cluster_name)?;
+        let inquiry = serde_json::from_str(&inquiry)
+            .map_err(|_| Status::invalid_argument("it is of another version"))?;
+        let (answer, batches) = self.0.answer_inquiry(inquiry).await.map_err(Status::unavailable)?;
+        Ok(Response::new(InspectReply { answer: answer.to_string(), batches }))
     }
 
     async fn read_ends(&self, request: Request<ReadEndsRequest>) -> Result<Response<ReadEndsReply>, Status> {

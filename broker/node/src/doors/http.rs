@@ -1,9 +1,10 @@
-//! The HTTP door: the schema registry, as Confluent's clients ask it, health, and metrics.
+//! The HTTP door: the schema registry, as Confluent's clients ask it, health, metrics, and the console.
 //!
 //! In reading order: this file (connections, and what every request passes), `answers` (JSON and errors), `schemas` (the registry's paths),
-//! `paths` (those that mean the same as others), `health`, `metrics`, `patience` (with clients that take nothing).
+//! `paths` (those that mean the same as others), `health`, `metrics`, `console`, `patience` (with clients that take nothing).
 
 mod answers;
+mod console;
 mod health;
 mod metrics;
 mod paths;
@@ -137,8 +138,10 @@ async fn connected(
 }
 
 fn router(broker: &Arc<Broker>) -> Router {
-    let paths = Paths { broker: Arc::clone(broker), router: Router::new(), negotiates: false };
-    let paths = schemas::paths(Paths { negotiates: true, ..metrics::paths(health::paths(paths)) });
+    let paths = Paths { broker: Arc::clone(broker), router: Router::new(), audience: Audience::Programs };
+    let paths =
+        schemas::paths(Paths { audience: Audience::RegistryClients, ..metrics::paths(health::paths(paths)) });
+    let paths = console::paths(Paths { audience: Audience::Browsers(Arc::default()), ..paths });
     let router = paths.router.with_state(Arc::clone(broker));
     router.method_not_allowed_fallback(answers::no_such_method).fallback(answers::no_such_path)
 }
@@ -147,8 +150,17 @@ fn router(broker: &Arc<Broker>) -> Router {
 struct Paths {
     broker: Arc<Broker>,
     router: Router<Arc<Broker>>,
-    /// Whether what is added from here on answers in the one of the registry's media types that its client wants.
-    negotiates: bool,
+    /// Of what is added from here on.
+    audience: Audience,
+}
+
+#[derive(Clone)]
+enum Audience {
+    Programs,
+    /// They are answered in the one of the registry's media types that they want.
+    RegistryClients,
+    /// They may show a cookie, which counts nowhere else, and may be sent by another site.
+    Browsers(Arc<console::Console>),
 }
 
 impl Paths {
@@ -160,7 +172,7 @@ impl Paths {
         methods: MethodRouter<Arc<Broker>>,
     ) -> Self {
         let asked =
-            Endpoint { broker: Arc::clone(&self.broker), api, work, right, negotiates: self.negotiates };
+            Endpoint { broker: Arc::clone(&self.broker), api, work, right, audience: self.audience.clone() };
         self.router = self.router.route(path, methods.layer(from_fn_with_state(asked, admit)));
         self
     }
@@ -173,12 +185,21 @@ struct Endpoint {
     api: &'static str,
     work: Work,
     right: Right,
-    negotiates: bool,
+    audience: Audience,
 }
 
 /// All that every request passes, in one layer: each layer copies all those below it for each request.
-async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) -> Response {
-    let Endpoint { broker, api, work, right, negotiates } = asked;
+async fn admit(State(asked): State<Endpoint>, request: Request, next: Next) -> Response {
+    let is_for_browsers = matches!(asked.audience, Audience::Browsers(_));
+    let mut response = answer(asked, request, next).await;
+    if is_for_browsers {
+        console::harden(response.headers_mut());
+    }
+    response
+}
+
+async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
+    let Endpoint { broker, api, work, right, audience } = asked;
     let visitor: Arc<Visitor> = request.extensions_mut().remove().expect("its connection has put it there");
     let deadline = Some(broker.clock.after(limits::HTTP_REQUEST_TIMEOUT));
     let mut context = RequestContext {
@@ -189,11 +210,23 @@ async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) 
         ..visitor.client.clone()
     };
     let authorization = request.headers_mut().remove(header::AUTHORIZATION);
+    let session = match &audience {
+        Audience::Browsers(console) => match console.recognize(&broker, &request) {
+            Ok(session) => session.filter(|_| authorization.is_none()),
+            Err(refusal) => return refusal.into_response(),
+        },
+        Audience::Programs | Audience::RegistryClients => None,
+    };
+    let needed = if session.is_some() { Right::Public } else { right };
     if let Err(error) = visitor
-        .identify(&broker, &mut context, right, authorization.as_ref().map(|value| value.as_bytes()))
+        .identify(&broker, &mut context, needed, authorization.as_ref().map(|value| value.as_bytes()))
         .await
     {
         return not_logged_in(&visitor, error);
+    }
+    if let Some(session) = &session {
+        (context.principal, context.expires) = (Arc::clone(&session.login.principal), session.login.expires);
+        visitor.trusted.cancel();
     }
     let mut context = Arc::new(context);
     let Ok(admitted) = broker.admit_in_time(&mut context).await else {
@@ -216,6 +249,20 @@ async fn admit(State(asked): State<Endpoint>, mut request: Request, next: Next) 
         return HttpRefusal::from(denial).into_response();
     }
     request.extensions_mut().insert(Arc::clone(&context));
+    let negotiates = matches!(audience, Audience::RegistryClients);
+    if let Audience::Browsers(console) = audience {
+        let (broker, context, login) =
+            (Arc::clone(&broker), Arc::clone(&context), authorization.and_then(|_| visitor.last_login()));
+        request.extensions_mut().insert(console::Viewer {
+            broker,
+            context,
+            console,
+            visitor,
+            right,
+            session,
+            login,
+        });
+    }
     DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX).apply(&mut request);
     let answer =
         async { if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await } };

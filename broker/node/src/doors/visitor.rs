@@ -119,6 +119,11 @@ impl Visitor {
         Ok(())
     }
 
+    /// By the header of the last request that had one.
+    pub(super) fn last_login(&self) -> Option<Login> {
+        self.last.lock().as_ref().map(|(_, login)| login.clone())
+    }
+
     async fn log_in(
         &self,
         broker: &Broker,

@@ -145,6 +145,13 @@ impl OtherBroker {
         client(self.channel).append_audit(timed(request)).await.map(drop)
     }
 
+    /// Asks it for what the console shows, in JSON both ways.
+    pub(crate) async fn inspect(self, inquiry: String) -> Result<(String, Vec<bytes::Bytes>), Status> {
+        let request = pb::InspectRequest { cluster_name: self.cluster_name, inquiry };
+        let reply = client(self.channel).inspect(timed(request)).await?.into_inner();
+        Ok((reply.answer, reply.batches))
+    }
+
     /// Asks it which groups it coordinates.
     ///
     /// # Errors

@@ -68,6 +68,8 @@ pub struct Broker {
     pub metrics: Arc<Metrics>,
     /// What may be on its way, all connections together.
     pub budgets: Budgets,
+    /// What all who watch the console share.
+    pub(crate) survey: super::inspection::survey::SurveyCache,
     /// Its configuration as it was given.
     pub(crate) settings: Values,
     /// Cancelled when the process stops.

@@ -111,10 +111,10 @@ impl Broker {
         &self,
         partitions: impl Iterator<Item = GroupId>,
     ) -> Vec<(GroupId, Offset)> {
-        let mut ends = Vec::new();
-        for partition in partitions {
-            if let ReplicaReport::Open(found) = self.replica(partition).await {
-                ends.push((partition, found.high_watermark));
+        let (partitions, mut ends): (Vec<GroupId>, _) = (partitions.collect(), Vec::new());
+        for report in self.replicas(&partitions).await {
+            if let ReplicaReport::Open(found) = report {
+                ends.push((found.group, found.high_watermark));
             }
         }
         ends

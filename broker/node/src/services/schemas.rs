@@ -30,7 +30,7 @@ use crate::limits;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
 use raftline_proto::time::Monotonic;
-use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError};
+use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError, protobuf};
 use raftline_shard::image::schemas::{SubjectImage, SubjectVersion, context_of, qualified};
 use raftline_shard::image::{MetadataImage, Schemas};
 use raftline_shard::limits::SCHEMAS_LEVEL;
@@ -162,6 +162,33 @@ impl SchemaRegistry {
                 ParsedSchema::Protobuf(parsed) => Ok(parsed.described()),
                 ParsedSchema::Avro(_) | ParsedSchema::Json(_) => Ok(schema.text.clone()),
             }
+        };
+        self.beside(describe).await?
+    }
+
+    /// What the console decodes records by: the texts of a schema and of those that it uses, itself last; of Protobuf an outline.
+    /// With every reference on the way, for their rights.
+    pub(crate) async fn for_readers(
+        &self,
+        id: SchemaId,
+    ) -> Result<(serde_json::Value, Vec<SchemaReference>), SchemaRefusal> {
+        let image = self.view.image();
+        let describe = move |_: &CancellationToken| {
+            let schema = image.schemas.schema("", id).ok_or(SchemaRefusal::SchemaNotFound(None))?;
+            let others = referenced(&image.schemas, "", &schema.references)?;
+            let used = others
+                .iter()
+                .map(|(_, other)| other)
+                .chain([schema])
+                .flat_map(|it| it.references.clone())
+                .collect();
+            let others: Vec<Reference<'_>> =
+                others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect();
+            let definition = match schema.language == Language::Protobuf.name() {
+                true => protobuf::outline(&protobuf::file(&schema.text, &others)?),
+                false => others.iter().map(|other| other.text).chain([&*schema.text]).collect(),
+            };
+            Ok((serde_json::json!({ "language": schema.language, "definition": definition }), used))
         };
         self.beside(describe).await?
     }

@@ -8,9 +8,12 @@ mod difference;
 pub mod graph;
 mod known;
 mod order;
+mod outline;
 mod printing;
 mod reading;
 mod tokens;
+
+pub use outline::outline;
 
 pub(crate) use difference::misfits;
 

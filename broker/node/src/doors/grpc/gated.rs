@@ -224,7 +224,7 @@ const METHODS: [(&str, Work, Right); 53] = [
 ];
 
 /// The methods of `peer.proto`. No ACL gives or takes them: they are for brokers, who may name anything.
-const METHODS_OF_BROKERS: [(&str, Work, Right); 11] = [
+const METHODS_OF_BROKERS: [(&str, Work, Right); 12] = [
     ("Bulk", Work::Alter, ByName),
     ("Control", Work::Alter, ByName),
     ("Coordinate", Work::Alter, ByName),
@@ -232,6 +232,7 @@ const METHODS_OF_BROKERS: [(&str, Work, Right); 11] = [
     ("ListConsumerGroups", Work::Describe, ByName),
     ("TransferLeadership", Work::Alter, ByName),
     ("ReadMetadata", Work::Describe, ByName),
+    ("Inspect", Work::Describe, ByName),
     ("ReadEnds", Work::Describe, ByName),
     ("ReadTerms", Work::Describe, ByName),
     ("DescribeMembers", Work::Describe, ByName),

@@ -373,6 +373,7 @@ mod tests {
             process: ProcessState::new(CancellationToken::new()),
             metrics,
             budgets: Budgets::default(),
+            survey: <_>::default(),
             settings: <_>::default(),
             stop: CancellationToken::new(),
         })

@@ -86,7 +86,7 @@ pub(super) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error>
 pub(super) struct HttpRefusal {
     status: StatusCode,
     code: u32,
-    message: String,
+    pub(super) message: String,
 }
 
 impl HttpRefusal {

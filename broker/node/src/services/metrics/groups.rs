@@ -104,7 +104,7 @@ impl Broker {
     }
 
     /// How far partitions are committed, wherever they are; without those that nobody could tell of at once.
-    async fn ends(&self, partitions: HashSet<GroupId>) -> HashMap<GroupId, Offset> {
+    pub(crate) async fn ends(&self, partitions: HashSet<GroupId>) -> HashMap<GroupId, Offset> {
         let mut ends: HashMap<GroupId, Offset> =
             self.ends_here(partitions.iter().copied()).await.into_iter().collect();
         let mut elsewhere: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();

@@ -78,6 +78,12 @@ impl Traffic {
         });
     }
 
+    /// Of all partitions. It goes back when topics are deleted.
+    pub(in crate::services) fn total(&self) -> Volume {
+        let flows = self.flows.read();
+        std::array::from_fn(|nth| flows.values().map(|flow| flow.counts[nth].get()).sum())
+    }
+
     fn with<T>(&self, group: GroupId, change: impl FnOnce(&Flow) -> T) -> T {
         if let Some(flow) = self.flows.read().get(&group) {
             return change(flow);

@@ -305,6 +305,26 @@ DescribeHealth GET /health/live
 DescribeHealth GET /health/ready
 DescribeHealth GET /health/safe-to-stop describe cluster
 DescribeMetrics GET /metrics describe cluster
+ConsoleFile GET /console
+ConsoleFile GET /console/main.js
+ConsoleSession GET /console/api/session
+ConsoleLogIn PUT /console/api/session
+ConsoleLogOut DELETE /console/api/session
+ConsoleOverview GET /console/api/overview describe cluster
+ConsoleTopics GET /console/api/topics?filter=hidden describe topic:hidden
+ConsolePartitions GET /console/api/partitions?name=t describe topic:t
+ConsoleRecords GET /console/api/records?name=t read topic:t
+ConsoleTopicConfigs GET /console/api/topic-configs?name=t describe-configs topic:t
+ConsoleBrokerConfigs GET /console/api/broker-configs describe-configs cluster
+ConsoleGroups GET /console/api/groups describe group:g
+ConsoleGroup GET /console/api/group?name=g describe group:g
+ConsoleSubjects GET /console/api/subjects describe topic:t
+ConsoleSubject GET /console/api/subject?name=t-value describe topic:t
+ConsoleSchema GET /console/api/schema?number=1 describe topic:t
+ConsoleUsers GET /console/api/users describe cluster
+ConsoleAcls GET /console/api/acls describe cluster
+ConsoleAlterTopic PUT /console/api/topic-configs?name=t alter-configs topic:t
+ConsoleTransfer PUT /console/api/leader alter cluster
 DescribeRegistry GET /
 ListSchemaTypes GET /schemas/types
 ListContexts GET /contexts
@@ -365,11 +385,17 @@ async fn every_path_of_http_needs_its_rights() {
         let words: Vec<_> = line.splitn(4, ' ').chain([""]).collect();
         let (api, request, rights) = (words[0], words[1..3].join(" "), words[3]);
         let is_refused = secured.http("", &request, SCHEMA).await.starts_with("HTTP/1.1 401");
-        assert_eq!(is_refused, (api, rights) != ("DescribeHealth", ""), "{request} without a login");
+        let is_public = matches!((api, rights), ("DescribeHealth" | "ConsoleFile" | "ConsoleSession", ""));
+        assert_eq!(is_refused, !is_public, "{request} without a login");
         for (user, lacking) in users(&secured, rights).await {
             let said = secured.http(&secured.bearer(&user), &request, SCHEMA).await;
             let lists = api.starts_with("ListS") && !["ListSchemaTypes", "ListSchemaIds"].contains(&api);
-            let is_denied = if lists { !said.contains("t-value") } else { said.starts_with("HTTP/1.1 403") };
+            let is_denied = if lists {
+                !said.contains("t-value")
+            } else {
+                said.starts_with("HTTP/1.1 403")
+                    || (rights.contains(':') && said.contains(r#""total":0"#) && api != "ConsoleGroup")
+            };
             assert!(
                 is_denied == lacking.is_some() && !said.starts_with("HTTP/1.1 401"),
                 "{request} by `{user}`: {said}"

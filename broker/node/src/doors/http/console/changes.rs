@@ -1,0 +1,47 @@
+//! What can be changed from the console. All of it is a PUT, which no other site can have a browser send unasked.
+
+use super::{ViewQuery, Viewer, not_found, unavailable};
+use crate::doors::http::answers::{HttpRefusal, JsonBody, Params};
+use crate::services::cluster::NoTopic;
+use crate::services::configs::{ConfigChange, ConfigOwner};
+use crate::services::leadership::NotHandedOver;
+use axum::{Extension, Json};
+use raftline_proto::access::Operation;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// Null sets a config back to its default.
+pub(super) async fn alter_topic(
+    Extension(viewer): Extension<Viewer>,
+    Params(query): Params<ViewQuery>,
+    JsonBody(configs): JsonBody<BTreeMap<String, Option<String>>>,
+) -> Result<Json<Value>, HttpRefusal> {
+    let topic = viewer.topic(Operation::AlterConfigs, &query.name)?;
+    let changes = configs
+        .into_iter()
+        .map(|(name, value)| (name, value.map_or(ConfigChange::Reset, ConfigChange::Set)))
+        .collect();
+    match viewer.broker.cluster.alter_configs(ConfigOwner::Topic(&topic.name), changes, false).await {
+        Ok(()) => Ok(Json(json!({}))),
+        Err(NoTopic::Refused(refused)) => Err(HttpRefusal::unprocessable(422, refused.text)),
+        Err(_) => Err(not_found("the topic is gone")),
+    }
+}
+
+/// To the replica that is best placed.
+pub(super) async fn transfer(
+    Extension(viewer): Extension<Viewer>,
+    Params(query): Params<ViewQuery>,
+) -> Result<Json<Value>, HttpRefusal> {
+    let topic = viewer.broker.cluster.topic(&query.name);
+    let group = topic
+        .and_then(|topic| Some(topic.partitions.get(query.partition?)?.group))
+        .ok_or_else(|| not_found("there is no such partition"))?;
+    match viewer.broker.transfer_leadership(group, None).await {
+        Ok(()) => Ok(Json(json!({}))),
+        Err(NotHandedOver::Nobody) => {
+            Err(HttpRefusal::unprocessable(422, "no other replica that could lead is up"))
+        }
+        Err(_) => Err(unavailable("the partition's leader cannot be asked at the moment: try again")),
+    }
+}

@@ -1,0 +1,99 @@
+//! A view as one document, or as server-sent events for who accepts those: one whenever it has changed.
+
+use super::{ConsoleView, ViewQuery, Viewed, Viewer, unavailable};
+use crate::doors::http::answers::HttpRefusal;
+use crate::doors::http::header_text;
+use crate::limits::console::{REFRESH_INTERVAL, STREAMS_MAX, STREAMS_PER_USER_MAX};
+use crate::services::access::rights::Right;
+use crate::services::gate::ANONYMOUS;
+use axum::Json;
+use axum::body::Body;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use raftline_proto::access::Resource;
+use serde_json::json;
+use std::convert::Infallible;
+use std::sync::{Arc, Weak};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+type EventSender = mpsc::Sender<Result<String, Infallible>>;
+
+pub(super) async fn respond(
+    view: ConsoleView,
+    viewer: Viewer,
+    mut query: ViewQuery,
+    headers: HeaderMap,
+) -> Result<Response, HttpRefusal> {
+    if !header_text(&headers, "accept").contains("text/event-stream") {
+        return Ok(Json(view(&viewer, &mut query).await?).into_response());
+    }
+    let place = take_place(&viewer)
+        .ok_or_else(|| unavailable("too many pages of this broker's console are open: close some"))?;
+    let first = view(&viewer, &mut query).await?.to_string();
+    let (events, body) = mpsc::channel(1);
+    tokio::spawn(async move {
+        tokio::select! {
+            () = keep_up(view, &viewer, query, first, &events) => {}
+            () = events.closed() => {}
+            // Else the door would wait for it.
+            () = viewer.broker.process.stopping.cancelled() => {}
+            () = viewer.broker.stop.cancelled() => {}
+        }
+        drop(place);
+    });
+    Ok(([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(ReceiverStream::new(body)))
+        .into_response())
+}
+
+fn take_place(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
+    let (mut streams, place) =
+        (viewer.console.streams.lock(), Arc::new(Arc::clone(&viewer.context.principal)));
+    streams.retain(|stream| stream.strong_count() > 0);
+    let own = streams
+        .iter()
+        .filter_map(Weak::upgrade)
+        .filter(|other| *other == place && &***other != ANONYMOUS)
+        .count();
+    (streams.len() < STREAMS_MAX && own < STREAMS_PER_USER_MAX)
+        .then_some(place)
+        .inspect(|place| streams.push(Arc::downgrade(place)))
+}
+
+/// Until the first refusal, which the browser is told when it asks again. A comment says that nothing has changed.
+async fn keep_up(
+    view: ConsoleView,
+    viewer: &Viewer,
+    mut query: ViewQuery,
+    mut last: String,
+    events: &EventSender,
+) {
+    let mut event = format!("data: {last}\n\n");
+    while events.send(Ok(event)).await.is_ok() {
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+        if !viewer.is_still_let_in() {
+            return;
+        }
+        let next = match again(view, viewer, &mut query).await {
+            Ok(next) => next.to_string(),
+            Err(refusal) => {
+                return drop(
+                    events.send(Ok(format!("event: refused\ndata: {}\n\n", json!(refusal.message)))).await,
+                );
+            }
+        };
+        event = if next == last { ":\n\n".to_owned() } else { format!("data: {next}\n\n") };
+        last = next;
+    }
+}
+
+/// Rights, quotas and metrics hold for each as for a request.
+async fn again(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
+    let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
+    let _admitted =
+        broker.admit_in_time(&mut context).await.map_err(|_| unavailable("it is not let in any more"))?;
+    if let Right::OnCluster(operation) = viewer.right {
+        broker.demand(&context, operation, Resource::CLUSTER)?;
+    }
+    broker.metered(&context, view(viewer, query)).await
+}

@@ -1,0 +1,161 @@
+//! The message browser. Values go out as they are, in base64: the browser decodes them, so no record can harm a broker that way.
+
+use super::{ViewQuery, Viewed, Viewer, not_found};
+use crate::doors::http::answers::HttpRefusal;
+use crate::limits::console::{
+    BROWSED_PARTITIONS_MAX, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX,
+};
+use crate::services::inspection::{BrowseFrom, Inquiry};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use raftline_proto::access::{Operation, QuotaKind};
+use raftline_proto::batch::{BatchError, BatchView};
+use raftline_proto::metadata::PartitionRecord;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What is taken of one partition for one answer.
+struct PartitionScan {
+    partition: usize,
+    filter: String,
+    records_max: usize,
+    bytes_left: usize,
+    /// The first offset that was not looked at.
+    next: u64,
+    found: Vec<Value>,
+}
+
+pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
+    let topic = viewer.topic(Operation::Read, &query.name)?;
+    let mut chosen: Vec<_> = topic
+        .partitions
+        .iter()
+        .enumerate()
+        .filter(|(index, _)| query.partition.is_none_or(|it| it == *index))
+        .collect();
+    let (mut rows, mut remarks, mut is_at_end) = (Vec::new(), Vec::new(), true);
+    if chosen.len() > BROWSED_PARTITIONS_MAX {
+        chosen.truncate(BROWSED_PARTITIONS_MAX);
+        remarks.push(format!(
+            "Only the first {BROWSED_PARTITIONS_MAX} partitions are read together: name a later one."
+        ));
+    }
+    let records_max =
+        ROWS_MAX.checked_div(chosen.len()).ok_or_else(|| not_found("the topic has no such partition"))?;
+    let (beginning, mut cursor, bytes_left) =
+        (beginning(query, records_max)?, read_cursor(&query.cursor)?, PAGE_BYTES_MAX / chosen.len());
+    for (partition, record) in chosen {
+        let known = cursor.get(&partition).copied();
+        let scan = PartitionScan {
+            partition,
+            filter: query.filter.clone(),
+            records_max,
+            bytes_left,
+            next: known.unwrap_or(0),
+            found: Vec::new(),
+        };
+        match scan.run(viewer, record, known.map_or(beginning, BrowseFrom::Offset)).await {
+            Ok((scan, is_done)) => {
+                cursor.insert(partition, scan.next);
+                rows.extend(scan.found);
+                is_at_end &= is_done;
+            }
+            Err(why) => remarks.push(format!("Partition {partition} was not read: {why}.")),
+        }
+    }
+    query.cursor =
+        cursor.iter().map(|(partition, next)| format!("{partition}:{next}")).collect::<Vec<_>>().join(",");
+    Ok(json!({ "rows": rows, "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks }))
+}
+
+fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRefusal> {
+    Ok(match (&*query.from, query.number) {
+        ("" | "latest", _) => BrowseFrom::Last(records_max as u64),
+        ("start", _) => BrowseFrom::Offset(0),
+        ("end", _) => BrowseFrom::Last(0),
+        ("offset", Some(offset)) => BrowseFrom::Offset(offset),
+        ("time", Some(time)) => BrowseFrom::Time(time.try_into().unwrap_or(i64::MAX)),
+        _ => {
+            return Err(HttpRefusal::malformed(
+                "`from` is latest, start or end; or offset or time, with a `number`",
+            ));
+        }
+    })
+}
+
+fn read_cursor(text: &str) -> Result<BTreeMap<usize, u64>, HttpRefusal> {
+    let places = text.split_terminator(',').map(|place| {
+        place.split_once(':').and_then(|(partition, next)| partition.parse().ok().zip(next.parse().ok()))
+    });
+    places
+        .collect::<Option<_>>()
+        .ok_or_else(|| HttpRefusal::malformed("`cursor` is not as an answer has told it"))
+}
+
+impl PartitionScan {
+    /// Also tells whether there is no more for now.
+    async fn run(
+        mut self,
+        viewer: &Viewer,
+        record: &PartitionRecord,
+        from: BrowseFrom,
+    ) -> Result<(Self, bool), String> {
+        let broker = &viewer.broker;
+        let leader = broker.standing(&broker.outlook(), record).0.ok_or("it has no leader")?;
+        let (range, batches) = broker.inquire(leader, Inquiry::Records(record.group.0, from)).await?;
+        self.next = self.next.max(range["from"].as_u64().unwrap_or(0));
+        if batches.is_empty() {
+            return Ok((self, true));
+        }
+        broker
+            .hold_up(broker.charge(&viewer.context, QuotaKind::Fetch, batches.iter().map(Bytes::len).sum()))
+            .await;
+        let turn = Arc::clone(&viewer.console.unpacking).lock_owned().await;
+        let scanned = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            self.take(&batches).map_err(|error| format!("at offset {}: {error}", self.next))?;
+            let is_done = Some(self.next) >= range["end"].as_u64();
+            Ok((self, is_done))
+        });
+        scanned.await.map_err(|error| error.to_string())?
+    }
+
+    fn take(&mut self, batches: &[Bytes]) -> Result<(), BatchError> {
+        let (filter, mut unpacked) = (memchr::memmem::Finder::new(&self.filter), 0);
+        for batch in batches {
+            let view = BatchView::open(batch)?;
+            for record in view.records() {
+                let record = record?;
+                if self.found.len() >= self.records_max || self.bytes_left == 0 {
+                    return Ok(());
+                }
+                if record.offset.0 >= self.next && filter.find(record.key.unwrap_or_default()).is_some() {
+                    let (size, small) =
+                        (record.value.map(<[u8]>::len), |bytes| encoded(bytes, VALUE_BYTES_MAX / 64));
+                    self.bytes_left = self.bytes_left.saturating_sub(size.unwrap_or(0).min(VALUE_BYTES_MAX));
+                    let headers = record
+                        .headers
+                        .take(HEADERS_MAX)
+                        .map(|header| json!([small(Some(header.name)), small(header.value)]));
+                    self.found.push(json!({
+                        "partition": self.partition, "offset": record.offset.0, "time": record.timestamp.0, "key": small(record.key),
+                        "value": encoded(record.value, VALUE_BYTES_MAX), "size": size, "headers": headers.collect::<Value>(),
+                    }));
+                }
+                self.next = self.next.max(record.offset.0.saturating_add(1));
+            }
+            self.next = self.next.max(view.header().next_offset().0);
+            unpacked += view.unpacked_bytes();
+            if unpacked > PAGE_BYTES_MAX {
+                break;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn encoded(bytes: Option<&[u8]>, bytes_max: usize) -> Option<String> {
+    bytes.map(|bytes| STANDARD.encode(&bytes[..bytes.len().min(bytes_max)]))
+}

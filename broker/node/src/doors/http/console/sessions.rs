@@ -1,0 +1,151 @@
+//! People log in once, and their browser shows a cookie from then on. A session is this process's alone.
+
+use super::{Console, Viewer};
+use crate::doors::http::answers::HttpRefusal;
+use crate::doors::http::header_text;
+use crate::limits::console::{SESSION_LIFETIME, SESSIONS_MAX, SESSIONS_PER_USER_MAX};
+use crate::services::access::logins::Login;
+use crate::services::broker::Broker;
+use crate::services::gate::ANONYMOUS;
+use axum::extract::Request;
+use axum::http::uri::Authority;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use raftline_proto::access::{Operation, Resource};
+use raftline_security::{Secret, random_bytes};
+use serde_json::{Value, json};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+pub(in crate::doors::http) struct BrowserSession {
+    /// It expires with the session.
+    pub(in crate::doors::http) login: Login,
+    cookie: Secret,
+    /// Only the console's own page can read it, and has to send it with every change.
+    csrf_token: Secret,
+}
+
+impl Console {
+    /// The session of a request, if it has one that holds. Refuses what another site may have had the browser send.
+    pub(in crate::doors::http) fn recognize(
+        &self,
+        broker: &Broker,
+        request: &Request,
+    ) -> Result<Option<Arc<BrowserSession>>, HttpRefusal> {
+        let (header, config) = (|name| header_text(request.headers(), name), &broker.security.config);
+        let forbidden = |why: &str| Err(HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why));
+        // Any site can have its name lead to 127.0.0.1, and would then read records as the console's own page does.
+        if !config.http.authenticates()
+            && !config.http.needs_tls()
+            && !config.insecure_listen
+            && !is_nobodys_name(header("host"))
+        {
+            return forbidden(
+                "without a login the console is served by an IP address or as localhost only: see --insecure-listen",
+            );
+        }
+        let name = cookie_name(broker);
+        let cookie =
+            header("cookie").split(';').find_map(|part| part.trim().strip_prefix(&name)?.strip_prefix('='));
+        let session = cookie.and_then(|cookie| {
+            self.sessions.lock().iter().find(|it| it.cookie.is(cookie.as_bytes())).cloned()
+        });
+        let session = session.filter(|session| broker.still_holds(&session.login));
+        let lacks_token =
+            session.as_ref().is_some_and(|it| !it.csrf_token.is(header("x-csrf-token").as_bytes()));
+        if !request.method().is_safe()
+            && (lacks_token || !matches!(header("sec-fetch-site"), "" | "same-origin"))
+        {
+            return forbidden("the request does not come from this session's page: load the console again");
+        }
+        Ok(session)
+    }
+
+    fn begin(&self, broker: &Broker, login: Login) -> Arc<BrowserSession> {
+        let [cookie, csrf_token] =
+            [(); 2].map(|()| Secret::new(URL_SAFE_NO_PAD.encode(random_bytes::<32>())));
+        let mut sessions = self.sessions.lock();
+        sessions.retain(|session| broker.still_holds(&session.login));
+        let own: Vec<usize> =
+            (0..sessions.len()).filter(|at| sessions[*at].login.principal == login.principal).collect();
+        if own.len() >= SESSIONS_PER_USER_MAX || sessions.len() >= SESSIONS_MAX {
+            sessions.remove(own.first().copied().unwrap_or(0));
+        }
+        let session = Arc::new(BrowserSession { login, cookie, csrf_token });
+        sessions.push_back(Arc::clone(&session));
+        session
+    }
+}
+
+impl Viewer {
+    /// Not after a logout, a new password, or the login's time.
+    pub(super) fn is_still_let_in(&self) -> bool {
+        let login = self.session.as_ref().map(|session| &session.login).or(self.login.as_ref());
+        login.is_none_or(|login| self.broker.still_holds(login))
+            && self
+                .session
+                .as_ref()
+                .is_none_or(|own| self.console.sessions.lock().iter().any(|it| Arc::ptr_eq(it, own)))
+    }
+
+    fn set_cookie(&self, value: &str, lifetime: Duration) -> Response {
+        let (name, seconds, secure) = (
+            cookie_name(&self.broker),
+            lifetime.as_secs(),
+            if self.visitor.has_tls { "; Secure" } else { "" },
+        );
+        let cookie =
+            format!("{name}={value}; Path=/console; Max-Age={seconds}; HttpOnly; SameSite=Strict{secure}");
+        ([(header::SET_COOKIE, cookie)], Json(json!({}))).into_response()
+    }
+}
+
+/// Who has to log in is told nothing else.
+pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value> {
+    let Viewer { broker, context, visitor, session, .. } = &viewer;
+    if visitor.needs_login() && session.is_none() && viewer.login.is_none() {
+        return Json(json!({ "needs_login": true }));
+    }
+    Json(json!({
+        "cluster": broker.identity.cluster_name(), "node": broker.identity.node().0, "principal": *context.principal,
+        "can_log_in": visitor.policy.sasl && &*context.principal == ANONYMOUS,
+        "csrf_token": session.as_ref().map(|session| session.csrf_token.expose()),
+        "may_describe": viewer.may(Operation::Describe, Resource::CLUSTER),
+    }))
+}
+
+/// The gate has judged the password or the token. A cookie does not get another one.
+pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Response, HttpRefusal> {
+    let lacking =
+        || HttpRefusal::malformed("a login needs the header Authorization, at a listener with sasl");
+    let (mut login, clock) = (viewer.login.clone().ok_or_else(lacking)?, viewer.broker.clock);
+    let ends = *login.expires.insert(clock.no_later_than(login.expires, SESSION_LIFETIME));
+    Ok(viewer.set_cookie(
+        viewer.console.begin(&viewer.broker, login).cookie.expose(),
+        ends.since(clock.monotonic()),
+    ))
+}
+
+pub(super) async fn log_out(Extension(viewer): Extension<Viewer>) -> Response {
+    viewer
+        .console
+        .sessions
+        .lock()
+        .retain(|it| viewer.session.as_ref().is_none_or(|own| !Arc::ptr_eq(it, own)));
+    viewer.set_cookie("", Duration::ZERO)
+}
+
+/// Cookies know no ports, and brokers may share a host.
+fn cookie_name(broker: &Broker) -> String {
+    format!("raftline-{}", broker.identity.node())
+}
+
+fn is_nobodys_name(host: &str) -> bool {
+    host.parse::<Authority>().is_ok_and(|it| {
+        it.host() == "localhost" || it.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    })
+}

@@ -1,0 +1,38 @@
+//! What the console may cost a broker.
+
+use std::time::Duration;
+
+/// Pages that are kept up to date at once, in all and for one user who has logged in.
+pub const STREAMS_MAX: usize = 64;
+pub const STREAMS_PER_USER_MAX: usize = 16;
+
+/// How often such a page is made anew. It is sent if it has changed.
+pub const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Rows of a list in one answer.
+pub const ROWS_MAX: usize = 100;
+
+/// For another broker's answer: one that hangs is to show as down within three seconds.
+pub const INQUIRY_WAIT: Duration = Duration::from_millis(800);
+
+/// Whether a broker is safe to stop takes a look at every replica of the cluster. While no leader, replica or broker comes or goes,
+/// the verdict is kept for so long.
+pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
+
+/// The message browser reads so many partitions side by side, and so much of each at a time, or one batch.
+pub const BROWSED_PARTITIONS_MAX: usize = 32;
+pub const BROWSED_BYTES: u64 = 256 << 10;
+
+/// Shown of a value; of a key and of each header a sixty-fourth.
+pub const VALUE_BYTES_MAX: usize = 64 << 10;
+pub const HEADERS_MAX: usize = 32;
+
+/// Of values in one answer, beyond one record of each partition.
+pub const PAGE_BYTES_MAX: usize = 1 << 20;
+
+/// From a login to the next one, unless sessions or the token are shorter.
+pub const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
+
+/// One more ends the oldest: that of the user, or else of all.
+pub const SESSIONS_PER_USER_MAX: usize = 16;
+pub const SESSIONS_MAX: usize = 1024;

@@ -1,0 +1,165 @@
+//! All brokers at a glance. It is made once for all who watch, and not at all while nobody does.
+
+use super::Inquiry;
+use crate::engine::view::TROUBLE_KEPT;
+use crate::limits::console::{REFRESH_INTERVAL, VERDICT_AGE_MAX};
+use crate::services::broker::Broker;
+use crate::services::host;
+use crate::services::metrics::topics::PARTITIONS_AT_ONCE;
+use crate::services::outlook::Outlook;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::metadata::PartitionRecord;
+use raftline_proto::time::Monotonic;
+use raftline_shard::image::TopicImage;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+#[derive(Default)]
+pub(crate) struct SurveyCache {
+    last: tokio::sync::Mutex<Option<(Monotonic, Value)>>,
+    verdict: parking_lot::Mutex<StopVerdict>,
+}
+
+/// What was against stopping this broker, by which count of the view's changes, and when.
+#[derive(Default)]
+struct StopVerdict {
+    found: Option<(Vec<String>, u64, Monotonic)>,
+    is_being_renewed: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct PartitionCounts {
+    pub(crate) leaderless: usize,
+    pub(crate) under_replicated: usize,
+    led: BTreeMap<NodeId, usize>,
+}
+
+impl Broker {
+    /// Less than a second old.
+    pub(crate) async fn survey(self: &Arc<Self>) -> Value {
+        let mut last = self.survey.last.lock().await;
+        let now = self.clock.monotonic();
+        match &*last {
+            Some((made, survey)) if now.since(*made) < REFRESH_INTERVAL.mul_f64(0.9) => survey.clone(),
+            _ => last.insert((now, self.survey_now().await)).1.clone(),
+        }
+    }
+
+    /// Its leader, if that is heard here, and who is in sync.
+    pub(crate) fn standing(
+        &self,
+        outlook: &Outlook,
+        record: &PartitionRecord,
+    ) -> (Option<NodeId>, Vec<NodeId>) {
+        let leader =
+            self.view.leader(record.group).and_then(|known| known.leader).filter(|it| outlook.hears(*it));
+        (leader, outlook.replicas(&self.view, record, leader).in_sync)
+    }
+
+    pub(crate) async fn count_partitions(&self, topics: &[&Arc<TopicImage>]) -> PartitionCounts {
+        let (outlook, mut counts) = (self.outlook(), PartitionCounts::default());
+        let records: Vec<&PartitionRecord> = topics.iter().flat_map(|topic| &topic.partitions).collect();
+        for some in records.chunks(PARTITIONS_AT_ONCE) {
+            for record in some {
+                let (leader, in_sync) = self.standing(&outlook, record);
+                counts.under_replicated +=
+                    usize::from(in_sync.len() < record.replicas.len() + record.awaited().count());
+                *leader.map_or(&mut counts.leaderless, |leader| counts.led.entry(leader).or_default()) += 1;
+            }
+            tokio::task::yield_now().await;
+        }
+        counts
+    }
+
+    async fn survey_now(self: &Arc<Self>) -> Value {
+        let image = self.view.image();
+        let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
+        let reports = self.inquire_all(nodes, &Inquiry::Broker).await;
+        let counts = self.count_partitions(&image.topics.iter().collect::<Vec<_>>()).await;
+        let (outlook, mut brokers, mut warnings) = (self.outlook(), Vec::new(), Vec::new());
+        let mut problems = if reports.is_empty() { self.not_ready() } else { Vec::new() };
+        for (node, report) in reports {
+            match &report {
+                _ if !outlook.hears(node) => problems.insert(0, format!("broker {node} is down")),
+                Err(why) => warnings.push(format!("broker {node} is up, and tells nothing of itself: {why}")),
+                Ok(report) => {
+                    for (list, field) in [(&mut problems, "problems"), (&mut warnings, "warnings")] {
+                        let lines = report[field].as_array().into_iter().flatten().filter_map(Value::as_str);
+                        list.extend(lines.map(|line| format!("broker {node}: {line}")));
+                    }
+                }
+            }
+            brokers.push(json!({
+                "node": node.0, "address": image.brokers[&node].grpc_address, "up": outlook.hears(node), "report": report.ok(),
+                "leads": counts.led.get(&node).unwrap_or(&0), "replicas": image.topics.replicas_on(node),
+            }));
+        }
+        let partitions = image.topics.partition_count();
+        for (count, what) in
+            [(counts.leaderless, "have no leader"), (counts.under_replicated, "lack a replica in sync")]
+        {
+            problems.extend((count > 0).then(|| format!("{count} of {partitions} partitions {what}")));
+        }
+        let sentence = match problems.len() {
+            0 => "Healthy: every broker is up, and every partition has a leader and all its replicas."
+                .to_owned(),
+            count => format!("Not healthy: {}.", problems[..count.min(2)].join("; ")),
+        };
+        let coordinator =
+            self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader).map(NodeId::get);
+        json!({
+            "healthy": problems.is_empty(), "sentence": sentence, "problems": problems, "warnings": warnings, "brokers": brokers,
+            "coordinator": coordinator, "topics": image.topics.len(), "partitions": partitions,
+        })
+    }
+
+    pub(super) fn own_report(self: &Arc<Self>) -> Value {
+        let (now, disk) = (self.clock.monotonic(), host::disk(self.identity.directory()));
+        let troubles = [
+            (
+                disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
+                "its disk is at its reserve, or near it",
+            ),
+            (
+                self.view.slow_sync(now, TROUBLE_KEPT).is_some(),
+                "a sync of the last minute took over a second",
+            ),
+            (!self.view.closed().is_empty(), "it has closed replicas"),
+            (self.view.is_clock_doubted(), "it doubts its clock"),
+            (self.view.alarms().count > 0, "it has raised an alarm"),
+            (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it was short of descriptors"),
+            (
+                self.places.iter().any(|places| places.were_short(TROUBLE_KEPT)),
+                "it had no place for some connections",
+            ),
+        ];
+        let mut problems = self.not_ready();
+        problems.extend(troubles.into_iter().filter(|(is_so, _)| *is_so).map(|(_, what)| what.to_owned()));
+        let [_, received_bytes, _, sent_bytes] = self.partitions.traffic.total();
+        json!({
+            "version": env!("CARGO_PKG_VERSION"), "uptime_ms": now.0 / 1000, "disk_free_bytes": disk.free_bytes,
+            "received_bytes": received_bytes, "sent_bytes": sent_bytes,
+            "problems": problems, "warnings": self.warnings(), "not_safe_to_stop": self.stop_verdict(now),
+        })
+    }
+
+    /// `None` while it is being found out: no verdict is shown from before the cluster changed.
+    fn stop_verdict(self: &Arc<Self>, now: Monotonic) -> Option<Vec<String>> {
+        let (mut verdict, changes) = (self.survey.verdict.lock(), self.view.change_count());
+        let found =
+            verdict.found.clone().filter(|(_, by, at)| *by == changes && now.since(*at) < VERDICT_AGE_MAX);
+        // What is against it may pass without a change of the view.
+        let is_fresh = found.as_ref().is_some_and(|(reasons, _, at)| {
+            now.since(*at) < VERDICT_AGE_MAX.mul_f64(if reasons.is_empty() { 0.9 } else { 0.2 })
+        });
+        if !is_fresh && !std::mem::replace(&mut verdict.is_being_renewed, true) {
+            let broker = Arc::clone(self);
+            tokio::spawn(async move {
+                let found = Some((broker.not_safe_to_stop().await, changes, now));
+                *broker.survey.verdict.lock() = StopVerdict { found, is_being_renewed: false };
+            });
+        }
+        found.map(|(reasons, ..)| reasons)
+    }
+}
