@@ -6,12 +6,17 @@ when the link is mended. Clients reach every broker all the time.
 
 import socket
 import threading
+import time
+
+from harness import Cluster
 
 
 class Links:
     """`forward[(a, b)]` is the port on which broker a reaches broker b."""
 
     def __init__(self, grpc):
+        # Seconds that everything takes longer.
+        self.delay = 0
         self.open = {}
         self.forward = {}
         numbers = range(1, len(grpc) + 1)
@@ -57,11 +62,11 @@ class Links:
         for ends in (there, back):
             threading.Thread(target=self._pump, args=ends, daemon=True).start()
 
-    @staticmethod
-    def _pump(source, sink, link):
+    def _pump(self, source, sink, link):
         try:
             while data := source.recv(1 << 16):
                 link.wait()
+                time.sleep(self.delay)
                 sink.sendall(data)
         except OSError:
             pass
@@ -70,3 +75,16 @@ class Links:
                 one.shutdown(socket.SHUT_RDWR)
             except OSError:
                 pass
+
+
+class LinkedCluster(Cluster):
+    """Brokers that reach each other over links that can be cut."""
+
+    def start_all(self):
+        if not hasattr(self, "links"):
+            self.links = Links(self.grpc)
+        super().start_all()
+
+    def peers(self, broker):
+        for peer, port in enumerate(self.grpc, 1):
+            yield peer, port if peer == broker else self.links.forward[(broker, peer)]

@@ -3,8 +3,8 @@
 use crate::login::LoginArgs;
 use crate::output::{OutputFormat, print, print_json};
 use crate::{
-    acl, bench, broker, cert, cluster, consume, context, demo, dev, generate, group, log, partition,
-    patience, produce, quota, schema, topic, user,
+    acl, bench, broker, cert, cluster, consume, context, debug, demo, dev, explain, generate, group, log,
+    partition, patience, produce, quota, schema, top, topic, trace, user,
 };
 use anyhow::anyhow;
 use clap::{Args, Parser, Subcommand};
@@ -152,6 +152,17 @@ pub enum Command {
     /// Make certificates to try TLS with.
     #[command(subcommand)]
     Cert(cert::CertCommand),
+    /// Say in a sentence why a partition, a group or the cluster is not well, and what says so.
+    #[command(subcommand)]
+    Explain(explain::ExplainCommand),
+    /// Watch brokers, topics and groups live.
+    Top(top::TopArgs),
+    /// Show where the time of one record goes.
+    #[command(subcommand)]
+    Trace(trace::TraceCommand),
+    /// Gather what somebody needs who is to help.
+    #[command(subcommand)]
+    Debug(debug::DebugCommand),
     /// Measure a cluster.
     #[command(subcommand)]
     Bench(bench::BenchCommand),

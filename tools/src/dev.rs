@@ -91,7 +91,8 @@ fn greet(common: &Common, args: &DevArgs, processes: &mut Processes, doors: &[Do
     let text = format!(
         "The cluster is ready, on loopback and without logins. Data and logs are in {folder}\n\n{}\n\
          Try next, in another terminal:\n  export RAFTLINE_BROKERS={brokers}\n  seq 1000 | raftline produce events\n  \
-         raftline cluster health --watch\n\nA broker that you kill comes back after {} s. Ctrl-C stops all{}.\n",
+         raftline cluster health --watch\n\nEach HTTP address has a console for your browser at /console.\n\
+         A broker that you kill comes back after {} s. Ctrl-C stops all{}.\n",
         table(&[">NODE", "KAFKA", "GRPC", "HTTP", ">PID"], &rows),
         args.restart_after,
         if args.data_dir.is_some() { "" } else { ", and removes the data" }

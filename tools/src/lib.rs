@@ -17,8 +17,10 @@ pub mod clock;
 pub mod cluster;
 pub mod consume;
 pub mod context;
+pub mod debug;
 pub mod demo;
 pub mod dev;
+pub mod explain;
 pub mod format;
 pub mod generate;
 pub mod group;
@@ -31,10 +33,13 @@ pub mod patience;
 pub mod processes;
 pub mod produce;
 pub mod quota;
+mod readings;
 pub mod schema;
 mod stops;
 pub mod time;
+pub mod top;
 pub mod topic;
+pub mod trace;
 pub mod user;
 
 use anyhow::Context as _;
@@ -110,6 +115,10 @@ async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> any
         }
         Command::Group(command) => asked(&common, group::run(&common, command)).await,
         Command::Schema(command) => asked(&common, schema::run(&common, command)).await,
+        Command::Explain(command) => explain::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::Top(args) => top::run(&common, args).await.map(|()| ExitCode::SUCCESS),
+        Command::Trace(command) => asked(&common, trace::run(&common, command)).await,
+        Command::Debug(command) => debug::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Bench(command) => bench::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::User(command) => user::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Acl(command) => patience::bounded(&common, acl::run(&common, command)).await,

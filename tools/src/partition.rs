@@ -73,8 +73,8 @@ pub struct TransferArgs {
 /// TOPIC/PARTITION.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionArg {
-    topic: String,
-    partition: PartitionIndex,
+    pub(crate) topic: String,
+    pub(crate) partition: PartitionIndex,
 }
 
 impl FromStr for PartitionArg {

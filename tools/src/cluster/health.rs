@@ -318,7 +318,7 @@ fn is_closed(sight: &Sight, node: u32, group: u64) -> bool {
     replica(sight, node, group).is_some_and(|replica| !replica.failure.is_empty())
 }
 
-pub(super) fn replica(sight: &Sight, node: u32, group: u64) -> Option<&ReplicaStatus> {
+pub(crate) fn replica(sight: &Sight, node: u32, group: u64) -> Option<&ReplicaStatus> {
     let status = sight.nodes.get(&node)?.as_ref().ok()?;
     status.replicas.iter().find(|replica| replica.group == group)
 }

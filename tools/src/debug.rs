@@ -1,0 +1,120 @@
+//! `raftline debug bundle`: what somebody else needs to find out what a cluster does, in one archive. No record is in it.
+
+use crate::cli::Common;
+use crate::cluster::health::Health;
+use crate::cluster::look;
+use anyhow::Context as _;
+use clap::Subcommand;
+use flate2::write::GzEncoder;
+use raftline_client::{Admin, NodeId};
+use serde_json::json;
+use std::fmt::{Debug, Display};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use tokio::time::{Instant, timeout_at};
+
+/// For whoever is asked for help.
+#[derive(Debug, Subcommand)]
+pub enum DebugCommand {
+    /// Put every broker's log, configuration and metrics, and descriptions of topics, groups, ACLs and quotas, into one archive.
+    Bundle {
+        /// It must not exist [default: raftline-TIME.tar.gz].
+        #[arg(long, value_name = "FILE")]
+        out: Option<PathBuf>,
+    },
+}
+
+/// Of a cluster in trouble some parts cannot be had: that is a finding, too.
+#[derive(Default)]
+struct Bundle {
+    files: Vec<(String, String)>,
+    missing: Vec<String>,
+}
+
+/// Runs the command.
+///
+/// # Errors
+/// No broker answered, or the archive cannot be written.
+pub async fn run(common: &Common, DebugCommand::Bundle { out }: DebugCommand) -> anyhow::Result<()> {
+    let now = jiff::Timestamp::now();
+    let name = format!("raftline-{}", now.strftime("%Y%m%dT%H%M%SZ"));
+    let path = out.unwrap_or_else(|| format!("{name}.tar.gz").into());
+    let cannot = || format!("cannot write {}: name another file with --out", path.display());
+    // Only its owner can read it.
+    let mut file =
+        tempfile::NamedTempFile::new_in(path.parent().unwrap_or(Path::new("."))).with_context(cannot)?;
+    let (admin, mut bundle) = (common.client().await?.admin(), Bundle::default());
+    bundle.add_brokers(common, &admin).await?;
+    if timeout_at(Instant::now() + common.timeout(), bundle.add_clients(&admin)).await.is_err() {
+        bundle.missing.push("some of the ACLs, quotas and groups: no answer within --timeout".to_owned());
+    }
+    let missing: String = bundle.missing.iter().map(|line| format!("missing: {line}\n")).collect();
+    bundle.files.push((
+        "about.txt".to_owned(),
+        format!("by raftline {} at {now}\n{missing}", env!("CARGO_PKG_VERSION")),
+    ));
+    bundle.write(&mut file, &name, now.as_second().unsigned_abs()).with_context(cannot)?;
+    file.persist_noclobber(&path).map_err(|failed| failed.error).with_context(cannot)?;
+    let text = format!(
+        "wrote {} files to {}: names and addresses are in it, no records and no secrets\n{missing}",
+        bundle.files.len(),
+        path.display()
+    );
+    common.tell(&text, &json!({ "file": path.to_string_lossy(), "missing": bundle.missing }))
+}
+
+impl Bundle {
+    async fn add_brokers(&mut self, common: &Common, admin: &Admin) -> anyhow::Result<()> {
+        let sight = look(admin, common.deadline()).await?;
+        self.files.push(("health.txt".to_owned(), described(Health::of(&sight))));
+        self.files.push(("cluster.txt".to_owned(), described(&sight.metadata)));
+        for (node, status) in &sight.nodes {
+            self.add(&format!("broker-{node}/replicas.txt"), status.as_ref().map(described));
+            if status.is_ok() {
+                self.add(&format!("broker-{node}/metrics.txt"), admin.node_metrics(NodeId(*node)).await);
+                let told = admin.node_diagnostics(NodeId(*node)).await;
+                self.add(&format!("broker-{node}/config.txt"), told.as_ref().map(|it| it.config.clone()));
+                self.add(
+                    &format!("broker-{node}/log.txt"),
+                    told.map(|it| console::strip_ansi_codes(&it.log).into_owned()),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn add_clients(&mut self, admin: &Admin) {
+        self.add("acls.txt", admin.acls().await.map(described));
+        self.add("quotas.txt", admin.quotas().await.map(described));
+        let groups = admin.groups(Vec::new(), Vec::new()).await;
+        self.add("groups.txt", groups.as_ref().map(described));
+        // By number: a group's name may be any path.
+        for (nth, listed) in groups.unwrap_or_default().iter().enumerate() {
+            self.add(&format!("groups/{nth}.txt"), admin.describe_group(&listed.group).await.map(described));
+        }
+    }
+
+    fn add(&mut self, name: &str, text: Result<String, impl Display>) {
+        match text {
+            Ok(text) => self.files.push((name.to_owned(), text)),
+            Err(why) => self.missing.push(format!("{name}: {why}")),
+        }
+    }
+
+    fn write(&self, file: impl Write, folder: &str, seconds: u64) -> io::Result<()> {
+        let mut archive = tar::Builder::new(GzEncoder::new(file, flate2::Compression::default()));
+        for (name, text) in &self.files {
+            let mut header = tar::Header::new_gnu();
+            header.set_size(text.len() as u64);
+            header.set_mode(0o600);
+            header.set_mtime(seconds);
+            archive.append_data(&mut header, format!("{folder}/{name}"), text.as_bytes())?;
+        }
+        archive.into_inner()?.finish()?.flush()
+    }
+}
+
+/// Every field, also those that no command shows.
+fn described(what: impl Debug) -> String {
+    format!("{what:#?}\n")
+}

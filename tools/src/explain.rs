@@ -1,0 +1,144 @@
+//! `raftline explain`: why something is as it is, in a sentence, and what says so. It changes nothing.
+
+mod lag;
+mod latency;
+mod partition;
+
+use crate::cli::Common;
+use crate::cluster::health::Health;
+use crate::cluster::{Sight, look};
+use crate::partition::PartitionArg;
+use crate::patience;
+use anyhow::Context as _;
+use clap::Subcommand;
+use raftline_client::Admin;
+use serde::Serialize;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// What can be asked about.
+#[derive(Debug, Subcommand)]
+pub enum ExplainCommand {
+    /// Why a partition has no leader, takes no records, or lacks a replica.
+    Partition {
+        /// TOPIC/PARTITION
+        partition: PartitionArg,
+    },
+    /// Why a consumer group is behind, and whether it catches up.
+    Lag {
+        group: String,
+        /// How long to watch it, in seconds: longer than from one of its commits to the next.
+        #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
+        window: u64,
+    },
+    /// What the producers of a topic wait for.
+    Latency {
+        topic: String,
+        /// How long to watch them, in seconds.
+        #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3600))]
+        window: u64,
+    },
+    /// What is behind all that `cluster health` lists.
+    Unhealthy,
+}
+
+#[derive(Debug, Serialize)]
+struct Explanation {
+    /// For programs; docs/explain.md lists them.
+    cause: &'static str,
+    sentence: String,
+    evidence: Vec<String>,
+}
+
+/// Runs the command. That something is wrong is an answer, and no failure.
+///
+/// # Errors
+/// No broker answered, or there is no such thing.
+pub async fn run(common: &Common, command: ExplainCommand) -> anyhow::Result<()> {
+    let admin = patience::bounded(common, common.client()).await?.admin();
+    let found = match command {
+        ExplainCommand::Partition { partition } => {
+            of_partition(common, &admin, &partition.topic, partition.partition.0).await?
+        }
+        ExplainCommand::Lag { group, window } => {
+            lag::explain(common, &admin, &group, Duration::from_secs(window)).await?
+        }
+        ExplainCommand::Latency { topic, window } => {
+            latency::explain(common, &admin, &topic, Duration::from_secs(window)).await?
+        }
+        ExplainCommand::Unhealthy => unhealthy(&look(&admin, common.deadline()).await?),
+    };
+    let evidence: String = found.evidence.iter().map(|line| format!("  {line}\n")).collect();
+    common.tell(&format!("{}.\n{evidence}", found.sentence), &serde_json::to_value(&found)?)
+}
+
+async fn of_partition(
+    common: &Common,
+    admin: &Admin,
+    topic: &str,
+    index: u32,
+) -> anyhow::Result<Explanation> {
+    let sight = look(admin, Instant::now() + common.left()).await?;
+    let found = sight
+        .metadata
+        .topics
+        .iter()
+        .find(|it| it.name == topic)
+        .and_then(|it| it.partitions.get(index as usize));
+    let found = found.with_context(|| {
+        format!("there is no partition {topic}/{index}: `raftline partition list` shows all")
+    })?;
+    Ok(partition::explain(&sight, topic, found))
+}
+
+fn unhealthy(sight: &Sight) -> Explanation {
+    let Health { problems, warnings } = Health::of(sight);
+    let all: Vec<_> = sight
+        .metadata
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|it| (&*topic.name, it)))
+        .collect();
+    let leaderless: Vec<_> = all.iter().filter(|(_, it)| it.leader_node.is_none()).collect();
+    let down: Vec<u32> =
+        sight.nodes.iter().filter(|(_, status)| status.is_err()).map(|(node, _)| *node).collect();
+    let (cause, sentence) = if let Some((topic, first)) =
+        leaderless.iter().min_by_key(|(topic, _)| topic.starts_with("__"))
+    {
+        (
+            "no-leader",
+            format!(
+                "{} of {} partitions are not served. {}",
+                leaderless.len(),
+                all.len(),
+                partition::explain(sight, topic, first).sentence
+            ),
+        )
+    } else if !down.is_empty() {
+        let lacking = all.iter().filter(|(_, it)| it.replicas.iter().any(|node| down.contains(node))).count();
+        let (who, verb) = (brokers(&down), if down.len() == 1 { "is" } else { "are" });
+        (
+            "broker-down",
+            format!(
+                "The cluster is not healthy because {who} {verb} down: every partition has a leader, and {lacking} of {} lack a replica",
+                all.len()
+            ),
+        )
+    } else if let Some(first) = problems.first() {
+        ("broker-unwell", format!("Every broker is up and every partition has a leader, but {first}"))
+    } else {
+        ("none", "The cluster is healthy: every broker is up, and every partition has a leader and all its replicas".to_owned())
+    };
+    let evidence =
+        problems.into_iter().chain(warnings.iter().map(|warning| format!("warning: {warning}"))).collect();
+    Explanation { cause, sentence, evidence }
+}
+
+/// `broker 1`, `brokers 1, 2 and 3`.
+fn brokers(nodes: &[u32]) -> String {
+    match nodes {
+        [] => "no broker".to_owned(),
+        [one] => format!("broker {one}"),
+        [some @ .., last] => format!("brokers {} and {last}", crate::output::nodes(some).replace(',', ", ")),
+    }
+}

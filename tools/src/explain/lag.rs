@@ -1,0 +1,140 @@
+//! A consumer group, looked at twice: what came, and what it has committed.
+
+use super::{Explanation, of_partition};
+use crate::cli::Common;
+use crate::output::count;
+use raftline_client::{Admin, GroupDescription, GroupPartition, Offset};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The evidence is so many partitions, those that are most behind.
+const PARTITIONS_SHOWN: usize = 10;
+
+/// In records.
+struct PartitionPace<'a> {
+    now: &'a GroupPartition,
+    lag: u64,
+    came: u64,
+    read: u64,
+    /// It has not got to where the partition ended at the first look.
+    is_behind: bool,
+}
+
+pub(super) async fn explain(
+    common: &Common,
+    admin: &Admin,
+    name: &str,
+    window: Duration,
+) -> anyhow::Result<Explanation> {
+    let (before, began) = (admin.describe_group(name).await?, Instant::now());
+    if let Some(GroupPartition { partition, .. }) = before.partitions.iter().find(|it| it.end.is_none()) {
+        let found = of_partition(common, admin, &partition.topic, partition.partition.0).await?;
+        return Ok(Explanation {
+            sentence: format!("Group {name} cannot read all its partitions. {}", found.sentence),
+            ..found
+        });
+    }
+    let is_plain = before.members.is_empty() || before.partitions.iter().all(|it| lag(it) == 0);
+    let after = if is_plain {
+        before.clone()
+    } else {
+        tokio::time::sleep(window).await;
+        admin.describe_group(name).await?
+    };
+    let (paces, seconds) = (paces(&before, &after), began.elapsed().as_secs_f64());
+    let evidence = paces.iter().take(PARTITIONS_SHOWN).filter(|it| it.lag > 0).map(|it| {
+        let (lag, member) = (count(it.lag), it.now.member_id.as_deref().unwrap_or("nobody"));
+        let pace = if is_plain {
+            String::new()
+        } else {
+            format!("; in {seconds:.0} s {} came and {} were committed", count(it.came), count(it.read))
+        };
+        format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
+    });
+    let ((cause, why), total) =
+        (cause(&before, &after, &paces, seconds), count(paces.iter().map(|it| it.lag).sum()));
+    Ok(Explanation {
+        cause,
+        sentence: format!("Group {name} is {total} records behind: {why}"),
+        evidence: evidence.collect(),
+    })
+}
+
+/// Where nothing was ever committed, all counts.
+fn position(of: &GroupPartition) -> Offset {
+    of.committed.max(of.start).unwrap_or_default()
+}
+
+fn lag(of: &GroupPartition) -> u64 {
+    of.end.unwrap_or_default().since(position(of))
+}
+
+fn paces<'a>(before: &GroupDescription, after: &'a GroupDescription) -> Vec<PartitionPace<'a>> {
+    let earlier: BTreeMap<_, _> = before.partitions.iter().map(|it| (&it.partition, it)).collect();
+    let paces = after.partitions.iter().map(|now| {
+        let then = earlier.get(&now.partition).copied().unwrap_or(now);
+        let (end, read) =
+            (then.end.unwrap_or_default(), now.committed.unwrap_or_default().since(position(then)));
+        PartitionPace {
+            now,
+            lag: lag(now),
+            came: now.end.unwrap_or_default().since(end),
+            read,
+            is_behind: position(now) < end,
+        }
+    });
+    let mut paces: Vec<_> = paces.collect();
+    paces.sort_by_key(|pace| Reverse(pace.lag));
+    paces
+}
+
+fn cause(
+    before: &GroupDescription,
+    after: &GroupDescription,
+    paces: &[PartitionPace<'_>],
+    seconds: f64,
+) -> (&'static str, String) {
+    let behind: Vec<_> = paces.iter().filter(|it| it.is_behind).collect();
+    let sum = |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
+    let (came, read) = (sum(|it| it.came) / seconds, sum(|it| it.read) / seconds);
+    let rates = format!("where it is behind, {came:.0} records a second come and it commits {read:.0}");
+    match behind.iter().find(|it| it.read == 0).map(|it| (&it.now.partition, &it.now.member_id)) {
+        _ if behind.is_empty() => {
+            ("none", "it has committed all that was there when it was asked about".to_owned())
+        }
+        _ if after.members.is_empty() => {
+            ("no-members", "it has no members, so nobody reads. Start its consumers".to_owned())
+        }
+        Some(_) if before.group.state != "Stable" && after.group.state != "Stable" => (
+            "rebalancing",
+            format!(
+                "it is still rebalancing after {seconds:.0} s ({}). Look for a member that hangs, or restarts over and over",
+                after.group.state
+            ),
+        ),
+        Some((partition, None)) => {
+            ("unassigned", format!("no member reads {partition}, though the group has an offset there"))
+        }
+        Some((partition, Some(member))) => (
+            "stuck",
+            format!(
+                "member {member} has {partition}, and has committed nothing there in {seconds:.0} s. It hangs, has paused, or commits less often"
+            ),
+        ),
+        None if read > came => (
+            "catching-up",
+            format!("it catches up in about {:.0} s; {rates}", sum(|it| it.lag) / (read - came)),
+        ),
+        None => {
+            let members = after.members.len();
+            let remedy = if members < paces.len() && behind.len() > 1 {
+                "More members would help"
+            } else {
+                "More members would not help: a partition has one at a time"
+            };
+            ("too-slow", format!("its members are too slow; {rates}. {remedy}"))
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! What a topic's producers wait for: its slowest leader's time, beside what disks, network and threads took meanwhile.
+
+use super::{Explanation, brokers, of_partition};
+use crate::cli::Common;
+use crate::readings::{ReadingInterval, intervals, milliseconds, read_all};
+use anyhow::Context as _;
+use raftline_client::Admin;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+const COMMIT: &str = "raftline_topic_commit_latency_seconds";
+const END_TO_END: &str = "raftline_topic_end_to_end_latency_seconds";
+const SYNC: &str = "raftline_sync_duration_seconds";
+const TURN: &str = "raftline_shard_turn_duration_seconds";
+const ROUND_TRIP: &str = "raftline_peer_round_trip_seconds";
+const THROTTLED: &str = "raftline_quota_throttled_seconds_total";
+
+/// A batch waits for the sync under way and then for its own, and so on: what takes less than this share of its time is not its cause.
+const CAUSE_SHARE_MIN: f64 = 0.125;
+
+pub(super) async fn explain(
+    common: &Common,
+    admin: &Admin,
+    topic: &str,
+    window: Duration,
+) -> anyhow::Result<Explanation> {
+    let cluster = admin.overview(vec![topic.to_owned()]).await?;
+    let info = cluster.topics.first().context("the broker tells of no topic")?;
+    if let Some(refusal) = &info.error {
+        return Err(refusal.clone().into());
+    }
+    if let Some(partition) = info.partitions.iter().find(|it| it.leader_node.is_none()) {
+        let found = of_partition(common, admin, topic, partition.partition).await?;
+        return Ok(Explanation {
+            sentence: format!("Producers of {topic} wait for a leader. {}", found.sentence),
+            ..found
+        });
+    }
+    let before = read_all(admin, &cluster).await?;
+    tokio::time::sleep(window).await;
+    let after = read_all(admin, &cluster).await?;
+    let seen = intervals(&before, &after);
+    let evidence = seen.iter().map(|(node, it)| {
+        let [commit, fetched, sync, turn, trip] = [(COMMIT, Some(topic)), (END_TO_END, Some(topic)), (SYNC, None), (TURN, None), (ROUND_TRIP, None)].map(|(name, label)| milliseconds(it.mean(name, label)));
+        format!("broker {node}, on average: to commit {commit}, to the first fetch {fetched}; a sync {sync}, a turn {turn}, to a peer and back {trip}")
+    });
+    let slowest = seen
+        .iter()
+        .filter_map(|(node, it)| Some((it.mean(COMMIT, Some(topic))?, *node)))
+        .max_by(|one, other| one.0.total_cmp(&other.0));
+    let (cause, sentence) = match slowest {
+        None => (
+            "no-traffic",
+            format!(
+                "No batch of {topic} was acknowledged in {} s, or it is not among the topics that metrics tell of. `raftline trace produce {topic}` writes one, and times it",
+                window.as_secs()
+            ),
+        ),
+        Some((took, leader)) => {
+            let replicas = info
+                .partitions
+                .iter()
+                .find(|it| it.leader_node == Some(leader))
+                .map_or(vec![leader], |it| it.replicas.clone());
+            let (cause, why) = cause(&seen, leader, &replicas, took);
+            (
+                cause,
+                format!(
+                    "A batch of {topic} takes {} in broker {leader}, its slowest leader: {why}",
+                    milliseconds(took)
+                ),
+            )
+        }
+    };
+    Ok(Explanation { cause, sentence, evidence: evidence.collect() })
+}
+
+fn cause(
+    seen: &BTreeMap<u32, ReadingInterval<'_>>,
+    leader: u32,
+    replicas: &[u32],
+    took: f64,
+) -> (&'static str, String) {
+    let own = seen[&leader];
+    // A commit waits for the last of the quickest majority; with those that are about as slow.
+    let of_majority = |time: &dyn Fn(u32) -> Option<f64>| {
+        let mut times: Vec<(f64, u32)> =
+            replicas.iter().filter_map(|node| Some((time(*node)?, *node))).collect();
+        times.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let decisive = times.get(replicas.len() / 2).or(times.last()).map_or(0.0, |it| it.0);
+        let mut slow: Vec<u32> = times.iter().filter(|it| it.0 >= decisive / 2.0).map(|it| it.1).collect();
+        slow.sort_unstable();
+        (decisive, brokers(&slow))
+    };
+    let (sync, disks) = of_majority(&|node| seen.get(&node)?.mean(SYNC, None));
+    let (trip, far) = of_majority(&|node| {
+        if node == leader { Some(0.0) } else { own.mean(ROUND_TRIP, Some(&node.to_string())) }
+    });
+    let (busy, throttled) = (
+        own.rate(&format!("{TURN}_sum"), None)
+            / own.after.labels("raftline_shard_inbox_events").count().max(1) as f64,
+        own.rate(THROTTLED, None),
+    );
+    if throttled > CAUSE_SHARE_MIN {
+        (
+            "quota",
+            format!(
+                "clients there, of this topic or another, are held up by quotas for {throttled:.1} s a second. See `raftline quota list`"
+            ),
+        )
+    } else if busy > 0.7 {
+        (
+            "busy",
+            format!(
+                "its shards' threads are busy for {:.0} % of the time, so batches wait for their turn",
+                busy.min(1.0) * 100.0
+            ),
+        )
+    } else if sync.max(trip) < took * CAUSE_SHARE_MIN {
+        ("unknown", "neither disks, network nor threads account for that. `raftline trace produce` shows where one record waits".to_owned())
+    } else if sync >= trip {
+        ("disk", format!("it waits for disks above all; a sync takes {} on {disks}", milliseconds(sync)))
+    } else {
+        (
+            "network",
+            format!(
+                "it waits for the network above all; the way to {far} and back takes {}",
+                milliseconds(trip)
+            ),
+        )
+    }
+}

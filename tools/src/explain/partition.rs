@@ -1,0 +1,154 @@
+//! One partition, by what each of its brokers says of its own replica.
+
+use super::{Explanation, brokers};
+use crate::cluster::Sight;
+use crate::cluster::health::replica;
+use raftline_client::descriptions::{NodeStatus, PartitionInfo, ReplicaStatus};
+
+struct SeenPartition<'a> {
+    sight: &'a Sight,
+    info: &'a PartitionInfo,
+}
+
+pub(super) fn explain(sight: &Sight, topic: &str, info: &PartitionInfo) -> Explanation {
+    let (seen, name) = (SeenPartition { sight, info }, format!("{topic}/{}", info.partition));
+    let hindered: Vec<String> = info.replicas.iter().filter_map(|node| seen.hindrance(*node)).collect();
+    let (cause, what) = match info.leader_node {
+        None => ("no-leader", seen.without_leader()),
+        Some(leader) if seen.status(leader).is_some_and(is_full) => {
+            ("disk-full", format!("can be read, and takes no records: {}", hindered.join("; ")))
+        }
+        Some(leader) if !info.adding.is_empty() || !info.removing.is_empty() => {
+            let rest: String = hindered.iter().map(|line| format!("; {line}")).collect();
+            (
+                "moving",
+                format!("is led by broker {leader}, and is moving to {}{rest}", brokers(&info.destination)),
+            )
+        }
+        Some(leader) if !hindered.is_empty() => (
+            "replica-unwell",
+            format!(
+                "is led by broker {leader}, with {} of {} replicas in sync: {}",
+                info.in_sync.len(),
+                info.replicas.len(),
+                hindered.join("; ")
+            ),
+        ),
+        Some(leader) => (
+            "none",
+            format!(
+                "is well: broker {leader} leads it in term {}, and it is in sync on {}",
+                info.term,
+                brokers(&info.in_sync)
+            ),
+        ),
+    };
+    Explanation {
+        cause,
+        sentence: format!("{name} {what}"),
+        evidence: info.replicas.iter().map(|node| seen.evidence(*node)).collect(),
+    }
+}
+
+/// Its first sentence, without the path of the file. The evidence has all.
+fn gist(failure: &str) -> &str {
+    let after_path =
+        failure.split_once(": ").filter(|(path, _)| path.contains('/')).map_or(failure, |(_, rest)| rest);
+    after_path.split(". ").next().unwrap_or_default()
+}
+
+const fn is_full(status: &NodeStatus) -> bool {
+    status.disk_free_bytes < status.disk_reserve_bytes
+}
+
+impl SeenPartition<'_> {
+    fn status(&self, node: u32) -> Option<&NodeStatus> {
+        self.sight.nodes.get(&node)?.as_ref().ok()
+    }
+
+    fn replicas(&self) -> impl Iterator<Item = &ReplicaStatus> {
+        self.info.replicas.iter().filter_map(|node| replica(self.sight, *node, self.info.group))
+    }
+
+    fn without_leader(&self) -> String {
+        // One that was started since knows of less.
+        let longest = self
+            .replicas()
+            .filter(|it| it.leaderless_ms.is_some())
+            .max_by_key(|it| (it.last_leader_node.is_some(), it.term, it.leaderless_ms));
+        let (since, last) = longest.map_or((None, None), |it| (it.leaderless_ms, it.last_leader_node));
+        let how_long = match (since, last) {
+            (Some(ms), Some(_)) => format!("has had no leader for {} s", ms / 1000),
+            (Some(ms @ 1000..), None) => format!("has had no leader for at least {} s", ms / 1000),
+            _ => "has no leader".to_owned(),
+        };
+        let (count, mut nodes) = (self.info.replicas.len(), self.info.replicas.clone());
+        nodes.sort_by_key(|node| (Some(*node) != last, *node));
+        if nodes.iter().all(|node| self.hindrance(*node).is_none()) {
+            return format!(
+                "{how_long}: all its replicas are up and hear each other, so an election is under way"
+            );
+        }
+        let clauses = nodes.iter().map(|node| match self.hindrance(*node) {
+            Some(_) if Some(*node) == last && self.status(*node).is_none() => {
+                format!("broker {node} led it and is down")
+            }
+            Some(why) => why,
+            None => format!("broker {node} is up"),
+        });
+        format!(
+            "{how_long}: {}. It needs {} of its {count} replicas",
+            clauses.collect::<Vec<_>>().join("; "),
+            count / 2 + 1
+        )
+    }
+
+    /// The first thing that keeps this replica from doing its part.
+    fn hindrance(&self, node: u32) -> Option<String> {
+        if !self.sight.nodes.contains_key(&node) {
+            return Some(format!("broker {node}'s replica was given up with its disk"));
+        }
+        let Some(status) = self.status(node) else { return Some(format!("broker {node} is down")) };
+        let Some(own) = replica(self.sight, node, self.info.group)
+            .filter(|it| it.role != "opening" || !it.failure.is_empty())
+        else {
+            return Some(format!("broker {node} has not opened its replica yet"));
+        };
+        let unheard = status.peers.iter().filter(|peer| {
+            !peer.alive && self.info.replicas.contains(&peer.node) && self.status(peer.node).is_some()
+        });
+        let unheard: Vec<u32> = unheard.map(|peer| peer.node).collect();
+        let committed = self.replicas().map(|it| it.commit_index).max().unwrap_or(0);
+        let is_in_sync = self.info.leader_node.is_some() && self.info.in_sync.contains(&node);
+        let but = match &*own.role {
+            "voteless" | "joining" => "may not vote until it has caught up with a leader".to_owned(),
+            _ if !own.failure.is_empty() => {
+                return Some(format!("broker {node}'s replica is closed, {}", gist(&own.failure)));
+            }
+            "stuck" | "busy" => "its disk or its thread hangs".to_owned(),
+            _ if is_full(status) => "its disk is full".to_owned(),
+            _ if is_in_sync => return None,
+            _ if !unheard.is_empty() && own.last_index < committed => {
+                format!("does not hear {} and lacks entries through {committed}", brokers(&unheard))
+            }
+            _ if !unheard.is_empty() => format!("does not hear {}", brokers(&unheard)),
+            _ if own.last_index < committed => format!("lacks entries through {committed}"),
+            _ if self.info.leader_node.is_some() => "is not in sync yet".to_owned(),
+            _ if self.info.witnesses.contains(&node) => "is a witness, which never leads".to_owned(),
+            _ => return None,
+        };
+        Some(format!("broker {node} is up, but {but}"))
+    }
+
+    fn evidence(&self, node: u32) -> String {
+        match (self.sight.nodes.get(&node), replica(self.sight, node, self.info.group)) {
+            (Some(Err(error)), _) => format!("broker {node}: {error}"),
+            (_, None) => format!("broker {node}: no replica"),
+            (_, Some(it)) if !it.failure.is_empty() => format!("broker {node}: closed: {}", it.failure),
+            (_, Some(it)) if it.term == 0 => format!("broker {node}: {}", it.role),
+            (_, Some(ReplicaStatus { role, term, last_index, durable_index, commit_index, .. })) => format!(
+                "broker {node}: {role} in term {term}, has entries through {last_index}, on disk {durable_index}, committed {commit_index}"
+            ),
+        }
+    }
+}

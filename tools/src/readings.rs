@@ -1,0 +1,105 @@
+//! The metrics of all brokers, read twice: what has happened in between.
+
+use raftline_client::descriptions::ClusterMetadata;
+use raftline_client::{Admin, ErrorCode, NodeId};
+use regex::Regex;
+use std::collections::BTreeMap;
+use std::sync::LazyLock;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+/// Those of one broker at one moment, without the buckets of histograms.
+#[derive(Clone, Debug)]
+pub(crate) struct Reading {
+    at: Instant,
+    /// By name, and by the value of the first label: empty where there is none.
+    values: BTreeMap<String, BTreeMap<String, f64>>,
+}
+
+/// By broker, of those that answer.
+pub(crate) type Readings = BTreeMap<u32, Reading>;
+
+/// Two of one process.
+#[derive(Clone, Copy)]
+pub(crate) struct ReadingInterval<'a> {
+    before: &'a Reading,
+    pub(crate) after: &'a Reading,
+}
+
+/// Fails only without the right to.
+pub(crate) async fn read_all(admin: &Admin, cluster: &ClusterMetadata) -> anyhow::Result<Readings> {
+    let asked = cluster.brokers.iter().filter(|broker| broker.alive).map(|broker| {
+        let (admin, node) = (admin.clone(), broker.node);
+        async move { (node, admin.node_metrics(NodeId(node)).await.map(|text| Reading::parse(&text))) }
+    });
+    let mut readings = Readings::new();
+    for (node, reading) in asked.collect::<JoinSet<_>>().join_all().await {
+        match reading {
+            Err(denied) if denied.code() == Some(ErrorCode::NotAuthorized) => return Err(denied.into()),
+            reading => readings.extend(reading.map(|reading| (node, reading))),
+        }
+    }
+    Ok(readings)
+}
+
+/// Without brokers that were started again in between.
+pub(crate) fn intervals<'a>(before: &'a Readings, after: &'a Readings) -> BTreeMap<u32, ReadingInterval<'a>> {
+    let both = after
+        .iter()
+        .filter_map(|(node, after)| Some((*node, ReadingInterval { before: before.get(node)?, after })));
+    both.filter(|(_, interval)| interval.increase("process_start_time_seconds", None) == 0.0).collect()
+}
+
+impl Reading {
+    fn parse(text: &str) -> Self {
+        static SAMPLE: LazyLock<Regex> = LazyLock::new(|| {
+            Regex::new(r#"^([a-z_]+)(?:\{(?:[a-z_]+="((?:[^"\\]|\\.)*)".*)?\})? (\S+)$"#)
+                .expect("it is a pattern")
+        });
+        let mut values: BTreeMap<String, BTreeMap<String, f64>> = BTreeMap::new();
+        for found in
+            text.lines().filter(|line| !line.contains("_bucket{")).filter_map(|line| SAMPLE.captures(line))
+        {
+            let label = found.get(2).map_or("", |label| label.as_str());
+            *values.entry(found[1].to_owned()).or_default().entry(label.to_owned()).or_default() +=
+                found[3].parse().unwrap_or(0.0);
+        }
+        Self { at: Instant::now(), values }
+    }
+
+    /// Without a label, the sum over all.
+    pub(crate) fn value(&self, name: &str, label: Option<&str>) -> f64 {
+        let all = self.values.get(name).into_iter().flatten();
+        all.filter(|(own, _)| label.is_none_or(|label| label == *own))
+            .fold(0.0, |sum, (_, value)| sum + value)
+    }
+
+    pub(crate) fn labels(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.values.get(name).into_iter().flat_map(BTreeMap::keys).map(String::as_str)
+    }
+}
+
+impl ReadingInterval<'_> {
+    pub(crate) fn increase(self, name: &str, label: Option<&str>) -> f64 {
+        (self.after.value(name, label) - self.before.value(name, label)).max(0.0)
+    }
+
+    /// In a second.
+    pub(crate) fn rate(self, name: &str, label: Option<&str>) -> f64 {
+        self.increase(name, label) / (self.after.at - self.before.at).as_secs_f64()
+    }
+
+    /// Of a histogram, in seconds; `None` if nothing was measured.
+    pub(crate) fn mean(self, name: &str, label: Option<&str>) -> Option<f64> {
+        let [sum, count] = ["sum", "count"].map(|part| self.increase(&format!("{name}_{part}"), label));
+        (count > 0.0).then(|| sum / count)
+    }
+}
+
+/// For people; a dash for none.
+pub(crate) fn milliseconds(seconds: impl Into<Option<f64>>) -> String {
+    seconds.into().map_or_else(
+        || "-".to_owned(),
+        |seconds| format!("{:.*} ms", if seconds < 0.01 { 2 } else { 0 }, seconds * 1e3),
+    )
+}
