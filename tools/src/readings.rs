@@ -10,27 +10,27 @@ use tokio::time::Instant;
 
 /// Those of one broker at one moment, without the buckets of histograms.
 #[derive(Clone, Debug)]
-pub(crate) struct Reading {
+pub(crate) struct Scrape {
     at: Instant,
     /// By name, and by the value of the first label: empty where there is none.
     values: BTreeMap<String, BTreeMap<String, f64>>,
 }
 
 /// By broker, of those that answer.
-pub(crate) type Readings = BTreeMap<u32, Reading>;
+pub(crate) type Readings = BTreeMap<u32, Scrape>;
 
 /// Two of one process.
 #[derive(Clone, Copy)]
 pub(crate) struct ReadingInterval<'a> {
-    before: &'a Reading,
-    pub(crate) after: &'a Reading,
+    before: &'a Scrape,
+    pub(crate) after: &'a Scrape,
 }
 
 /// Fails only without the right to.
 pub(crate) async fn read_all(admin: &Admin, cluster: &ClusterMetadata) -> anyhow::Result<Readings> {
     let asked = cluster.brokers.iter().filter(|broker| broker.alive).map(|broker| {
         let (admin, node) = (admin.clone(), broker.node);
-        async move { (node, admin.node_metrics(NodeId(node)).await.map(|text| Reading::parse(&text))) }
+        async move { (node, admin.node_metrics(NodeId(node)).await.map(|text| Scrape::parse(&text))) }
     });
     let mut readings = Readings::new();
     for (node, reading) in asked.collect::<JoinSet<_>>().join_all().await {
@@ -50,7 +50,7 @@ pub(crate) fn intervals<'a>(before: &'a Readings, after: &'a Readings) -> BTreeM
     both.filter(|(_, interval)| interval.increase("process_start_time_seconds", None) == 0.0).collect()
 }
 
-impl Reading {
+impl Scrape {
     fn parse(text: &str) -> Self {
         static SAMPLE: LazyLock<Regex> = LazyLock::new(|| {
             Regex::new(r#"^([a-z_]+)(?:\{(?:[a-z_]+="((?:[^"\\]|\\.)*)".*)?\})? (\S+)$"#)

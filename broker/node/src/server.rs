@@ -303,7 +303,7 @@ async fn run(
         kafka: told.kafka.iter().cloned().collect(),
         rack: config.rack.clone(),
     };
-    let arrival = joining::Arrival {
+    let arrival = joining::Newcomer {
         config,
         identity: own.identity,
         peers,

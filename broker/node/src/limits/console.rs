@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-/// Pages that are kept up to date at once, in all and for one user who has logged in.
+/// Pages that are kept up to date at once. The last quarter is for those who may describe the cluster.
 pub const STREAMS_MAX: usize = 64;
+
+/// So many of them may have the same login.
 pub const STREAMS_PER_USER_MAX: usize = 16;
 
 /// How often such a page is made anew. It is sent if it has changed.
@@ -19,20 +21,26 @@ pub const INQUIRY_WAIT: Duration = Duration::from_millis(800);
 /// the verdict is kept for so long.
 pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The message browser reads so many partitions side by side, and so much of each at a time, or one batch.
+/// The message browser reads so many partitions side by side.
 pub const BROWSED_PARTITIONS_MAX: usize = 32;
+
+/// It reads so much of each at a time, or one batch.
 pub const BROWSED_BYTES: u64 = 256 << 10;
 
 /// Shown of a value; of a key and of each header a sixty-fourth.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
+
+/// Later ones of a record are not shown.
 pub const HEADERS_MAX: usize = 32;
 
-/// Of values in one answer, beyond one record of each partition.
+/// Of keys, values and headers in one answer, beyond one record of each partition.
 pub const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// From a login to the next one, unless sessions or the token are shorter.
 pub const SESSION_LIFETIME: Duration = Duration::from_secs(8 * 3600);
 
-/// One more ends the oldest: that of the user, or else of all.
+/// One more ends that user's oldest.
 pub const SESSIONS_PER_USER_MAX: usize = 16;
+
+/// One more ends the oldest, whoever has it.
 pub const SESSIONS_MAX: usize = 1024;

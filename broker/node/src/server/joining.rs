@@ -82,7 +82,7 @@ async fn find_former_cluster(
 
 /// This broker, as it tells the others where it is without waiting to be dialled.
 #[derive(Clone, Copy)]
-pub(super) struct Arrival<'a> {
+pub(super) struct Newcomer<'a> {
     pub(super) config: &'a Config,
     pub(super) identity: &'a Identity,
     pub(super) peers: &'a Peers,
@@ -90,7 +90,7 @@ pub(super) struct Arrival<'a> {
     pub(super) view: &'a NodeView,
 }
 
-impl Arrival<'_> {
+impl Newcomer<'_> {
     /// Has the cluster know this broker, and learns what its clients may ask for. Does not return before that.
     ///
     /// # Errors

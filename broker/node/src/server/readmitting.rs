@@ -5,7 +5,7 @@
 //! A replica of which too few others answer stays closed until they do, and holds up nothing else.
 
 use super::ServeError;
-use super::joining::Arrival;
+use super::joining::Newcomer;
 use crate::config::Config;
 use crate::engine::EngineError;
 use crate::engine::executor::open_journal;
@@ -78,11 +78,11 @@ pub(super) fn pending(config: &Config, disk: &RealDisk) -> Pending {
 /// Has each replica opened that waits for terms, as soon as enough are told, while the broker serves the others. Returns when none waits.
 pub(super) async fn readmit_the_rest(
     mut pending: Pending,
-    arrival: Arrival<'_>,
+    arrival: Newcomer<'_>,
     to: &Shards,
     disk: &RealDisk,
 ) {
-    let Arrival { config, identity, peers, addresses, view } = arrival;
+    let Newcomer { config, identity, peers, addresses, view } = arrival;
     let shards = u32::try_from(identity.shards().len()).unwrap_or(u32::MAX);
     while !pending.is_empty() {
         // This broker may lead the coordinator group itself.

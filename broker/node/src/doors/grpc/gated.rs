@@ -232,11 +232,11 @@ const METHODS_OF_BROKERS: [(&str, Work, Right); 12] = [
     ("ListConsumerGroups", Work::Describe, ByName),
     ("TransferLeadership", Work::Alter, ByName),
     ("ReadMetadata", Work::Describe, ByName),
-    ("Inspect", Work::Describe, ByName),
     ("ReadEnds", Work::Describe, ByName),
     ("ReadTerms", Work::Describe, ByName),
     ("DescribeMembers", Work::Describe, ByName),
     ("AppendAudit", Work::Produce, ByName),
+    ("Inspect", Work::Describe, ByName),
 ];
 
 #[cfg(test)]

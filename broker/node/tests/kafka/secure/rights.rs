@@ -316,7 +316,7 @@ ConsolePartitions GET /console/api/partitions?name=t describe topic:t
 ConsoleRecords GET /console/api/records?name=t read topic:t
 ConsoleTopicConfigs GET /console/api/topic-configs?name=t describe-configs topic:t
 ConsoleBrokerConfigs GET /console/api/broker-configs describe-configs cluster
-ConsoleGroups GET /console/api/groups describe group:g
+ConsoleGroups GET /console/api/groups describe group:g | describe cluster
 ConsoleGroup GET /console/api/group?name=g describe group:g
 ConsoleSubjects GET /console/api/subjects describe topic:t
 ConsoleSubject GET /console/api/subject?name=t-value describe topic:t
