@@ -7,6 +7,7 @@ use raftline_client::{
     Client, ClientConfig, ConsumerConfig, NewTopic, Offset, PartitionIndex, ProducerConfig, Record, StartAt,
     Timestamp, TopicPartition,
 };
+use std::time::Duration;
 
 pub type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -35,7 +36,9 @@ pub async fn run(client: &Client) -> Result<(), Failure> {
     let mut consumer = client.consumer(ConsumerConfig::default());
     consumer.assign("history", PartitionIndex(0), StartAt::Offset(from));
     while consumer.position("history", PartitionIndex(0)) < Some(end) {
-        let event = consumer.next().await?;
+        // In a compacted topic the last offsets may have no records: then the position moves, and nothing comes.
+        let Ok(event) = tokio::time::timeout(Duration::from_secs(1), consumer.next()).await else { continue };
+        let event = event?;
         println!("again: offset {}, of {}", event.offset, event.timestamp);
     }
     // ANCHOR_END: pattern

@@ -266,6 +266,7 @@ pub struct GroupConsumerConfig {
     /// yet. At most half of `rebalance_timeout` is.
     pub revoke_timeout: Duration,
     /// Also reads the topics whose whole names match this regular expression (RE2's syntax), now and later.
+    /// Internal ones such as `__audit` are not left out.
     pub pattern: Option<String>,
     /// Makes it a static member (KIP-345): after it has closed, its partitions wait for one of the same id until its session is over.
     /// A second one is refused meanwhile, and so is the heir of one that died without closing, for that long.

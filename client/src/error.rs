@@ -249,6 +249,11 @@ pub enum ConsumeError {
         /// How long was tried.
         waited: Duration,
     },
+    /// The topic was deleted and made anew, so the position is one in another log. A group's member starts over by itself.
+    #[error(
+        "topic `{topic}` was deleted and made anew while partition {partition} was read: seek to its start"
+    )]
+    TopicReplaced { topic: String, partition: PartitionIndex },
     /// What arrived is not what was written.
     #[error(
         "topic `{topic}` partition {partition}: the batch at or after offset {offset} is damaged ({reason}): nothing of \

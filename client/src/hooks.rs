@@ -45,7 +45,7 @@ pub trait ConsumerInterceptor: Send + Sync + 'static {
 }
 
 /// Partitions come to a member of a group, or go.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Rebalance {
     pub kind: RebalanceKind,
@@ -53,6 +53,20 @@ pub struct Rebalance {
     pub partitions: BTreeSet<TopicPartition>,
     /// When the consumer goes on without the hook.
     pub deadline: std::time::Instant,
+    pub(crate) positions: tokio::sync::watch::Sender<BTreeMap<TopicPartition, Offset>>,
+}
+
+impl Rebalance {
+    /// Says which offset comes next in one of these partitions, for programs that keep their own. One that is assigned is read from
+    /// there. For one that is being revoked it is committed, whatever is unacknowledged, and even with
+    /// [`AutoCommit::Never`](crate::AutoCommit::Never). Does nothing for any other partition, nor once the consumer has gone on.
+    pub fn set_position(&self, partition: &TopicPartition, next: Offset) {
+        if self.kind != RebalanceKind::Lost && self.partitions.contains(partition) {
+            self.positions.send_modify(|positions| {
+                positions.insert(partition.clone(), next);
+            });
+        }
+    }
 }
 
 /// What happens to the partitions of a [`Rebalance`].

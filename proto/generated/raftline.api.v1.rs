@@ -171,12 +171,15 @@ pub struct FetchReply {
     /// The offset that the request resolved to.
     #[prost(uint64, tag = "4")]
     pub from_offset: u64,
-    /// If set, the other fields say nothing.
+    /// If set, the other fields say nothing, but for `raft_group`.
     #[prost(message, optional, tag = "5")]
     pub error: ::core::option::Option<Error>,
     /// Which consistency the answer has; of a subscription, as of its beginning.
     #[prost(enumeration = "Consistency", tag = "6")]
     pub freshness: i32,
+    /// Which log was read. A topic that is deleted and made anew has others, with larger numbers. 0: not told.
+    #[prost(uint64, tag = "7")]
+    pub raft_group: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListOffsetRequest {
@@ -997,6 +1000,9 @@ pub struct CommittedOffset {
     /// Whatever the client wants to find again; at most 4096 bytes.
     #[prost(string, tag = "4")]
     pub metadata: ::prost::alloc::string::String,
+    /// In a commit: as the FetchReply told it, so that the offset is refused if the topic has been made anew since. 0: not checked.
+    #[prost(uint64, tag = "5")]
+    pub raft_group: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CommitOffsetsRequest {

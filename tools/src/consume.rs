@@ -129,7 +129,9 @@ pub async fn run(common: &Common, mut args: ConsumeArgs) -> anyhow::Result<()> {
         };
         since = Instant::now();
         if let (Err(error), None) = (&next, &ends)
-            && let Some(ConsumeError::OffsetOutOfRange { topic, .. }) = error.downcast_ref()
+            && let Some(
+                ConsumeError::OffsetOutOfRange { topic, .. } | ConsumeError::TopicReplaced { topic, .. },
+            ) = error.downcast_ref()
             && let Ok(now) = args.topics.look(&admin).await
             && matched.follow(now, &mut consumer).contains(topic.as_str())
         {

@@ -136,6 +136,50 @@ async fn a_partition_moves_between_heartbeats_once_its_work_is_done() {
     assert_eq!(record.offset, Offset(1));
 }
 
+#[tokio::test]
+async fn no_offset_of_a_deleted_topic_counts_for_its_successor() {
+    let broker = Broker::start();
+    let client = filled(&broker, 1, 1).await;
+    let config = GroupConsumerConfig::default().auto_commit(AutoCommit::AtRelease);
+    let (mut member, mut alone) =
+        (client.group_consumer("g", ["t"], config), client.consumer(ConsumerConfig::default()));
+    alone.assign("t", PartitionIndex(0), StartAt::Start);
+    assert_eq!(member.next().await.unwrap(), alone.next().await.unwrap());
+    alone.pause("t", PartitionIndex(0)).unwrap();
+    client.admin().delete_topic("t").await.unwrap();
+    filled(&broker, 1, 3).await;
+
+    alone.resume("t", PartitionIndex(0)).unwrap();
+    assert!(matches!(alone.next().await, Err(ConsumeError::TopicReplaced { .. })));
+    assert!(member.commit().await.unwrap_err().to_string().contains("made anew"));
+    assert_eq!(timeout(PATIENCE, member.next()).await.unwrap().unwrap().offset, Offset(0));
+    member.close().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_hook_sets_positions_and_holds_no_call_beyond_its_time() {
+    let broker = Broker::start();
+    let (client, gate) = (filled(&broker, 1, 5).await, Arc::new(tokio::sync::Mutex::new(())));
+    let closed = gate.clone().lock_owned().await;
+    let config = GroupConsumerConfig::default().auto_commit(AutoCommit::Never).on_rebalance(move |news| {
+        let gate = gate.clone();
+        async move {
+            let _open = gate.lock().await;
+            let next = if news.kind == RebalanceKind::Assigned { 3 } else { 2 };
+            news.set_position(news.partitions.first().unwrap(), Offset(next));
+        }
+    });
+    let mut member = client.group_consumer("g", ["t"], config);
+    while member.assignment().is_none_or(|partitions| partitions.is_empty()) {
+        assert_eq!(member.next_within(Duration::from_millis(10)).await, Ok(None));
+    }
+    drop(closed);
+    assert_eq!(member.next().await.unwrap().offset, Offset(3));
+    assert!(member.seek("t", PartitionIndex(0), StartAt::Offset(Offset(6))).await.is_err());
+    member.close().await.unwrap();
+    assert_eq!(client.admin().committed_offsets("g", &[]).await.unwrap()[0].offset, Some(2));
+}
+
 /// Counts by name, as a recorder and as an interceptor.
 #[derive(Clone, Default)]
 struct Tally(Arc<Mutex<BTreeMap<String, Arc<AtomicU64>>>>);

@@ -55,8 +55,13 @@ async fn commit(
     offset: u64,
 ) -> Option<ErrorCode> {
     let (member_id, member_epoch) = member.unwrap_or_default();
-    let offset =
-        CommittedOffset { topic: "t".to_owned(), partition, offset: Some(offset), metadata: "m".to_owned() };
+    let offset = CommittedOffset {
+        topic: "t".to_owned(),
+        partition,
+        offset: Some(offset),
+        metadata: "m".to_owned(),
+        raft_group: 0,
+    };
     let request = CommitOffsetsRequest {
         group: "g".to_owned(),
         member_id: member_id.to_owned(),
@@ -152,7 +157,7 @@ async fn groups_without_members_are_changed_from_outside() {
     // Of partitions that there are not, nothing is kept.
     let two = |(topic, partition): (&str, u32)| {
         let (topic, metadata) = (topic.to_owned(), String::new());
-        CommittedOffset { topic, partition, offset: Some(2), metadata }
+        CommittedOffset { topic, partition, offset: Some(2), metadata, raft_group: 0 }
     };
     let offsets = [("nosuch", 0), ("t", 1), ("t", 2)].map(two).to_vec();
     let request = CommitOffsetsRequest { group: "g".to_owned(), offsets, ..CommitOffsetsRequest::default() };

@@ -164,7 +164,7 @@ async fn who_is_behind_is_told_wherever_the_partitions_are() {
         topic: "t".to_owned(),
         partition,
         offset: Some(u64::from(partition.min(1))),
-        metadata: String::new(),
+        ..CommittedOffset::default()
     });
     let commit = CommitOffsetsRequest {
         group: "g".to_owned(),

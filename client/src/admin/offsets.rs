@@ -63,7 +63,7 @@ impl Admin {
         offsets: &BTreeMap<TopicPartition, Offset>,
     ) -> Result<(), AdminError> {
         let patience = self.cluster.config.request_timeout;
-        self.commit_as(patience, group, None, offsets).await
+        self.commit_as(patience, group, None, offsets, &BTreeMap::new()).await
     }
 
     /// Commits offsets, as a member in an epoch or from outside.
@@ -73,6 +73,7 @@ impl Admin {
         group: &str,
         member: Option<(&str, i32)>,
         offsets: &BTreeMap<TopicPartition, Offset>,
+        raft_groups: &BTreeMap<TopicPartition, u64>,
     ) -> Result<(), AdminError> {
         let question = format!("commit offsets of group `{group}`");
         let (member_id, member_epoch) = member.unwrap_or_default();
@@ -83,6 +84,7 @@ impl Admin {
                 partition: partition.partition.0,
                 offset: Some(offset.get()),
                 metadata: String::new(),
+                raft_group: raft_groups.get(partition).copied().unwrap_or_default(),
             })
             .collect();
         let mut failures = Vec::new();
@@ -159,7 +161,11 @@ impl Admin {
     }
 
     /// The offset for each, if all have it or have it next.
-    async fn within(&self, partitions: &[TopicPartition], asked: Offset) -> Result<Vec<Offset>, AdminError> {
+    pub(crate) async fn within(
+        &self,
+        partitions: &[TopicPartition],
+        asked: Offset,
+    ) -> Result<Vec<Offset>, AdminError> {
         let starts = self.list_offsets(partitions, StartAt::Start).await?;
         let ends = self.list_offsets(partitions, StartAt::End).await?;
         for ((partition, start), end) in partitions.iter().zip(starts).zip(ends) {

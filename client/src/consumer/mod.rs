@@ -99,12 +99,14 @@ struct Assigned {
     /// The offset after the last record handed out, or after the batch that is being handed out.
     position: Option<Offset>,
     high_watermark: Option<Offset>,
+    /// Whose log the position is in. A pause keeps it, a seek does not.
+    raft_group: Option<u64>,
 }
 
 impl Assigned {
-    fn new(generation: u64, task: Option<AbortHandle>, start: StartAt) -> Self {
+    fn new(generation: u64, task: Option<AbortHandle>, start: StartAt, raft_group: Option<u64>) -> Self {
         let position = if let StartAt::Offset(offset) = start { Some(offset) } else { None };
-        Self { generation, task, start, position, high_watermark: None }
+        Self { generation, task, start, position, high_watermark: None, raft_group }
     }
 }
 
@@ -129,6 +131,7 @@ struct Chunk {
     /// Records below are not handed out.
     next: Offset,
     high_watermark: Offset,
+    raft_group: Option<u64>,
     batches: VecDeque<BatchView>,
     /// Held for as long as the bytes are.
     _permit: OwnedSemaphorePermit,
@@ -155,7 +158,16 @@ impl Consumer {
     /// Reads this partition from `start` on; if it was assigned already, goes on there. What is wrong with it,
     /// [`Consumer::next`] says. Must be called within a tokio runtime, as it starts a task there.
     pub fn assign(&mut self, topic: impl Into<Arc<str>>, partition: PartitionIndex, start: StartAt) {
-        let topic = topic.into();
+        self.subscribe(topic.into(), partition, start, None);
+    }
+
+    fn subscribe(
+        &mut self,
+        topic: Arc<str>,
+        partition: PartitionIndex,
+        start: StartAt,
+        raft_group: Option<u64>,
+    ) {
         self.unassign(&topic, partition);
         self.generation += 1;
 
@@ -166,12 +178,13 @@ impl Consumer {
             partition,
             generation: self.generation,
             next: start,
+            raft_group,
             messages: self.sender.clone(),
             budget: self.budget.clone(),
             unknown_since: None,
         };
         let task = tokio::spawn(subscription.run()).abort_handle();
-        let assigned = Assigned::new(self.generation, Some(task), start);
+        let assigned = Assigned::new(self.generation, Some(task), start, raft_group);
         self.assigned.insert((topic, partition), assigned);
     }
 
@@ -238,7 +251,7 @@ impl Consumer {
     pub fn seek(&mut self, topic: &str, partition: PartitionIndex, to: StartAt) -> Result<(), ConsumeError> {
         match self.find(topic, partition)?.task {
             Some(_) => self.assign(topic, partition, to),
-            None => self.pause_at(topic, partition, to),
+            None => self.pause_at(topic, partition, to, None),
         }
         Ok(())
     }
@@ -249,8 +262,13 @@ impl Consumer {
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
     pub fn pause(&mut self, topic: &str, partition: PartitionIndex) -> Result<(), ConsumeError> {
-        let start = self.find(topic, partition)?.start;
-        self.pause_at(topic, partition, self.position(topic, partition).map_or(start, StartAt::Offset));
+        let Assigned { start, raft_group, .. } = *self.find(topic, partition)?;
+        self.pause_at(
+            topic,
+            partition,
+            self.position(topic, partition).map_or(start, StartAt::Offset),
+            raft_group,
+        );
         Ok(())
     }
 
@@ -259,16 +277,21 @@ impl Consumer {
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
     pub fn resume(&mut self, topic: &str, partition: PartitionIndex) -> Result<(), ConsumeError> {
-        if let Assigned { task: None, start, .. } = *self.find(topic, partition)? {
-            self.assign(topic, partition, start);
+        if let Assigned { task: None, start, raft_group, .. } = *self.find(topic, partition)? {
+            self.subscribe(topic.into(), partition, start, raft_group);
         }
         Ok(())
     }
 
-    fn pause_at(&mut self, topic: &str, partition: PartitionIndex, start: StartAt) {
+    fn pause_at(&mut self, topic: &str, partition: PartitionIndex, start: StartAt, raft_group: Option<u64>) {
         self.unassign(topic, partition);
         self.generation += 1;
-        self.assigned.insert((topic.into(), partition), Assigned::new(self.generation, None, start));
+        self.assigned
+            .insert((topic.into(), partition), Assigned::new(self.generation, None, start, raft_group));
+    }
+
+    pub(crate) fn raft_group(&self, of: &TopicPartition) -> Option<u64> {
+        self.assigned.get(&(of.topic.clone(), of.partition))?.raft_group
     }
 
     fn find(&self, topic: &str, partition: PartitionIndex) -> Result<&Assigned, ConsumeError> {
@@ -383,11 +406,12 @@ impl Consumer {
                 Err(reason) => {
                     self.chunk = None;
                     let offset = batch.header().base_offset;
-                    self.assigned
-                        .get(&key)
-                        .iter()
-                        .flat_map(|assigned| &assigned.task)
-                        .for_each(AbortHandle::abort);
+                    if let Some(assigned) = self.assigned.get_mut(&key) {
+                        assigned.task.iter().for_each(AbortHandle::abort);
+                        // What was read ahead lies behind the damage.
+                        self.generation += 1;
+                        assigned.generation = self.generation;
+                    }
                     let topic = key.0.to_string();
                     return Err(ConsumeError::Corrupt { topic, partition: key.1, offset, reason });
                 }
@@ -410,6 +434,7 @@ impl Consumer {
                 let assigned = self.assigned.get_mut(&(chunk.topic.clone(), chunk.partition));
                 if let Some(assigned) = assigned.filter(|assigned| assigned.generation == chunk.generation) {
                     assigned.high_watermark = Some(chunk.high_watermark);
+                    assigned.raft_group = chunk.raft_group;
                     assigned.position.get_or_insert(chunk.next);
                     self.chunk = Some(chunk);
                 }

@@ -24,6 +24,8 @@ pub(crate) struct Subscription {
     pub(crate) generation: u64,
     /// Where to go on. An offset as soon as one is known.
     pub(crate) next: StartAt,
+    /// Whose log that offset is in, once a broker has told.
+    pub(crate) raft_group: Option<u64>,
     pub(crate) messages: mpsc::Sender<Message>,
     pub(crate) budget: Arc<Semaphore>,
     /// When the partition was first said not to exist.
@@ -184,9 +186,16 @@ impl Subscription {
     }
 
     async fn take(&mut self, reply: api::FetchReply) -> Result<(), End> {
+        if reply.raft_group != 0 && self.raft_group.is_some_and(|known| known != reply.raft_group) {
+            return Err(End::Failed(ConsumeError::TopicReplaced {
+                topic: self.topic.to_string(),
+                partition: self.partition,
+            }));
+        }
         if let Some(error) = reply.error {
             return Err(self.refused(error));
         }
+        self.raft_group = self.raft_group.or((reply.raft_group != 0).then_some(reply.raft_group));
         let next = match self.next {
             StartAt::Offset(next) => next,
             StartAt::Start | StartAt::End | StartAt::Timestamp(_) => Offset(reply.from_offset),
@@ -210,6 +219,7 @@ impl Subscription {
             generation: self.generation,
             next,
             high_watermark: Offset(reply.high_watermark),
+            raft_group: self.raft_group,
             batches: batches.into(),
             _permit: permit,
         };

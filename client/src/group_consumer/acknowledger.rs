@@ -19,6 +19,7 @@ struct Unacknowledged {
 
 impl Acknowledger {
     /// The record may be committed once all before it may. Does nothing a second time, nor after its partition has gone.
+    /// Records are known by their offsets: if one was handed out again, after a seek for example, either copy acknowledges it.
     pub fn acknowledge(&self, record: &ConsumedRecord) {
         self.0.send_if_modified(|open| {
             let offsets = open.offsets.get_mut(&record.topic_partition());

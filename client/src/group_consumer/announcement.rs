@@ -1,11 +1,12 @@
 //! The program is told of a rebalance, and has its time for it.
 
-use super::Acknowledger;
+use super::{Acknowledger, Positions};
 use crate::clock;
 use crate::config::GroupConsumerConfig;
 use crate::hooks::{Rebalance, RebalanceKind};
 use crate::record::TopicPartition;
 use std::collections::BTreeSet;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
@@ -14,6 +15,8 @@ use tokio::time::{Instant, timeout_at};
 pub(super) struct Announcement {
     pub(super) kind: RebalanceKind,
     pub(super) partitions: BTreeSet<TopicPartition>,
+    /// What the hook has set.
+    pub(super) positions: watch::Sender<Positions>,
     deadline: Instant,
     /// One task or none; dropped, it is aborted.
     hook: JoinSet<()>,
@@ -28,14 +31,16 @@ impl Announcement {
         let patience =
             config.revoke_timeout.min(config.rebalance_timeout / 2).min(crate::limits::REVOKE_TIMEOUT_MAX);
         let (deadline, mut hook) = (clock::monotonic() + patience, JoinSet::new());
+        let positions = watch::Sender::default();
         if let Some(listener) = &config.on_rebalance {
             hook.spawn(listener.0(Rebalance {
                 kind,
                 partitions: partitions.clone(),
                 deadline: deadline.into_std(),
+                positions: positions.clone(),
             }));
         }
-        Self { kind, partitions, deadline, hook }
+        Self { kind, partitions, positions, deadline, hook }
     }
 
     /// Waits for the hook and for what is unacknowledged in the partitions, until the deadline.

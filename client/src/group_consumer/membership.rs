@@ -11,11 +11,14 @@ use crate::limits::{GROUP_PATIENCE, HOLD_PAUSE, LEAVE_PATIENCE};
 use crate::record::TopicPartition;
 use crate::wire::Convert;
 use raftline_proto::api;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
+
+/// In which log each offset of a commit was read, where that is known.
+type RaftGroups = BTreeMap<TopicPartition, u64>;
 
 /// What the group told. A round is never told twice; the first is 1.
 #[derive(Clone, Debug)]
@@ -38,7 +41,7 @@ pub(super) enum MemberCommand {
     /// What it owns now, in answer to a round.
     Own { round: u64, partitions: BTreeSet<TopicPartition> },
     /// How far it has read.
-    Commit { offsets: Positions, done: oneshot::Sender<Result<(), CommitError>> },
+    Commit { offsets: Positions, raft_groups: RaftGroups, done: oneshot::Sender<Result<(), CommitError>> },
 }
 
 /// Where the member stands.
@@ -137,8 +140,8 @@ impl Membership {
                             next_beat = clock::monotonic();
                         }
                     }
-                    Some(MemberCommand::Commit { offsets, done }) => {
-                        let committed = self.commit(&offsets).await;
+                    Some(MemberCommand::Commit { offsets, raft_groups, done }) => {
+                        let committed = self.commit(&offsets, &raft_groups).await;
                         self.report(&offsets, &committed);
                         // Nobody may wait for it.
                         let _ = done.send(committed);
@@ -306,10 +309,10 @@ impl Membership {
         self.told.send_replace(MembershipNews::Lost { round: self.round });
     }
 
-    async fn commit(&mut self, offsets: &Positions) -> Result<(), CommitError> {
+    async fn commit(&mut self, offsets: &Positions, raft_groups: &RaftGroups) -> Result<(), CommitError> {
         let not_a_member = || CommitError::NotAMember { group: self.group.clone() };
         let MemberState::In { epoch } = self.state else { return Err(not_a_member()) };
-        let Err(error) = self.try_commit(epoch, offsets).await else { return Ok(()) };
+        let Err(error) = self.try_commit(epoch, offsets, raft_groups).await else { return Ok(()) };
         match error.code() {
             Some(ErrorCode::StaleMemberEpoch) => {
                 // The answer that told the new epoch was lost: it is told again.
@@ -317,7 +320,7 @@ impl Membership {
                 let MemberState::In { epoch } = self.state else {
                     return Err(CommitError::NotAMember { group: self.group.clone() });
                 };
-                Ok(self.try_commit(epoch, offsets).await?)
+                Ok(self.try_commit(epoch, offsets, raft_groups).await?)
             }
             Some(ErrorCode::UnknownMember | ErrorCode::FencedMemberEpoch) => {
                 let error = not_a_member();
@@ -328,9 +331,14 @@ impl Membership {
         }
     }
 
-    async fn try_commit(&self, epoch: i32, offsets: &Positions) -> Result<(), AdminError> {
+    async fn try_commit(
+        &self,
+        epoch: i32,
+        offsets: &Positions,
+        raft_groups: &RaftGroups,
+    ) -> Result<(), AdminError> {
         let member = Some((self.member_id.as_str(), epoch));
-        self.admin.commit_as(GROUP_PATIENCE, &self.group, member, offsets).await
+        self.admin.commit_as(GROUP_PATIENCE, &self.group, member, offsets, raft_groups).await
     }
 
     async fn leave(self) {

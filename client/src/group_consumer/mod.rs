@@ -19,7 +19,7 @@ use crate::config::{AutoCommit, GroupConsumerConfig, Processed};
 use crate::consumer::{Consumer, StartAt};
 use crate::error::{AdminError, CommitError, ConsumeError, GroupConsumeError};
 use crate::hooks::RebalanceKind;
-use crate::limits::GROUP_ORDERS_MAX;
+use crate::limits::{GROUP_ORDERS_MAX, HOLD_PAUSE};
 use crate::record::{ConsumedRecord, TopicPartition};
 use announcement::Announcement;
 use futures_util::{Stream, stream};
@@ -126,7 +126,7 @@ impl GroupConsumer {
 
     /// The same, for a caller that looks after other things in between: `None` if there was no record for so long. What
     /// the group told last is followed to its end all the same; dropping [`GroupConsumer::next`] over and over might
-    /// never get there.
+    /// never get there. Hooks and acknowledgements are not waited for beyond that time: the next call goes on with them.
     ///
     /// # Errors
     /// As [`GroupConsumer::next`].
@@ -166,25 +166,35 @@ impl GroupConsumer {
     /// unacknowledged there.
     ///
     /// # Errors
-    /// [`ConsumeError::NotAssigned`]; [`GroupConsumeError::Offsets`] if its leader does not tell the offset.
+    /// [`ConsumeError::NotAssigned`]; [`GroupConsumeError::Offsets`] if its leader does not tell the offset, or has no such one.
     pub async fn seek(
         &mut self,
         topic: &str,
         partition: PartitionIndex,
         to: StartAt,
     ) -> Result<Offset, GroupConsumeError> {
-        let offset = self.admin.offset(topic, partition, to).await;
+        let sought = TopicPartition::new(topic, partition);
+        let offset = match to {
+            StartAt::Offset(asked) => {
+                self.admin.within(std::slice::from_ref(&sought), asked).await.map(|_| asked)
+            }
+            _ => self.admin.offset(topic, partition, to).await,
+        };
         let offset =
             offset.map_err(|error| GroupConsumeError::Offsets { group: self.group.clone(), error })?;
         self.consumer.seek(topic, partition, StartAt::Offset(offset))?;
-        let sought = TopicPartition::new(topic, partition);
+        self.restart_count(sought, offset);
+        Ok(offset)
+    }
+
+    /// What was handed out of the partition counts no more.
+    fn restart_count(&mut self, sought: TopicPartition, offset: Offset) {
         self.handed_out.retain(|(partition, _)| *partition != sought);
         self.acknowledger.forget(&sought);
         // A commit under way may set what is known here aside.
         self.committing = None;
         self.committed.remove(&sought);
         self.read.insert(sought, offset);
-        Ok(offset)
     }
 
     /// Keeps a partition and hands out none of its records, until it is resumed or goes to another member. Go on calling
@@ -227,7 +237,16 @@ impl GroupConsumer {
     ) -> Result<Option<ConsumedRecord>, GroupConsumeError> {
         self.count_as_read();
         loop {
+            if !self.program_is_done(deadline).await {
+                return Ok(None);
+            }
+            if let Err(error) = self.conclude().await {
+                tracing::warn!(group = self.group, %error, "partitions were given up without a commit");
+            }
             self.follow().await?;
+            if self.announcement.is_some() {
+                continue;
+            }
             self.commit_if_due();
             let (due, has_room) = (at(self.commit_at), self.room() > 0);
             tokio::select! {
@@ -238,14 +257,36 @@ impl GroupConsumer {
                 }
                 () = due => {}
                 () = self.acknowledger.fewer_than(self.config.unacknowledged_max.max(1)), if !has_room => {}
-                record = self.consumer.next(), if has_room => {
-                    let record = record?;
-                    self.hand_out(&record);
-                    return Ok(Some(record));
-                }
+                record = self.consumer.next(), if has_room => match record {
+                    Ok(record) => {
+                        self.hand_out(&record);
+                        return Ok(Some(record));
+                    }
+                    Err(ConsumeError::TopicReplaced { topic, partition }) => self.start_over(&topic, partition),
+                    Err(error) => return Err(error.into()),
+                },
                 () = at(deadline) => return Ok(None),
             }
         }
+    }
+
+    /// Whether the hook and the acknowledgements that a rebalance waits for are there, or overdue, before the caller's time is up.
+    async fn program_is_done(&mut self, deadline: Option<Instant>) -> bool {
+        let Some(announcement) = &mut self.announcement else { return true };
+        tokio::select! {
+            biased;
+            () = announcement.wait(&self.acknowledger) => true,
+            () = at(deadline) => false,
+        }
+    }
+
+    fn start_over(&mut self, topic: &str, partition: PartitionIndex) {
+        tracing::warn!(group = self.group, topic, %partition, "the topic was made anew: it is read from its start");
+        let replaced = TopicPartition::new(topic, partition);
+        self.forget(&BTreeSet::from([replaced.clone()]));
+        self.committing = None;
+        self.consumer.assign(topic, partition, StartAt::Start);
+        self.reading.insert(replaced);
     }
 
     /// Commits everything handed out so far; with [`Processed::WhenAcknowledged`], each partition up to its first record that is not acknowledged.
@@ -276,8 +317,10 @@ impl GroupConsumer {
     /// The last commit failed. The group is left nevertheless.
     pub async fn close(mut self) -> Result<(), CommitError> {
         self.count_as_read();
+        self.program_is_done(None).await;
         let earlier = self.conclude().await;
         self.announce(RebalanceKind::Revoking, self.reading.clone());
+        self.program_is_done(None).await;
         let committed = earlier.and(self.conclude().await);
         drop(self.commands);
         // It ends by itself; a runtime that shuts down ends it sooner.
@@ -298,35 +341,35 @@ impl GroupConsumer {
         self.read.extend(self.handed_out.drain(..));
     }
 
-    /// Does what the group told last. Begun again where a dropped future left off.
+    /// Does what the group told last, up to the next announcement. Begun again after that, or where a dropped future left off.
     async fn follow(&mut self) -> Result<(), GroupConsumeError> {
-        self.conclude_anyway().await;
         let told = self.told.borrow_and_update().clone();
         match told {
             MembershipNews::Nothing => {}
+            MembershipNews::Refused(_) | MembershipNews::Lost { .. } if !self.reading.is_empty() => {
+                self.announce(RebalanceKind::Lost, self.reading.clone());
+            }
             MembershipNews::Refused(refusal) => {
+                // It is told for ever: a loop that only logs errors must not spin.
+                tokio::time::sleep(HOLD_PAUSE).await;
                 return Err(GroupConsumeError::Refused { group: self.group.clone(), refusal });
             }
             MembershipNews::NotJoined { round, waited, last_failure } if round != self.round => {
                 self.round = round;
                 return Err(GroupConsumeError::NotJoined { group: self.group.clone(), waited, last_failure });
             }
-            MembershipNews::Lost { round } if round != self.round => {
-                self.announce(RebalanceKind::Lost, self.reading.clone());
-                self.conclude_anyway().await;
-                self.own(round).await;
-            }
+            MembershipNews::Lost { round } if round != self.round => self.own(round).await,
             MembershipNews::Assigned { round, partitions } if round != self.round => {
                 let revoked: BTreeSet<_> = self.reading.difference(&partitions).cloned().collect();
                 if !revoked.is_empty() {
                     self.announce(RebalanceKind::Revoking, revoked);
-                    self.conclude_anyway().await;
-                    self.own(self.round).await;
+                    return Ok(());
                 }
+                // What was given up may go to others while the rest is looked up.
+                self.own(self.round).await;
                 let added = partitions.difference(&self.reading).cloned().collect();
                 self.begin(added).await?;
                 self.has_joined = true;
-                self.conclude_anyway().await;
                 self.own(round).await;
             }
             MembershipNews::Lost { .. }
@@ -351,26 +394,26 @@ impl GroupConsumer {
         self.announcement = Some(Announcement::begin(&self.config, kind, partitions));
     }
 
-    /// First the program finishes, then the offsets are committed, then the group may know. Another member reads on from there.
+    /// Once the program is done the offsets are committed, and only then the group may know. Another member reads on from there.
     async fn conclude(&mut self) -> Result<(), CommitError> {
-        let Some(announcement) = &mut self.announcement else { return Ok(()) };
-        announcement.wait(&self.acknowledger).await;
-        let mut committed = Ok(());
-        if announcement.kind == RebalanceKind::Revoking {
-            let revoked = announcement.partitions.clone();
-            if self.config.auto_commit != AutoCommit::Never {
-                committed = self.commit_now(|partition| revoked.contains(partition)).await;
+        let Some(announcement) = &self.announcement else { return Ok(()) };
+        let (kind, moved, set) =
+            (announcement.kind, announcement.partitions.clone(), announcement.positions.borrow().clone());
+        for (partition, offset) in set.iter().filter(|(partition, _)| moved.contains(partition)) {
+            if kind == RebalanceKind::Assigned {
+                self.consumer.assign(partition.topic.clone(), partition.partition, StartAt::Offset(*offset));
             }
-            self.forget(&revoked);
+            self.restart_count(partition.clone(), *offset);
+        }
+        let mut committed = Ok(());
+        if kind == RebalanceKind::Revoking {
+            let commits_all = self.config.auto_commit != AutoCommit::Never;
+            committed =
+                self.commit_now(|it| moved.contains(it) && (commits_all || set.contains_key(it))).await;
+            self.forget(&moved);
         }
         self.announcement = None;
         committed
-    }
-
-    async fn conclude_anyway(&mut self) {
-        if let Err(error) = self.conclude().await {
-            tracing::warn!(group = self.group, %error, "partitions were given up without a commit");
-        }
     }
 
     /// Goes on in partitions where the group stopped, or begins where it is configured to. A beginning is committed
@@ -417,12 +460,14 @@ impl GroupConsumer {
 
     fn stop_reading(&mut self, partitions: &BTreeSet<TopicPartition>) {
         for partition in partitions {
-            self.consumer.unassign(&partition.topic, partition.partition);
+            // All that is owned is assigned. It stays so for the last commit, which names the log that was read.
+            let _ = self.consumer.pause(&partition.topic, partition.partition);
         }
     }
 
     fn forget(&mut self, partitions: &BTreeSet<TopicPartition>) {
         for partition in partitions {
+            self.consumer.unassign(&partition.topic, partition.partition);
             self.reading.remove(partition);
             self.read.remove(partition);
             self.acknowledger.forget(partition);
@@ -458,8 +503,8 @@ impl GroupConsumer {
         if offsets.is_empty() {
             return;
         }
-        let (done, answer) = oneshot::channel();
-        if self.commands.try_send(MemberCommand::Commit { offsets: offsets.clone(), done }).is_ok() {
+        let (command, answer) = self.commit_of(&offsets);
+        if self.commands.try_send(command).is_ok() {
             self.committing = Some((offsets, answer));
         }
     }
@@ -472,12 +517,18 @@ impl GroupConsumer {
             return Ok(());
         }
         let stopped = || CommitError::Stopped { group: self.group.clone() };
-        let (done, answer) = oneshot::channel();
-        let command = MemberCommand::Commit { offsets: offsets.clone(), done };
+        let (command, answer) = self.commit_of(&offsets);
         self.commands.send(command).await.map_err(|_| stopped())?;
         answer.await.map_err(|_| stopped())??;
         self.committed.extend(offsets);
         Ok(())
+    }
+
+    fn commit_of(&self, offsets: &Positions) -> (MemberCommand, oneshot::Receiver<Result<(), CommitError>>) {
+        let (done, answer) = oneshot::channel();
+        let raft_groups =
+            offsets.keys().filter_map(|it| Some((it.clone(), self.consumer.raft_group(it)?))).collect();
+        (MemberCommand::Commit { offsets: offsets.clone(), raft_groups, done }, answer)
     }
 
     fn uncommitted(&self, of: impl Fn(&TopicPartition) -> bool) -> Positions {
@@ -498,7 +549,7 @@ async fn at(moment: Option<Instant>) {
 
 fn next_commit(config: &GroupConsumerConfig) -> Option<Instant> {
     match config.auto_commit {
-        AutoCommit::Every(interval) => Some(clock::monotonic() + interval),
+        AutoCommit::Every(interval) => clock::monotonic().checked_add(interval),
         AutoCommit::AtRelease | AutoCommit::Never => None,
     }
 }

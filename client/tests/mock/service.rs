@@ -443,8 +443,7 @@ fn read(
             start_offset,
             high_watermark,
             from_offset: from,
-            error: None,
-            freshness: 0,
+            ..FetchReply::default()
         }),
         false,
     )

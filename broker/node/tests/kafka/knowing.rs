@@ -465,7 +465,7 @@ async fn a_broker_that_was_away_knows_what_was_made_meanwhile() {
             assert_eq!(told.error, None, "round {round}");
             continue;
         }
-        let offset = api::CommittedOffset { topic, partition: 0, offset: Some(1), metadata: String::new() };
+        let offset = api::CommittedOffset { topic, offset: Some(1), ..<_>::default() };
         let (group, offsets) = ("g".to_owned(), vec![offset]);
         let request = api::CommitOffsetsRequest { group, offsets, ..api::CommitOffsetsRequest::default() };
         let client = &mut cluster.brokers[away - 1].as_mut().unwrap().client;

@@ -82,7 +82,13 @@ pub(super) async fn subscribe(
         };
         let batches = match found {
             Ok(batches) => batches,
-            Err(error) => return room.send(failed(&broker, &context, error)),
+            Err(error) => {
+                broker.metrics.count_error(&context);
+                // An offset may be out of range because it is one of an earlier topic.
+                let fields =
+                    FetchReply { error: Some(error), raft_group: resolved.group.0, ..FetchReply::default() };
+                return room.send(ReplyPieces::new(&fields, Vec::new()));
+            }
         };
         let next = match next_offset(place, &batches) {
             Ok(next) => next.unwrap_or(resolved.from),
@@ -238,6 +244,7 @@ fn reply(resolved: ResolvedFetch, found: FetchedBatches) -> ReplyPieces {
         high_watermark: found.high_watermark.0,
         from_offset: resolved.from.0,
         freshness: resolved.freshness.into(),
+        raft_group: resolved.group.0,
         ..FetchReply::default()
     };
     ReplyPieces::new(&fields, found.batches)

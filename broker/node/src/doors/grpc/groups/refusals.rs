@@ -56,10 +56,13 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         | GroupError::InvalidGroupId
         | GroupError::InvalidSessionTimeout
         | GroupError::InvalidRequest(_)
-        | GroupError::UnreleasedInstanceId
         | GroupError::UnsupportedAssignor
         | GroupError::InvalidRegularExpression { .. } => {
             error(ErrorCode::InvalidRequest, format!("group `{group}`: {}", found.message()))
+        }
+        // The member may have crashed: its successor asks again until that session has ended.
+        GroupError::UnreleasedInstanceId => {
+            error(ErrorCode::Busy, format!("group `{group}`: {}", found.message()))
         }
     }
 }

@@ -194,7 +194,19 @@ pub(in crate::doors::grpc) async fn commit_offsets(
     let group = request.group;
     let from_outside = request.member_id.is_empty();
     let mut offsets = Vec::with_capacity(request.offsets.len());
-    for asked in request.offsets {
+    let (stale, current): (Vec<_>, Vec<_>) =
+        request.offsets.into_iter().partition(|asked| is_of_earlier_topic(broker, context, asked));
+    let stale = stale.into_iter().map(|CommittedOffset { topic, partition, .. }| {
+        let text = format!(
+            "topic `{topic}` was deleted and made anew since this offset was read: read on, and commit again"
+        );
+        PartitionFailure {
+            topic,
+            partition,
+            error: Some(errors::error(ErrorCode::UnknownTopicOrPartition, text)),
+        }
+    });
+    for asked in current {
         let offset = asked.offset.and_then(|offset| i64::try_from(offset).ok()).ok_or_else(|| {
             let text = format!("the offset to commit for topic `{}` is missing", errors::shown(&asked.topic));
             errors::error(ErrorCode::InvalidRequest, text)
@@ -214,12 +226,21 @@ pub(in crate::doors::grpc) async fn commit_offsets(
         offsets,
     };
     match ask(broker, context, GroupRequest::OffsetCommit(commit)).await?.answer {
-        Ok(GroupResponse::Partitions(outcomes)) => {
-            Ok(CommitOffsetsReply { failures: failures(&group, outcomes), error: None })
-        }
+        Ok(GroupResponse::Partitions(outcomes)) => Ok(CommitOffsetsReply {
+            failures: stale.chain(failures(&group, outcomes)).collect(),
+            error: None,
+        }),
         Err(GroupError::UnknownMemberId) if from_outside => Err(not_empty(&group)),
         other => Err(failed(&group, other)),
     }
+}
+
+fn is_of_earlier_topic(broker: &Broker, context: &RequestContext, asked: &CommittedOffset) -> bool {
+    let image = broker.view.image();
+    let now =
+        image.topics.named(&asked.topic).and_then(|topic| topic.partitions.get(asked.partition as usize));
+    now.is_some_and(|now| (1..now.group.0).contains(&asked.raft_group))
+        && broker.shows_topic(context, &asked.topic)
 }
 
 pub(in crate::doors::grpc) async fn fetch_offsets(
@@ -238,6 +259,7 @@ pub(in crate::doors::grpc) async fn fetch_offsets(
                 topic: found.topic_partition.topic,
                 offset: u64::try_from(found.offset).ok(),
                 metadata: found.metadata,
+                raft_group: 0,
             };
             Ok(FetchOffsetsReply { offsets: offsets.into_iter().map(offset).collect(), error: None })
         }
