@@ -4,6 +4,10 @@ import { get } from "./api.js";
 
 /** In one record. A few bytes can claim endless lists of nothing. */
 const VALUES_MAX = 100_000;
+/** The same of characters: names come from the schema, and cost the record nothing. */
+const TEXT_MAX = 500_000;
+/** Binary values may only look as if they began with an id. While so many were not found, no other is asked for. */
+const MISSING_MAX = 8;
 
 export const fromBase64 = (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0));
 const hex = (data) => Array.from(data, (byte) => byte.toString(16).padStart(2, "0")).join(" ");
@@ -33,25 +37,44 @@ export function indented(text) {
 
 /** By id. One that could not be had is asked for again after a while. */
 const schemas = new Map();
+let [asking, missing] = [Promise.resolve(), 0];
+
+/** One question at a time. */
+function schema(id) {
+  if (schemas.has(id)) return schemas.get(id);
+  const asked = asking.then(() => (missing < MISSING_MAX ? get("schema", { number: id }) : void schemas.delete(id)));
+  asking = asked.catch(() => {
+    missing++;
+    setTimeout(() => {
+      missing--;
+      schemas.delete(id);
+    }, 60_000);
+  });
+  schemas.set(id, asked);
+  return asked;
+}
 
 /** The text, and by what it was read. */
 export async function decoded(data) {
   const id = data.length >= 5 && data[0] === 0 && new DataView(data.buffer).getUint32(1);
   if (!id) return [readable(data)];
-  if (!schemas.has(id)) {
-    schemas.set(id, get("schema", { number: id }));
-    schemas.get(id).catch(() => setTimeout(() => schemas.delete(id), 60_000));
-  }
+
   try {
-    const { language, definition } = await schemas.get(id);
+    const { language, definition } = await schema(id);
     const [read, rest] = [{ AVRO: avro, PROTOBUF: protobuf }[language], data.subarray(5)];
-    const exact = (_, it) =>
+    let length = 0;
+    function bounded(name, it) {
+      length += name.length + (typeof it === "string" ? it.length : 1);
+      if (length > TEXT_MAX) throw new RangeError("too long a text");
+      return exact(it);
+    }
+    const exact = (it) =>
       typeof it === "bigint" && Number.isSafeInteger(Number(it))
         ? Number(it)
         : ["bigint", "number"].includes(typeof it) && !Number.isFinite(it)
           ? `${it}`
           : it;
-    return [read ? JSON.stringify(read(definition, new Reader(rest)), exact) : readable(rest), `${language} schema ${id}`];
+    return [read ? JSON.stringify(read(definition, new Reader(rest)), bounded) : readable(rest), `${language} schema ${id}`];
   } catch {
     return [readable(data), `not read by schema ${id}`];
   }

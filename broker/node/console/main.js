@@ -18,11 +18,19 @@ const PAGES = new Map([
 
 let shown = new AbortController();
 
+function unescaped(part) {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
+}
+
 function render() {
   shown.abort();
   shown = new AbortController();
   showTrouble("");
-  let [section, name, part] = location.hash.split("/").slice(1).map(decodeURIComponent);
+  let [section, name, part] = location.hash.split("/").slice(1).map(unescaped);
   const logsIn = session.needs_login || (section === "login" && session.can_log_in);
   if (!PAGES.has(section)) section = session.may_describe ? "overview" : "topics";
   const [label, all, one] = logsIn ? ["Log in", login] : PAGES.get(section);

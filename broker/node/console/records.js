@@ -84,7 +84,10 @@ function browser(signal, name, fields, headings, cells) {
     body.append(...rows.map(tableRow));
     while (body.rows.length > ROWS_MAX) body.deleteRow(0);
     if (wasAtBottom && (follow.ariaPressed === "true" || query.from === "latest")) list.scrollTop = list.scrollHeight;
-    update(status, [told.is_at_end ? "That is all for now." : "There is more.", ...told.remarks].join(" "));
+    update(
+      status,
+      [...told.remarks, !told.is_at_end ? "There is more." : told.remarks.length ? "" : "That is all for now."].join(" "),
+    );
   }
 
   async function goOn(follows) {

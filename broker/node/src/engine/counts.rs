@@ -156,14 +156,21 @@ impl Distribution {
 
     #[inline]
     pub(crate) fn add_traced(&self, took: Duration, trace_id: Option<u128>) {
-        let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        // Most are in one of the first.
-        let bucket = BOUNDS.iter().position(|bound| microseconds <= *bound).unwrap_or(BOUNDS.len());
-        self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
-        self.microseconds.fetch_add(microseconds, Ordering::Relaxed);
+        let bucket = self.add_many(took, 1);
         if let Some(id) = trace_id {
             self.exemplars.lock().insert(bucket, (id, took));
         }
+    }
+
+    /// Tells the bucket.
+    #[inline]
+    pub(crate) fn add_many(&self, took: Duration, count: u64) -> usize {
+        let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        // Most are in one of the first.
+        let bucket = BOUNDS.iter().position(|bound| microseconds <= *bound).unwrap_or(BOUNDS.len());
+        self.buckets[bucket].fetch_add(count, Ordering::Relaxed);
+        self.microseconds.fetch_add(microseconds.saturating_mul(count), Ordering::Relaxed);
+        bucket
     }
 
     #[allow(clippy::cast_precision_loss, reason = "for people")]

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// Of a partition's batches so many wait to be fetched; later ones are not measured.
+/// A partition remembers so many arrivals. If more batches wait to be fetched, each stands for a run of them.
 const UNFETCHED_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -29,10 +29,34 @@ pub(crate) struct PartitionLatency {
 
 #[derive(Debug, Default)]
 struct UnfetchedBatches {
-    /// Base offsets, and when each batch came.
-    arrivals: VecDeque<(Offset, Monotonic)>,
+    arrivals: VecDeque<BatchRun>,
     /// The base offset of the latest batch that was fetched: a consumer may get it a moment before its producer hears.
     fetched_through: Option<Offset>,
+}
+
+/// Neighbours, of which the first is timed.
+#[derive(Clone, Copy, Debug)]
+struct BatchRun {
+    offset: Offset,
+    arrived: Monotonic,
+    batches: u64,
+}
+
+impl UnfetchedBatches {
+    fn push(&mut self, offset: Offset, arrived: Monotonic) {
+        let runs = &mut self.arrivals;
+        if runs.len() == UNFETCHED_MAX {
+            if runs[UNFETCHED_MAX - 1].batches < runs[0].batches {
+                runs[UNFETCHED_MAX - 1].batches += 1;
+                return;
+            }
+            // The shortest two become one, so that all stay about as long.
+            let first =
+                (0..UNFETCHED_MAX - 1).min_by_key(|at| runs[*at].batches + runs[at + 1].batches).unwrap_or(0);
+            runs[first].batches += runs.remove(first + 1).map_or(0, |second| second.batches);
+        }
+        runs.push_back(BatchRun { offset, arrived, batches: 1 });
+    }
 }
 
 /// Goes with a batch until it is answered.
@@ -64,8 +88,8 @@ impl PartitionLatency {
         let mut unfetched = self.unfetched.lock();
         if unfetched.fetched_through >= Some(offset) {
             self.topic.fetched.add(took);
-        } else if unfetched.arrivals.len() < UNFETCHED_MAX {
-            unfetched.arrivals.push_back((offset, arrived));
+        } else {
+            unfetched.push(offset, arrived);
         }
     }
 
@@ -73,11 +97,11 @@ impl PartitionLatency {
     pub(crate) fn fetched(&self, offsets: RangeInclusive<Offset>) {
         let mut unfetched = self.unfetched.lock();
         unfetched.fetched_through = unfetched.fetched_through.max(Some(*offsets.end()));
-        while let Some((offset, arrived)) =
-            unfetched.arrivals.pop_front_if(|(offset, _)| *offset <= *offsets.end())
+        while let Some(BatchRun { offset, arrived, batches }) =
+            unfetched.arrivals.pop_front_if(|run| run.offset <= *offsets.end())
         {
             if offsets.contains(&offset) {
-                self.topic.fetched.add(self.clock.monotonic().since(arrived));
+                self.topic.fetched.add_many(self.clock.monotonic().since(arrived), batches);
             }
         }
     }
@@ -97,7 +121,9 @@ mod tests {
         };
         (0..3).for_each(commit);
         assert_eq!([fetch(1, 1), fetch(0, 1), fetch(2, 3)], [1, 1, 2]);
-        (3..100).for_each(commit);
-        assert_eq!(fetch(0, 99), 3 + UNFETCHED_MAX as u64);
+        (3..1000).for_each(commit);
+        assert_eq!(partition.unfetched.lock().arrivals.len(), UNFETCHED_MAX);
+        assert!((500..650).contains(&fetch(0, 500)));
+        assert_eq!(fetch(501, 999), 999);
     }
 }

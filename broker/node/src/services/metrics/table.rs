@@ -144,7 +144,7 @@ pub(crate) const METRICS: [MetricKey; 85] = [
         "raftline_topic_end_to_end_latency_seconds",
         Histogram,
         &["topic"],
-        "From a batch's arrival until a consumer first fetches it from this broker. Of a partition's unfetched batches the oldest 16 are measured.",
+        "From a batch's arrival until a consumer first fetches it from this broker. Of a partition's backlog 16 batches are timed, each for those behind it too.",
     ),
     key(
         "raftline_topic_size_bytes",

@@ -147,9 +147,10 @@ async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) 
     }
 }
 
-/// `None` unless all of it is known.
+/// `None` unless all of it is known: where nothing is committed yet, it is not.
 fn total_lag(progress: &GroupProgress) -> Option<u64> {
-    progress.values().filter(|it| it.committed.is_some()).map(PartitionProgress::lag).sum()
+    let counted = progress.values().filter(|it| it.committed.is_some() || it.member.is_some());
+    counted.map(PartitionProgress::lag).reduce(|sum, lag| Some(sum? + lag?))?
 }
 
 async fn ask(Viewer { broker, .. }: &Viewer, request: GroupRequest) -> Result<Answer, HttpRefusal> {

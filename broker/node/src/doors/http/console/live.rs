@@ -10,7 +10,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
-use raftline_proto::access::Resource;
+use raftline_proto::access::{Operation, Resource};
 use serde_json::json;
 use std::convert::Infallible;
 use std::sync::{Arc, Weak};
@@ -55,7 +55,8 @@ fn take_place(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
         .filter_map(Weak::upgrade)
         .filter(|other| *other == place && &***other != ANONYMOUS)
         .count();
-    (streams.len() < STREAMS_MAX && own < STREAMS_PER_USER_MAX)
+    let kept = if viewer.may(Operation::Describe, Resource::CLUSTER) { 0 } else { STREAMS_MAX / 4 };
+    (streams.len() + kept < STREAMS_MAX && own < STREAMS_PER_USER_MAX)
         .then_some(place)
         .inspect(|place| streams.push(Arc::downgrade(place)))
 }

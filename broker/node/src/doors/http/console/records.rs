@@ -134,14 +134,18 @@ impl PartitionScan {
                 if record.offset.0 >= self.next && filter.find(record.key.unwrap_or_default()).is_some() {
                     let (size, small) =
                         (record.value.map(<[u8]>::len), |bytes| encoded(bytes, VALUE_BYTES_MAX / 64));
-                    self.bytes_left = self.bytes_left.saturating_sub(size.unwrap_or(0).min(VALUE_BYTES_MAX));
-                    let headers = record
+                    let headers: Vec<_> = record
                         .headers
                         .take(HEADERS_MAX)
-                        .map(|header| json!([small(Some(header.name)), small(header.value)]));
+                        .map(|header| [small(Some(header.name)), small(header.value)])
+                        .collect();
+                    let (key, value) = (small(record.key), encoded(record.value, VALUE_BYTES_MAX));
+                    let shown =
+                        headers.iter().flatten().chain([&key, &value]).flatten().map(String::len).sum();
+                    self.bytes_left = self.bytes_left.saturating_sub(shown);
                     self.found.push(json!({
-                        "partition": self.partition, "offset": record.offset.0, "time": record.timestamp.0, "key": small(record.key),
-                        "value": encoded(record.value, VALUE_BYTES_MAX), "size": size, "headers": headers.collect::<Value>(),
+                        "partition": self.partition, "offset": record.offset.0, "time": record.timestamp.0, "key": key,
+                        "value": value, "size": size, "headers": headers,
                     }));
                 }
                 self.next = self.next.max(record.offset.0.saturating_add(1));
