@@ -7,6 +7,7 @@ mod partition;
 use crate::cli::Common;
 use crate::cluster::health::Health;
 use crate::cluster::{Sight, look};
+use crate::output::printable;
 use crate::partition::PartitionArg;
 use crate::patience;
 use anyhow::Context as _;
@@ -68,8 +69,8 @@ pub async fn run(common: &Common, command: ExplainCommand) -> anyhow::Result<()>
         }
         ExplainCommand::Unhealthy => unhealthy(&look(&admin, common.deadline()).await?),
     };
-    let evidence: String = found.evidence.iter().map(|line| format!("  {line}\n")).collect();
-    common.tell(&format!("{}.\n{evidence}", found.sentence), &serde_json::to_value(&found)?)
+    let evidence: String = found.evidence.iter().map(|line| format!("  {}\n", printable(line))).collect();
+    common.tell(&format!("{}.\n{evidence}", printable(&found.sentence)), &serde_json::to_value(&found)?)
 }
 
 async fn of_partition(

@@ -37,7 +37,13 @@ pub fn print(text: &str) -> io::Result<()> {
 /// Rows under headings. Columns whose heading begins with `>` stand to the right. On a terminal it is made to fit, if it can; in a pipe
 /// each row is one line.
 pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
-    table_within(console::Term::stdout().size_checked().map(|(_, width)| width), headings, rows)
+    let rows: Vec<_> = rows.iter().map(|row| row.iter().map(|cell| printable(cell)).collect()).collect();
+    table_within(console::Term::stdout().size_checked().map(|(_, width)| width), headings, &rows)
+}
+
+/// Without what a terminal would obey. Any client chooses the names of its group and of itself.
+pub fn printable(text: &str) -> String {
+    text.replace(char::is_control, "?")
 }
 
 /// Only the last column is wrapped, beside the others or beneath them: half of an address or an id is of no use.
@@ -118,6 +124,11 @@ pub fn node(node: Option<u32>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn cells_give_a_terminal_no_orders() {
+        assert_eq!(table(&["A"], &[vec!["a\x1b]0;\x07\nb".to_owned()]]), "A\na?]0;??b\n");
+    }
 
     #[test]
     fn tables_line_up() {

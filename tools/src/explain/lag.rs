@@ -1,9 +1,10 @@
 //! A consumer group, looked at twice: what came, and what it has committed.
 
-use super::{Explanation, of_partition};
+use super::{Explanation, of_partition, unhealthy};
 use crate::cli::Common;
+use crate::cluster::look;
 use crate::output::count;
-use raftline_client::{Admin, GroupDescription, GroupPartition, Offset};
+use raftline_client::{Admin, AdminError, GroupDescription, GroupPartition, Offset};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,7 +29,18 @@ pub(super) async fn explain(
     name: &str,
     window: Duration,
 ) -> anyhow::Result<Explanation> {
-    let (before, began) = (admin.describe_group(name).await?, Instant::now());
+    let (before, began) = match admin.describe_group(name).await {
+        Err(error @ AdminError::TimedOut { .. }) => {
+            let found = unhealthy(&look(admin, Instant::now() + common.timeout()).await?);
+            anyhow::ensure!(found.cause != "none", error);
+            let sentence = format!(
+                "Group {name} can neither commit nor rebalance: no coordinator answers for it. {}",
+                found.sentence
+            );
+            return Ok(Explanation { cause: "no-coordinator", sentence, ..found });
+        }
+        described => (described?, Instant::now()),
+    };
     if let Some(GroupPartition { partition, .. }) = before.partitions.iter().find(|it| it.end.is_none()) {
         let found = of_partition(common, admin, &partition.topic, partition.partition.0).await?;
         return Ok(Explanation {
@@ -96,6 +108,16 @@ fn cause(
     paces: &[PartitionPace<'_>],
     seconds: f64,
 ) -> (&'static str, String) {
+    if let Some(GroupPartition { partition, committed: Some(committed), end: Some(end), .. }) =
+        after.partitions.iter().find(|it| it.end.is_some() && it.committed > it.end)
+    {
+        return (
+            "out-of-range",
+            format!(
+                "but it has committed offset {committed} of {partition}, which ends at {end}, so it will fail there or skip records. See `raftline group reset`"
+            ),
+        );
+    }
     let behind: Vec<_> = paces.iter().filter(|it| it.is_behind).collect();
     let sum = |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
     let (came, read) = (sum(|it| it.came) / seconds, sum(|it| it.read) / seconds);

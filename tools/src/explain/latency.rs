@@ -18,6 +18,8 @@ const THROTTLED: &str = "raftline_quota_throttled_seconds_total";
 /// A batch waits for the sync under way and then for its own, and so on: what takes less than this share of its time is not its cause.
 const CAUSE_SHARE_MIN: f64 = 0.125;
 
+const SLOW_SECONDS: f64 = 0.05;
+
 pub(super) async fn explain(
     common: &Common,
     admin: &Admin,
@@ -101,7 +103,8 @@ fn cause(
             / own.after.labels("raftline_shard_inbox_events").count().max(1) as f64,
         own.rate(THROTTLED, None),
     );
-    if throttled > CAUSE_SHARE_MIN {
+    // Quotas may be those of other topics: they do not hide a disk or a link that is slow by itself.
+    if throttled > CAUSE_SHARE_MIN && sync.max(trip) < SLOW_SECONDS {
         (
             "quota",
             format!(

@@ -137,7 +137,7 @@ impl TopTable {
         };
         // A group's name is a stranger's, and must not steer the terminal.
         let row = |(name, values): &(String, Vec<_>)| {
-            [name.replace(char::is_control, "?")]
+            [crate::output::printable(&name.replace("\\\"", "\"").replace(r"\\", r"\"))]
                 .into_iter()
                 .chain(values.iter().zip(self.columns).map(cell))
                 .collect()
