@@ -73,7 +73,9 @@ proptest! {
                 prop_assert!(cost(api, version, &body.slice(..bytes)).is_err(), "{} {}: {}", api, version, bytes);
             }
             let longer = [&body[..], &[0]].concat();
-            prop_assert_eq!(decode(api, version, &longer), decode(api, version, &body), "{} {}", api, version);
+            // As bytes: a quota may be NaN, which does not equal itself.
+            let again = decode(api, version, &longer).map(|decoded| encode(&decoded, version));
+            prop_assert_eq!(again, Ok(body), "{} {}", api, version);
         }
     }
 
