@@ -249,7 +249,7 @@ fn topic(name: &str) -> NewTopic {
 
 /// The broker with the `closed` copy of the metadata tells its clients of topics as they are.
 async fn knows_new_topics(cluster: &Cluster, client: &Client, closed: NodeId) {
-    // A broker that opens no new partition is given none, as soon as that is known of it.
+    // A broker that opens no new partition is given none, as soon as that is known of it. A repair may be faster than that news.
     let mut made = 0;
     let later = wait_for("a topic that is placed elsewhere", async || {
         let name = format!("later-{made}");
@@ -258,7 +258,8 @@ async fn knows_new_topics(cluster: &Cluster, client: &Client, closed: NodeId) {
         let told = client.admin().cluster(vec![name.clone()]).await.ok()?;
         let partitions = &told.topics.first()?.partitions;
         let is_elsewhere = partitions.iter().all(|partition| !partition.replicas.contains(&closed.0));
-        (partitions.len() == 6 && is_elsewhere).then_some(name)
+        let is_repaired = cluster.log(closed).contains("replica repaired");
+        (partitions.len() == 6 && (is_elsewhere || is_repaired)).then_some(name)
     })
     .await;
     let address = format!("http://{}", cluster.address(closed));
