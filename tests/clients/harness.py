@@ -39,6 +39,11 @@ def wait_for(what, condition, seconds=30):
         time.sleep(0.05)
 
 
+def blocks(page, language="sh"):
+    """The examples of a page of the documentation."""
+    return re.findall(rf"```{language}\n(.*?)```", (ROOT / page).read_text(), re.DOTALL)
+
+
 def plain_environment():
     """Variables of these scripts are none of Raftline's programs', which would say so."""
     return {name: value for name, value in os.environ.items() if not name.startswith("RAFTLINE_")}
@@ -133,9 +138,8 @@ class Cluster:
             "--cluster=clients",
             f"--data-dir={self.data_dir(broker)}",
             *self.listeners(broker),
-            "--shards=1",
             *self.finding(broker),
-            *(f"--{name}={value}".replace("{broker}", str(broker)) for name, value in self.flags.items()),
+            *(f"--{name}={value}".replace("{broker}", str(broker)) for name, value in {"shards": 1, **self.flags}.items()),
         ]
         with open(self.log(broker), "ab") as log:
             self.processes[broker] = subprocess.Popen(

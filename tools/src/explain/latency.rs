@@ -12,12 +12,15 @@ const COMMIT: &str = "raftline_topic_commit_latency_seconds";
 const END_TO_END: &str = "raftline_topic_end_to_end_latency_seconds";
 const SYNC: &str = "raftline_sync_duration_seconds";
 const TURN: &str = "raftline_shard_turn_duration_seconds";
+const BUSY: &str = "raftline_shard_busy_seconds_total";
 const ROUND_TRIP: &str = "raftline_peer_round_trip_seconds";
 const THROTTLED: &str = "raftline_quota_throttled_seconds_total";
 
 /// A batch waits for the sync under way and then for its own, and so on: what takes less than this share of its time is not its cause.
 const CAUSE_SHARE_MIN: f64 = 0.125;
 
+/// A thread that works for more of its time makes a queue.
+const BUSY_SHARE_MIN: f64 = 0.7;
 const SLOW_SECONDS: f64 = 0.05;
 
 pub(super) async fn explain(
@@ -98,11 +101,16 @@ fn cause(
     let (trip, far) = of_majority(&|node| {
         if node == leader { Some(0.0) } else { own.mean(ROUND_TRIP, Some(&node.to_string())) }
     });
-    let (busy, throttled) = (
-        own.rate(&format!("{TURN}_sum"), None)
-            / own.after.labels("raftline_shard_inbox_events").count().max(1) as f64,
-        own.rate(THROTTLED, None),
-    );
+    // A partition has one shard: those that idle do not help it.
+    let busiest = |node| {
+        let it = seen.get(&node)?;
+        it.after.labels(BUSY).map(|shard| it.rate(BUSY, Some(shard))).reduce(f64::max)
+    };
+    let (busy, threads) = match busiest(leader) {
+        Some(share) if share > BUSY_SHARE_MIN => (share, brokers(&[leader])),
+        _ => of_majority(&busiest),
+    };
+    let throttled = own.rate(THROTTLED, None);
     // Quotas may be those of other topics: they do not hide a disk or a link that is slow by itself.
     if throttled > CAUSE_SHARE_MIN && sync.max(trip) < SLOW_SECONDS {
         (
@@ -111,16 +119,16 @@ fn cause(
                 "clients there, of this topic or another, are held up by quotas for {throttled:.1} s a second. See `raftline quota list`"
             ),
         )
-    } else if busy > 0.7 {
+    } else if busy > BUSY_SHARE_MIN {
         (
             "busy",
             format!(
-                "its shards' threads are busy for {:.0} % of the time, so batches wait for their turn",
+                "a shard's thread on {threads} is busy for {:.0} % of the time, so its batches wait for their turn",
                 busy.min(1.0) * 100.0
             ),
         )
     } else if sync.max(trip) < took * CAUSE_SHARE_MIN {
-        ("unknown", "neither disks, network nor threads account for that. `raftline trace produce` shows where one record waits".to_owned())
+        ("unknown", "neither syncs, the network nor a busy thread account for that. `raftline trace produce` shows where one record waits".to_owned())
     } else if sync >= trip {
         ("disk", format!("it waits for disks above all; a sync takes {} on {disks}", milliseconds(sync)))
     } else {

@@ -6,14 +6,15 @@ use parking_lot::{Mutex, RwLock};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// What the shards have done since the process began.
 #[derive(Debug, Default)]
 pub(crate) struct EngineCounts {
-    /// How long turns took.
-    pub(crate) turns: Distribution,
+    /// How long turns took, by shard. Each thread keeps its own at hand.
+    pub(crate) turns: Mutex<BTreeMap<usize, Arc<Distribution>>>,
     /// How long rounds of syncs took.
     pub(crate) syncs: Distribution,
     /// Files that were synced.

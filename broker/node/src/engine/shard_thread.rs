@@ -27,7 +27,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::clock::Clock;
 use crate::engine::AbortOnPanic;
-use crate::engine::counts::ShardSizes;
+use crate::engine::counts::{Distribution, ShardSizes};
 use crate::engine::executor::trash::Trash;
 use crate::engine::executor::{
     CompactionDone, CompactionJob, Executor, FileWork, FileWorkDone, OpenJob, OpenedLog, Outside, ReadDone,
@@ -111,6 +111,7 @@ pub(crate) struct ShardThread<S: PeerSender> {
     /// What the shard had dropped when that was last passed on.
     counted: Counters,
     tracer: Tracer,
+    turn_times: Arc<Distribution>,
 }
 
 impl<S: PeerSender> ShardThread<S> {
@@ -130,11 +131,13 @@ impl<S: PeerSender> ShardThread<S> {
             let mut shard = Shard::new(config);
             let own = found.into_iter().filter(|group| group.0 % shards == number);
             shard.found(own, executor.followed());
+            let turn_times = links.view.counts.turns.lock().entry(links.shard).or_default().clone();
             let thread = Self {
                 shard,
                 executor,
                 inbox,
                 clock,
+                turn_times,
                 world: World {
                     own_inbox: Arc::new(links.shards.clone()),
                     own_round: None,
@@ -182,7 +185,7 @@ impl<S: PeerSender> ShardThread<S> {
         self.turn(now);
         busy.end_turn(shard);
         let took = self.clock.monotonic().since(now.monotonic);
-        self.world.links.view.counts.turns.add(took);
+        self.turn_times.add(took);
         if took >= limits::SLOW_TURN {
             tracing::warn!(
                 shard,

@@ -2,7 +2,7 @@
 
 use super::table::{METRICS, MetricKey};
 use super::{DOORS, Sample, SampleValue, WORKS};
-use crate::engine::counts::Measured;
+use crate::engine::counts::{Distribution, Measured};
 use crate::limits;
 use crate::services::broker::Broker;
 use crate::services::host;
@@ -183,8 +183,17 @@ impl Broker {
 
     fn gather_engine(&self, found: &mut Gathered) {
         let counts = &self.view.counts;
-        let times = SampleValue::Times(counts.turns.measured());
-        found.put("raftline_shard_turn_duration_seconds", &[], times);
+        let mut turns = Distribution::default().measured();
+        for (shard, own) in &*counts.turns.lock() {
+            let own = own.measured();
+            found.put(
+                "raftline_shard_busy_seconds",
+                &[&shard.to_string()],
+                SampleValue::Fraction(own.seconds),
+            );
+            turns.merge(&own);
+        }
+        found.put("raftline_shard_turn_duration_seconds", &[], SampleValue::Times(turns));
         found.put("raftline_sync_duration_seconds", &[], SampleValue::Times(counts.syncs.measured()));
         for (shard, queued) in self.shards.queued().enumerate() {
             found.by("raftline_shard_inbox_events", &shard.to_string(), queued as u64);

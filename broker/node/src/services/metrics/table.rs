@@ -31,7 +31,7 @@ const fn key(
 }
 
 /// In the order in which they are told.
-pub(crate) const METRICS: [MetricKey; 85] = [
+pub(crate) const METRICS: [MetricKey; 86] = [
     key("raftline_build_info", Gauge, &["version"], "1, with the version of the broker."),
     key(
         "raftline_brokers",
@@ -216,6 +216,12 @@ pub(crate) const METRICS: [MetricKey; 85] = [
         Histogram,
         &[],
         "How long a shard's thread worked on what there was, once.",
+    ),
+    key(
+        "raftline_shard_busy_seconds",
+        Counter,
+        &["shard"],
+        "How long a shard's thread has worked. At a rate of 1 it can do no more.",
     ),
     key("raftline_shard_inbox_events", Gauge, &["shard"], "What waits for a shard's thread."),
     key(
