@@ -63,6 +63,44 @@ async fn the_examples_run() {
 }
 
 #[tokio::test]
+async fn the_example_of_the_readme_runs() -> anyhow::Result<()> {
+    let broker = Broker::start();
+    broker.ok(&["topic", "create", "events"], b"");
+    let client = Client::connect([&broker.address], ClientConfig::default()).await?;
+    let producer = client.producer(ProducerConfig::default());
+    let ticket = producer.send(Record::to("events").key("user-7").value("clicked")).await?;
+    println!("durable on a majority at offset {}", ticket.await?.offset);
+
+    let shown = include_str!("../../README.md").split("```").find_map(|block| block.strip_prefix("rust"));
+    let shown = shown.unwrap().replace("\"127.0.0.1:9192\"", "&broker.address");
+    assert!(include_str!("client.rs").contains(&shown.trim().replace('\n', "\n    ")), "{shown}");
+    Ok(())
+}
+
+#[test]
+fn the_heir_of_a_static_member_that_crashed_waits_for_its_place() {
+    let mut broker = Broker::start();
+    broker.kill();
+    broker.start_again(&[
+        "--group-consumer-heartbeat-interval-ms=500",
+        "--group-consumer-session-timeout-ms=4000",
+    ]);
+    broker.ok(&["produce", "t"], b"v\n");
+    for _ in 0..2 {
+        // The member outlives its runtime, so nobody says that it leaves.
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        let _member = runtime.block_on(async {
+            let client = Client::connect([&broker.address], ClientConfig::default()).await.unwrap();
+            let mut member =
+                client.group_consumer("g", ["t"], GroupConsumerConfig::default().instance_id("one"));
+            assert_eq!(timeout(PATIENCE, member.next()).await.unwrap().unwrap().offset, Offset(0));
+            member
+        });
+        drop(runtime);
+    }
+}
+
+#[tokio::test]
 async fn the_secured_example_runs() {
     let (mut broker, folder) = (Broker::start(), tempfile::tempdir().unwrap());
     let out = folder.path().to_str().unwrap();
