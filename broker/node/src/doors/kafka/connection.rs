@@ -360,7 +360,6 @@ impl ConnectionReader {
 
     /// Decides a request that has the connection for itself.
     async fn serve(&mut self, overlap: Overlap, call: Call, body: Body) -> Result<Later, Close> {
-        // The handler's future has kilobytes. It stays where it is made: `select!` moves what it is given, twice.
         let handled = pin!(dispatch::handle(&self.listener, &call, body));
         let deciding = self.listener.broker.serve(&call.context, handled);
         if overlap == Overlap::RunsOut {

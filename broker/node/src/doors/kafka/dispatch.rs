@@ -33,6 +33,19 @@ pub(super) enum Overlap {
     RunsOut,
 }
 
+/// The future of [`handle`] is as large as the largest handler's, and is copied for each request. Only those that records pass stay in it.
+macro_rules! placed {
+    (Produce, $handling:expr) => {
+        $handling
+    };
+    (Fetch, $handling:expr) => {
+        $handling
+    };
+    ($other:ident, $handling:expr) => {
+        Box::pin($handling)
+    };
+}
+
 /// A row for each API that [`Body`] knows: its handler, what work it makes, and what may go on beside it. Each handler is
 /// `async fn(&ListenerState, &Call, Request) -> impl Decision` (one whose answer outlives the call takes the `Arc`).
 macro_rules! apis {
@@ -50,7 +63,7 @@ macro_rules! apis {
         /// Decides a request.
         pub(super) async fn handle(listener: &Arc<ListenerState>, call: &Call, body: Body) -> Result<Later, Close> {
             match body {
-                $(Body::$api(body) => $handler(listener, call, body).await.later(call, &listener.broker.metrics),)+
+                $(Body::$api(body) => placed!($api, $handler(listener, call, body)).await.later(call, &listener.broker.metrics),)+
             }
         }
     };
@@ -116,4 +129,15 @@ async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsReq
         call.throttle_ms(),
         SERVED,
     )]))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_request_carries_a_small_future() {
+        fn bytes<A, B, C, F>(_: impl Fn(A, B, C) -> F) -> usize {
+            size_of::<F>()
+        }
+        assert!(bytes(super::handle) <= 4096, "{} bytes", bytes(super::handle));
+    }
 }
