@@ -1,12 +1,13 @@
 //! The HTTP door: the schema registry, as Confluent's clients ask it, health, metrics, and the console.
 //!
 //! In reading order: this file (connections, and what every request passes), `answers` (JSON and errors), `schemas` (the registry's paths),
-//! `paths` (those that mean the same as others), `health`, `metrics`, `console`, `patience` (with clients that take nothing).
+//! `paths` (those that mean the same as others), `health`, `metrics`, `console`, `origins` (pages of other sites), `patience` (with clients that take nothing).
 
 mod answers;
 mod console;
 mod health;
 mod metrics;
+mod origins;
 mod paths;
 mod patience;
 mod schemas;
@@ -159,8 +160,22 @@ enum Audience {
     Programs,
     /// They are answered in the one of the registry's media types that they want.
     RegistryClients,
-    /// They may show a cookie, which counts nowhere else, and may be sent by another site.
+    /// They may show a cookie, which counts nowhere else.
     Browsers(Arc<console::Console>),
+}
+
+impl Audience {
+    fn recognize(
+        &self,
+        broker: &Broker,
+        request: &Request,
+    ) -> Result<Option<Arc<console::BrowserSession>>, HttpRefusal> {
+        origins::check(broker, request, matches!(self, Self::Browsers(_)))?;
+        match self {
+            Self::Browsers(console) => console.recognize(broker, request),
+            Self::Programs | Self::RegistryClients => Ok(None),
+        }
+    }
 }
 
 impl Paths {
@@ -210,18 +225,19 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
         ..visitor.client.clone()
     };
     let authorization = request.headers_mut().remove(header::AUTHORIZATION);
-    let session = match &audience {
-        Audience::Browsers(console) => match console.recognize(&broker, &request) {
-            Ok(session) => session.filter(|_| authorization.is_none()),
-            Err(refusal) => return refusal.into_response(),
-        },
-        Audience::Programs | Audience::RegistryClients => None,
+    let session = match audience.recognize(&broker, &request) {
+        Ok(session) => session.filter(|_| authorization.is_none()),
+        Err(refusal) => {
+            broker.metrics.count_stranger(&context);
+            return refusal.into_response();
+        }
     };
     let needed = if session.is_some() { Right::Public } else { right };
     if let Err(error) = visitor
         .identify(&broker, &mut context, needed, authorization.as_ref().map(|value| value.as_bytes()))
         .await
     {
+        broker.metrics.count_stranger(&context);
         return not_logged_in(&visitor, error);
     }
     if let Some(session) = &session {

@@ -81,6 +81,13 @@ impl Metrics {
         self.apis.of(door(request), request.api, request.work).errors.add(1);
     }
 
+    /// A request that was refused before the gate, for who sent it: an error that took no time.
+    #[cold]
+    pub(crate) fn count_stranger(&self, request: &RequestContext) {
+        self.measure(request, Duration::ZERO, None);
+        self.count_error(request);
+    }
+
     /// By chance and not by count, which would fall into step with clients that alternate.
     pub(super) fn sample(&self, request: &RequestContext, now: Monotonic) -> Option<Arc<Trace>> {
         if self.trace_every == 0

@@ -114,6 +114,42 @@ async fn every_grpc_method_passes_the_gate() {
     running.stop().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pages_of_other_sites_change_nothing() {
+    let directory = tempfile::tempdir().unwrap();
+    let running = crate::common::lone(directory.path(), &[]).await;
+    let door = running.http.as_ref().unwrap();
+    for (headers, status) in [
+        ("Host: localhost\r\nSec-Fetch-Site: cross-site", "403"),
+        ("Host: localhost\r\nSec-Fetch-Site: same-site", "403"),
+        ("Host: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:2", "403"),
+        ("Host: localhost\r\nOrigin: null", "403"),
+        ("Host: rebound.example\r\nOrigin: http://rebound.example", "403"),
+        ("Host: localhost:1\r\nOrigin: http://localhost:1", "200"),
+        ("Host: registry.example", "200"),
+    ] {
+        let body = r#"{"schema":"\"long\""}"#;
+        let request = format!(
+            "POST /subjects/s/versions HTTP/1.0\r\n{headers}\r\nContent-Length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        let answer = door.raw(request.as_bytes()).await;
+        assert_eq!(answer.split(' ').nth(1), Some(status), "{headers}: {answer}");
+    }
+    let counted = door.get("/metrics").await.body;
+    assert!(
+        counted.contains("raftline_api_errors_total{door=\"http\",api=\"RegisterSchema\"} 5\n"),
+        "{counted}"
+    );
+
+    let address = format!("http://{}", running.address);
+    let request = http::Request::post(format!("{address}/raftline.api.v1.Broker/DeleteTopic"));
+    let mut channel = tonic::transport::Endpoint::from_shared(address).unwrap().connect().await.unwrap();
+    std::future::poll_fn(|context| channel.poll_ready(context)).await.unwrap();
+    assert_eq!(channel.call(request.body(tonic::body::Body::empty()).unwrap()).await.unwrap().status(), 415);
+    running.stop().await.unwrap();
+}
+
 /// Every method of a .proto file, as `package.Service/Method`.
 pub fn methods(proto: &str) -> Vec<String> {
     let (mut package, mut service, mut methods) = ("", "", Vec::new());

@@ -85,6 +85,13 @@ where
             let unknown = Status::unimplemented("this broker has no such method");
             return Box::pin(std::future::ready(Ok(unknown.into_http())));
         };
+        if !is_grpc(&request) {
+            self.broker.metrics.count_stranger(&context);
+            let mut refusal =
+                Status::invalid_argument("send it with content-type: application/grpc").into_http();
+            *refusal.status_mut() = http::StatusCode::UNSUPPORTED_MEDIA_TYPE;
+            return Box::pin(std::future::ready(Ok(refusal)));
+        }
         // The one that was found ready; the clone has to be asked again.
         let clone = self.service.clone();
         let mut service = std::mem::replace(&mut self.service, clone);
@@ -115,6 +122,14 @@ where
     }
 }
 
+/// tonic takes any media type, and any site can have a browser send some of the others, with its certificate.
+fn is_grpc(request: &http::Request<Body>) -> bool {
+    request
+        .headers()
+        .get(http::header::CONTENT_TYPE)
+        .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
+}
+
 /// By its headers alone: nothing of the body is decoded for who is refused here.
 async fn admit(
     broker: &Broker,
@@ -124,7 +139,8 @@ async fn admit(
 ) -> Result<(Arc<RequestContext>, Option<Admitted>), Status> {
     visitor
         .identify(broker, &mut context, right, authorization.as_ref().map(http::HeaderValue::as_bytes))
-        .await?;
+        .await
+        .inspect_err(|_| broker.metrics.count_stranger(&context))?;
     let mut context = Arc::new(context);
     let admitted = match STREAMS.contains(&context.api) {
         true => broker.authorize(&context).map(|()| None),

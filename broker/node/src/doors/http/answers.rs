@@ -180,7 +180,7 @@ impl IntoResponse for SchemaText {
     }
 }
 
-/// An object in JSON. A page of another origin cannot send the types that it may have without asking first.
+/// An object in JSON.
 pub(super) struct JsonBody<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {

@@ -27,7 +27,7 @@ use raftline_proto::access::{Operation, Resource};
 use raftline_shard::image::TopicImage;
 use serde::Deserialize;
 use serde_json::Value;
-use sessions::BrowserSession;
+pub(super) use sessions::BrowserSession;
 use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::{Arc, Weak};

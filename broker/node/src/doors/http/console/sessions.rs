@@ -8,7 +8,6 @@ use crate::services::access::logins::Login;
 use crate::services::broker::Broker;
 use crate::services::gate::ANONYMOUS;
 use axum::extract::Request;
-use axum::http::uri::Authority;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
@@ -17,7 +16,6 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use raftline_proto::access::{Operation, Resource};
 use raftline_security::{Secret, random_bytes};
 use serde_json::{Value, json};
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -30,24 +28,13 @@ pub(in crate::doors::http) struct BrowserSession {
 }
 
 impl Console {
-    /// The session of a request, if it has one that holds. Refuses what another site may have had the browser send.
+    /// The session of a request, if it has one that holds. Refuses a change without its CSRF token.
     pub(in crate::doors::http) fn recognize(
         &self,
         broker: &Broker,
         request: &Request,
     ) -> Result<Option<Arc<BrowserSession>>, HttpRefusal> {
-        let (header, config) = (|name| header_text(request.headers(), name), &broker.security.config);
-        let forbidden = |why: &str| Err(HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why));
-        // Any site can have its name lead to 127.0.0.1, and would then read records as the console's own page does.
-        if !config.http.authenticates()
-            && !config.http.needs_tls()
-            && !config.insecure_listen
-            && !is_nobodys_name(header("host"))
-        {
-            return forbidden(
-                "without a login the console is served by an IP address or as localhost only: see --insecure-listen",
-            );
-        }
+        let header = |name| header_text(request.headers(), name);
         let name = cookie_name(broker);
         let cookie =
             header("cookie").split(';').find_map(|part| part.trim().strip_prefix(&name)?.strip_prefix('='));
@@ -57,10 +44,9 @@ impl Console {
         let session = session.filter(|session| broker.still_holds(&session.login));
         let lacks_token =
             session.as_ref().is_some_and(|it| !it.csrf_token.is(header("x-csrf-token").as_bytes()));
-        if !request.method().is_safe()
-            && (lacks_token || !matches!(header("sec-fetch-site"), "" | "same-origin"))
-        {
-            return forbidden("the request does not come from this session's page: load the console again");
+        if !request.method().is_safe() && lacks_token {
+            let why = "the request does not come from this session's page: load the console again";
+            return Err(HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why));
         }
         Ok(session)
     }
@@ -142,10 +128,4 @@ pub(super) async fn log_out(Extension(viewer): Extension<Viewer>) -> Response {
 /// Cookies know no ports, and brokers may share a host.
 fn cookie_name(broker: &Broker) -> String {
     format!("raftline-{}", broker.identity.node())
-}
-
-fn is_nobodys_name(host: &str) -> bool {
-    host.parse::<Authority>().is_ok_and(|it| {
-        it.host() == "localhost" || it.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-    })
 }

@@ -1,0 +1,41 @@
+//! What a page of another site has a browser send. It would come with the browser's certificate or password, or from a place that needs none.
+
+use super::answers::HttpRefusal;
+use super::header_text;
+use crate::services::broker::Broker;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::http::uri::Authority;
+use std::net::IpAddr;
+
+/// Programs send neither `Origin` nor `Sec-Fetch-Site`, and pass.
+pub(super) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -> Result<(), HttpRefusal> {
+    let [host, origin, site] =
+        ["host", "origin", "sec-fetch-site"].map(|name| header_text(request.headers(), name));
+    let forbidden = |why: &str| Err(HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why));
+    let config = &broker.security.config;
+    let trusts_loopback = !config.http.authenticates() && !config.http.needs_tls() && !config.insecure_listen;
+    // Any site can have its name lead to 127.0.0.1, and is then of the same origin.
+    if trusts_loopback && (is_for_browsers || !origin.is_empty()) && !is_nobodys_name(host) {
+        return forbidden(
+            "without a login browsers are served by an IP address or as localhost only: see --insecure-listen",
+        );
+    }
+    let is_own = match site {
+        // Browsers tell the site only over TLS and to localhost.
+        "" => origin.is_empty() || origin.split_once("://").is_some_and(|(_, authority)| authority == host),
+        _ => matches!(site, "same-origin" | "none"),
+    };
+    if !is_own && !request.method().is_safe() {
+        return forbidden(
+            "a page of another site may change nothing here: serve it from the same origin, by a proxy",
+        );
+    }
+    Ok(())
+}
+
+fn is_nobodys_name(host: &str) -> bool {
+    host.parse::<Authority>().is_ok_and(|it| {
+        it.host() == "localhost" || it.host().trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+    })
+}
