@@ -41,8 +41,10 @@ impl Commits {
         };
         // Stable: of equals the first by name.
         ranked.sort_by_key(|(commits, _)| Reverse(*commits));
-        let mut busiest: Vec<GroupListing> = ranked.into_iter().map(|(_, group)| group).collect();
-        let others = busiest.split_off(count.min(busiest.len()));
+        // A client may choose the name of the sum, and a series that is told twice spoils the whole page.
+        let (mut others, mut busiest): (Vec<_>, Vec<_>) =
+            ranked.into_iter().map(|(_, group)| group).partition(|it| it.group == OTHERS);
+        others.extend(busiest.drain(count.min(busiest.len())..));
         busiest.sort_by(|one, other| one.group.cmp(&other.group));
         (busiest, others)
     }
@@ -151,5 +153,6 @@ mod tests {
         );
         assert!(!commits.0.lock().contains_key("gone"));
         assert_eq!(commits.busiest(all(), 9).1, []);
+        assert_eq!(commits.busiest(vec![group(OTHERS)], 9), (vec![], vec![group(OTHERS)]));
     }
 }
