@@ -46,8 +46,15 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
         ROWS_MAX.checked_div(chosen.len()).ok_or_else(|| not_found("the topic has no such partition"))?;
     let (beginning, mut cursor, bytes_left) =
         (beginning(query, records_max)?, read_cursor(&query.cursor)?, PAGE_BYTES_MAX / chosen.len());
+    if !cursor.is_empty() && chosen.iter().all(|(_, record)| !cursor.contains_key(&record.group.0)) {
+        remarks.push("The topic was deleted and made anew: it is read from its start.".to_owned());
+        cursor = chosen.iter().map(|(_, record)| (record.group.0, 0)).collect();
+    }
+    if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
+        remarks.push(format!("The search began {records_max} offsets before each partition's end: for all, read from the start."));
+    }
     for (partition, record) in chosen {
-        let known = cursor.get(&partition).copied();
+        let known = cursor.get(&record.group.0).copied();
         let scan = PartitionScan {
             partition,
             filter: query.filter.clone(),
@@ -58,15 +65,14 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
         };
         match scan.run(viewer, record, known.map_or(beginning, BrowseFrom::Offset)).await {
             Ok((scan, is_done)) => {
-                cursor.insert(partition, scan.next);
+                cursor.insert(record.group.0, scan.next);
                 rows.extend(scan.found);
                 is_at_end &= is_done;
             }
             Err(why) => remarks.push(format!("Partition {partition} was not read: {why}.")),
         }
     }
-    query.cursor =
-        cursor.iter().map(|(partition, next)| format!("{partition}:{next}")).collect::<Vec<_>>().join(",");
+    query.cursor = cursor.iter().map(|(group, next)| format!("{group}:{next}")).collect::<Vec<_>>().join(",");
     Ok(json!({ "rows": rows, "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks }))
 }
 
@@ -85,9 +91,10 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRe
     })
 }
 
-fn read_cursor(text: &str) -> Result<BTreeMap<usize, u64>, HttpRefusal> {
+/// By Raft group, which a topic that is made anew has others of.
+fn read_cursor(text: &str) -> Result<BTreeMap<u64, u64>, HttpRefusal> {
     let places = text.split_terminator(',').map(|place| {
-        place.split_once(':').and_then(|(partition, next)| partition.parse().ok().zip(next.parse().ok()))
+        place.split_once(':').and_then(|(group, next)| group.parse().ok().zip(next.parse().ok()))
     });
     places
         .collect::<Option<_>>()
