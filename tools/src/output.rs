@@ -58,7 +58,7 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
     let front = aligned(&headings[..last], lines());
     let Some(room) = width.checked_sub(widest(&front)).filter(|_| front.lines().count() == lines().count())
     else {
-        return whole;
+        return stacked(width, &names, rows).unwrap_or(whole);
     };
     let is_beside = room >= PROSE_WIDTH_MIN;
     let indent = if is_beside { widest(&front) + 2 } else { 4 };
@@ -73,6 +73,19 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
 }
 
 /// As many columns as there are headings.
+/// Each row as a paragraph with a line for each cell, as psql's expanded display has it. `None` if a number might have to be broken.
+fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<String> {
+    const VALUE_WIDTH_MIN: usize = 24;
+    let indent = names.iter().map(String::len).max()? + 2;
+    let room = width.checked_sub(indent).filter(|room| *room >= VALUE_WIDTH_MIN && !rows.is_empty())?;
+    let line = |(name, cell): (&String, &String)| {
+        format!("{name:indent$}{}\n", wrapped(cell, room).join(&format!("\n{:indent$}", "")))
+    };
+    let paragraphs =
+        rows.iter().map(|row| names.iter().zip(row).filter(|(_, cell)| !cell.is_empty()).map(line).collect());
+    Some(paragraphs.collect::<Vec<String>>().join("\n"))
+}
+
 fn aligned<'a>(headings: &[&str], lines: impl Iterator<Item = &'a Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).add_rows(lines.map(|line| &line[..headings.len()]));
@@ -146,6 +159,16 @@ mod tests {
         }
         assert_eq!(table_within(Some(10), &["A", "B"], &rows), table_within(None, &["A", "B"], &rows));
         assert_eq!(table_within(None, &["A", "B"], &rows).lines().count(), 2);
+    }
+
+    #[test]
+    fn rows_are_stacked_where_the_columns_do_not_fit() {
+        let rows = [vec!["x".repeat(40), "y".repeat(56), "z ".repeat(99)]];
+        for width in 35..120 {
+            let text = table_within(Some(width), &["NAME", "VALUE", "MEANING"], &rows);
+            assert!(text.lines().all(|line| line.len() <= width.into()), "{text}");
+            assert_eq!(['x', 'y', 'z'].map(|letter| text.matches(letter).count()), [40, 56, 99]);
+        }
     }
 
     #[test]
