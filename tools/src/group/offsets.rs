@@ -37,7 +37,7 @@ pub struct ResetArgs {
 pub struct ImportArgs {
     #[command(flatten)]
     change: OffsetChange,
-    /// Lines of TOPIC,PARTITION,OFFSET; `-` is stdin.
+    /// Lines of TOPIC,PARTITION,OFFSET, or an export in JSON;  `-` is stdin.
     file: PathBuf,
 }
 
@@ -201,6 +201,12 @@ async fn shifted(admin: &Admin, resets: Vec<OffsetReset>, count: i64) -> anyhow:
 
 /// At least one. Kafka's tool puts long names in quotes.
 fn parse_offsets(text: &str) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
+    let exported = serde_json::from_str::<Vec<Value>>(text).map(|all| {
+        all.iter()
+            .map(|it| format!("{},{},{}\n", it["topic"], it["partition"], it["offset"]))
+            .collect::<String>()
+    });
+    let text = exported.as_deref().unwrap_or(text);
     let parse = |line: &str| {
         let fields: Vec<_> = line.split(',').map(|field| field.trim().trim_matches('"')).collect();
         let [topic, partition, offset] = fields[..] else { return None };
