@@ -6,9 +6,10 @@
 
 use crate::engine::payload::LeaderNews;
 use crate::engine::view::GroupLeader;
+use foldhash::HashMap;
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_raft::types::Role;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What is known, by where it comes from.
 #[derive(Debug, Default)]

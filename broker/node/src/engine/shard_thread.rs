@@ -232,7 +232,9 @@ impl<S: PeerSender> ShardThread<S> {
                 Completion::Stop => self.stopping = true,
             }
         }
-        self.tracer.take_in(&mut self.submissions, &self.answers, now.monotonic);
+        if !self.tracer.is_idle() || self.submissions.iter().any(|it| it.trace.is_some()) {
+            self.tracer.take_in(&mut self.submissions, &self.answers, now.monotonic);
+        }
         let events = events.into_iter().chain(self.submissions.drain(..).map(|it| it.event));
         let appends = |produce: &_| self.shard.may_append(produce);
         let events = self.executor.admit(now.monotonic, events, appends, &mut self.world);

@@ -6,12 +6,12 @@ use crate::engine::fetch_budget::FetchShare;
 use crate::engine::handle::ReplySink;
 use crate::engine::payload::{OutReply, Payload};
 use crate::limits;
+use foldhash::HashMap;
 use parking_lot::Mutex;
 use raftline_proto::ids::Term;
 use raftline_shard::types::{
     CoordinatorError, DeleteError, Event, FetchError, ProduceError, Reply, RequestId,
 };
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::Notify;

@@ -69,7 +69,9 @@ impl Outgoing {
         let mut small = BytesMut::with_capacity(SIZE_BYTES + listed + copied);
         put_size(&mut small, listed + sizes().sum::<usize>());
         put_size(&mut small, head_bytes);
-        head.encode(&mut small).expect("the buffer grows");
+        // Into a slice: prost writes a byte at a time, and for each `BytesMut` calls `memcpy`.
+        small.put_bytes(0, head_bytes);
+        head.encode(&mut &mut small[2 * SIZE_BYTES..]).expect("it is as long as it says");
         for (number, entries) in entries {
             small.put_u32_le(number);
             put_size(&mut small, entries.len());
