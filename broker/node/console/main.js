@@ -43,6 +43,8 @@ function render() {
   document.getElementById("page").replaceChildren(element("div", {}, heading, page(shown.signal, name, part)));
   document.title = `${title} · Raftline`;
   heading.focus();
+  // Orca passes over that focus if the link that had it has gone with its page.
+  document.getElementById("spoken").textContent = `Page ${[title, part].filter(Boolean).join(", ")}`;
 }
 
 function login() {
