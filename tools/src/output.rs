@@ -72,7 +72,6 @@ fn table_within(width: Option<u16>, headings: &[&str], rows: &[Vec<String>]) -> 
     text
 }
 
-/// As many columns as there are headings.
 /// Each row as a paragraph with a line for each cell, as psql's expanded display has it. `None` if a number might have to be broken.
 fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<String> {
     const VALUE_WIDTH_MIN: usize = 24;
@@ -86,6 +85,7 @@ fn stacked(width: usize, names: &[String], rows: &[Vec<String>]) -> Option<Strin
     Some(paragraphs.collect::<Vec<String>>().join("\n"))
 }
 
+/// As many columns as there are headings.
 fn aligned<'a>(headings: &[&str], lines: impl Iterator<Item = &'a Vec<String>>) -> String {
     let mut table = Table::new();
     table.load_style(presets::NOTHING).add_rows(lines.map(|line| &line[..headings.len()]));

@@ -37,7 +37,7 @@ pub struct ResetArgs {
 pub struct ImportArgs {
     #[command(flatten)]
     change: OffsetChange,
-    /// Lines of TOPIC,PARTITION,OFFSET, or an export in JSON;  `-` is stdin.
+    /// Lines of TOPIC,PARTITION,OFFSET, or an export in JSON; `-` is stdin.
     file: PathBuf,
 }
 
