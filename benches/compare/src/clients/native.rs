@@ -12,7 +12,7 @@ use std::sync::Arc;
 use tokio::runtime::Handle;
 
 pub(super) fn settings() -> String {
-    let .linger(linger).batch_bytes(batch_bytes).in_flight_batches(in_flight_batches).in_flight_bytes(in_flight_bytes) =
+    let ProducerConfig { linger, batch_bytes, in_flight_batches, in_flight_bytes, .. } =
         ProducerConfig::default();
     let linger = linger.as_millis();
     format!(
