@@ -241,6 +241,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     }
     let kafka = reader.kafka()?;
     let http = reader.listener("http")?.map(|(_, address)| address);
+    reader.check_ports_differ(&grpc, &kafka, http.as_deref())?;
     let advertise_http = reader.advertise_http(http.as_deref())?;
     let peers = match peers {
         Some(peers) => peers,

@@ -9,6 +9,7 @@ use crate::security::ListenerSecurity;
 use raftline_proto::limits::KAFKA_LISTENERS_MAX;
 use raftline_proto::metadata::PLAINTEXT;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 /// One listener for Kafka's clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,6 +51,24 @@ impl Reader<'_> {
             return Err(self.invalid("kafka", &expected));
         }
         Ok(listeners)
+    }
+
+    /// Binding would tell, but `--check` binds nothing. Names are not resolved.
+    pub(super) fn check_ports_differ(
+        &self,
+        grpc: &str,
+        kafka: &[KafkaListener],
+        http: Option<&str>,
+    ) -> Result<(), ConfigError> {
+        let mut taken = vec![("grpc", grpc)];
+        for (key, address) in kafka.iter().map(|it| ("kafka", &*it.bind)).chain(http.map(|it| ("http", it))) {
+            if let Some((other, at)) = taken.iter().find(|(_, at)| covers(at, address) || covers(address, at))
+            {
+                return Err(self.invalid(key, &format!("a port of its own: {other} listens at {at}")));
+            }
+            taken.push((key, address));
+        }
+        Ok(())
     }
 
     fn advertise_kafka(&self, listeners: &mut [KafkaListener]) -> Result<(), ConfigError> {
@@ -137,6 +156,17 @@ fn named(text: &str) -> Result<ListenerAddress, String> {
     let address = host_port(address)
         .ok_or("[NAME=][SCHEME://]HOST:PORT, such as 127.0.0.1:9092 or OUTSIDE=sasl+tls://10.0.0.1:9093")?;
     Ok(ListenerAddress { name, security, address })
+}
+
+/// Whether who listens at `address` has `other`, too, on any system.
+fn covers(address: &str, other: &str) -> bool {
+    let as_wildcard = match (address.parse::<SocketAddr>(), other.parse::<SocketAddr>()) {
+        (Ok(own), Ok(other)) => {
+            own.ip().is_unspecified() && own.is_ipv4() == other.is_ipv4() && own.port() == other.port()
+        }
+        _ => false,
+    };
+    !is_any_port(address) && (address == other || as_wildcard)
 }
 
 fn is_any_port(address: &str) -> bool {

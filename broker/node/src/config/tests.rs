@@ -43,6 +43,22 @@ fn dev_needs_nothing_else() {
 }
 
 #[test]
+fn two_listeners_cannot_have_one_port() {
+    let check = |flag| parse(&["--dev", "--check", "--insecure-listen", flag], &[]).map(drop);
+    for (flag, told) in [
+        ("--kafka=127.0.0.1:9192", "grpc listens at 127.0.0.1:9192"),
+        ("--http=127.0.0.1:9092", "kafka listens at 127.0.0.1:9092"),
+        ("--http=0.0.0.0:9192", "grpc listens at 127.0.0.1:9192"),
+    ] {
+        let error = check(flag).unwrap_err().to_string();
+        assert!(error.contains(told), "{flag}: {error}");
+    }
+    for flag in ["--http=127.0.0.2:9192", "--http=[::1]:9192", "--http=0.0.0.0:9193"] {
+        check(flag).unwrap();
+    }
+}
+
+#[test]
 fn a_flag_wins_over_environment_over_file_over_default() {
     let file = file("workers = 5\nresend-ms = 300\nalive-interval-ms = 50\n");
     let path = file.path().to_str().unwrap();
