@@ -1,6 +1,6 @@
 // Each page gives its elements, and keeps them up to date until its signal.
 
-import { change, session, watch } from "./api.js";
+import { change, session, showTrouble, watch } from "./api.js";
 import { indented } from "./decode.js";
 import { address, badge, bytes, choice, count, element, field, form, link, table, update, virtualList } from "./parts.js";
 import { records } from "./records.js";
@@ -120,9 +120,17 @@ export function topic(signal, name, part = "partitions") {
 }
 
 function partitions(signal, name) {
+  const outcome = element("p", { role: "status" });
+  async function transfer(partition) {
+    outcome.textContent = "";
+    showTrouble("");
+    const { leader, preferred } = await (await change("PUT", "leader", { query: { name, partition } })).json();
+    const hint = leader === preferred ? "" : ` Broker ${preferred} is preferred, and may take over again.`;
+    outcome.textContent = `Partition ${partition} was handed over to broker ${leader}.${hint}`;
+  }
   function cells({ partition, leader, term, start, end, replicas }, told) {
     const led = replicas.find((it) => it.node === leader)?.log;
-    const onclick = () => change("PUT", "leader", { query: { name, partition } });
+    const onclick = () => transfer(partition);
     const handOver =
       told.may_alter && replicas.length > 1
         ? element("button", { onclick, "aria-label": `Hand over partition ${partition}` }, "Hand over")
@@ -150,7 +158,7 @@ function partitions(signal, name) {
     "Size",
     "Leadership",
   ];
-  return virtualList({ label: "Partitions", view: "partitions", query: { name }, signal, headings, cells });
+  return [...virtualList({ label: "Partitions", view: "partitions", query: { name }, signal, headings, cells }), outcome];
 }
 
 function replica({ node, up, in_sync, witness, log }, led) {

@@ -29,7 +29,7 @@ pub(crate) enum NotHandedOver {
 }
 
 impl Broker {
-    /// Begins to hand the leadership over, on whichever broker it is: to this node, or to whoever is furthest.
+    /// Begins to hand the leadership over, on whichever broker it is: to this node, or to whoever is furthest. Tells who hands over.
     ///
     /// # Errors
     /// It did not begin, as far as is known.
@@ -37,7 +37,7 @@ impl Broker {
         &self,
         group: GroupId,
         to: Option<NodeId>,
-    ) -> Result<(), NotHandedOver> {
+    ) -> Result<NodeId, NotHandedOver> {
         let change = || {
             changes::one(
                 "transfer-leadership",
@@ -48,7 +48,11 @@ impl Broker {
         audit::recorded(change, Box::pin(self.ask_leader_to_hand_over(group, to)), changes::outcome).await
     }
 
-    async fn ask_leader_to_hand_over(&self, group: GroupId, to: Option<NodeId>) -> Result<(), NotHandedOver> {
+    async fn ask_leader_to_hand_over(
+        &self,
+        group: GroupId,
+        to: Option<NodeId>,
+    ) -> Result<NodeId, NotHandedOver> {
         if let Some(to) = to {
             self.check_replica(group, to)?;
         }
@@ -73,24 +77,29 @@ impl Broker {
             }
         };
         match done {
-            Some(HandOver::Begun) => Ok(()),
+            Some(HandOver::Begun) => Ok(leader),
             Some(HandOver::Nobody) => Err(NotHandedOver::Nobody),
             Some(HandOver::NotLeader) | None => Err(NotHandedOver::NotLeader(Some(leader))),
             Some(HandOver::Busy) => Err(NotHandedOver::Busy),
         }
     }
 
-    /// Has that node lead the group. Whether it does when this returns: it may take longer.
+    /// Has that node lead the group, or any other than now. Tells who has taken over; `None` if it was given up, or takes longer.
     ///
     /// # Errors
     /// It was not even begun, as far as is known.
-    pub(crate) async fn have_lead(&self, group: GroupId, node: NodeId) -> Result<bool, NotHandedOver> {
+    pub(crate) async fn have_lead(
+        &self,
+        group: GroupId,
+        to: Option<NodeId>,
+    ) -> Result<Option<NodeId>, NotHandedOver> {
         let mut changes = self.view.changes();
-        self.transfer_leadership(group, Some(node)).await?;
-        let leads = || self.view.leader(group).is_some_and(|known| known.leader == Some(node));
-        let arrived = async { while !leads() && changes.changed().await.is_ok() {} };
+        let from = self.transfer_leadership(group, to).await?;
+        let is_wanted = |node: &NodeId| to.map_or(*node != from, |to| *node == to);
+        let successor = || self.view.leader(group)?.leader.filter(is_wanted);
+        let arrived = async { while successor().is_none() && changes.changed().await.is_ok() {} };
         drop(timeout(limits::HAND_OVER_WAIT, arrived).await);
-        Ok(leads())
+        Ok(successor())
     }
 
     /// Whether the node has a replica that could lead, as far as is known here.

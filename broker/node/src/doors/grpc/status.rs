@@ -203,7 +203,7 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
     let to = request.to_node.map(NodeId);
     let invalid = |text| errors::error(ErrorCode::InvalidRequest, text);
     let wanted = to.map_or_else(String::new, |node| node.to_string());
-    broker.transfer_leadership(group, to).await.map_err(|why| match why {
+    broker.transfer_leadership(group, to).await.map(drop).map_err(|why| match why {
         NotHandedOver::NoReplica(replicas) => {
             let replicas: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
             invalid(format!("node {wanted} has no replica of {place}: choose one of {}", replicas.join(", ")))

@@ -118,9 +118,9 @@ async fn elect_one(
     if leader == Some(preferred) {
         return refused(ErrorCode::ElectionNotNeeded, "the preferred replica leads");
     }
-    match listener.broker.have_lead(partition.group, preferred).await {
-        Ok(true) => Ok(()),
-        Ok(false) => {
+    match listener.broker.have_lead(partition.group, Some(preferred)).await {
+        Ok(Some(_)) => Ok(()),
+        Ok(None) => {
             let late = format!("broker {preferred} was asked to lead, and does not do so yet");
             refused(ErrorCode::PreferredLeaderNotAvailable, &late)
         }

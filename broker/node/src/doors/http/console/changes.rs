@@ -7,6 +7,7 @@ use crate::services::configs::{ConfigChange, ConfigOwner};
 use crate::services::leadership::NotHandedOver;
 use axum::{Extension, Json};
 use raftline_proto::access::Operation;
+use raftline_shard::coordinator::broker_configs::preferred_leader;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
@@ -28,17 +29,24 @@ pub(super) async fn alter_topic(
     }
 }
 
-/// To the replica that is best placed.
+/// To the replica that is best placed. Answers when that one leads, and says who may take it back.
 pub(super) async fn transfer(
     Extension(viewer): Extension<Viewer>,
     Params(query): Params<ViewQuery>,
 ) -> Result<Json<Value>, HttpRefusal> {
     let topic = viewer.broker.cluster.topic(&query.name);
-    let group = topic
-        .and_then(|topic| Some(topic.partitions.get(query.partition?)?.group))
+    let partition = topic
+        .as_ref()
+        .and_then(|topic| topic.partitions.get(query.partition?))
         .ok_or_else(|| not_found("there is no such partition"))?;
-    match viewer.broker.transfer_leadership(group, None).await {
-        Ok(()) => Ok(Json(json!({}))),
+    match viewer.broker.have_lead(partition.group, None).await {
+        Ok(Some(leader)) => {
+            let preferred = preferred_leader(&viewer.broker.view.image(), partition).unwrap_or(leader);
+            Ok(Json(json!({ "leader": leader.0, "preferred": preferred.0 })))
+        }
+        Ok(None) => Err(unavailable(
+            "the hand-over began, but no other replica has taken over so far: if the leader stays, try again",
+        )),
         Err(NotHandedOver::Nobody) => {
             Err(HttpRefusal::unprocessable(422, "no other replica that could lead is up"))
         }
