@@ -27,6 +27,9 @@ pub const BROWSED_PARTITIONS_MAX: usize = 32;
 /// It reads so much of each at a time, or one batch.
 pub const BROWSED_BYTES: u64 = 256 << 10;
 
+/// It pauses for so long after each, about ten times what the reading takes: a search does not get a whole processor.
+pub const BROWSING_PAUSE: Duration = Duration::from_millis(5);
+
 /// Shown of a value; of a key and of each header a sixty-fourth.
 pub const VALUE_BYTES_MAX: usize = 64 << 10;
 

@@ -3,7 +3,7 @@
 use super::{ViewQuery, Viewed, Viewer, not_found};
 use crate::doors::http::answers::HttpRefusal;
 use crate::limits::console::{
-    BROWSED_PARTITIONS_MAX, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX,
+    BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX,
 };
 use crate::services::inspection::{BrowseFrom, Inquiry};
 use base64::Engine as _;
@@ -71,6 +71,7 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
             }
             Err(why) => remarks.push(format!("Partition {partition} was not read: {why}.")),
         }
+        tokio::time::sleep(BROWSING_PAUSE).await;
     }
     query.cursor = cursor.iter().map(|(group, next)| format!("{group}:{next}")).collect::<Vec<_>>().join(",");
     Ok(json!({ "rows": rows, "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks }))
