@@ -21,7 +21,7 @@ pub const INQUIRY_WAIT: Duration = Duration::from_millis(800);
 /// the verdict is kept for so long.
 pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The message browser reads so many partitions side by side.
+/// The message browser reads so many partitions for one answer, one after the other.
 pub const BROWSED_PARTITIONS_MAX: usize = 32;
 
 /// It reads so much of each at a time, or one batch.
