@@ -159,8 +159,10 @@ fn the_bench_makes_the_load_that_is_asked_for_and_says_what_it_cost() {
     let page = broker.data().join("bench.html");
     let load = "--rate 400 --duration 1 --warmup 0 --topic mixed --topics 2 --partitions 2 --keys 3 --size 500 \
                 --size-max 1500 --values text -z zstd --html";
-    let load: Vec<_> = load.split_whitespace().chain(page.to_str()).collect();
-    for bench in ["produce", "e2e"] {
+    let log = broker.data().join("latencies.csv");
+    let load: Vec<_> =
+        load.split_whitespace().chain(page.to_str()).chain(["--latency-log"]).chain(log.to_str()).collect();
+    for (bench, until) in [("produce", ",acknowledged,"), ("e2e", ",consumed,")] {
         let result = broker.json(&[&["bench", bench], &load[..]].concat(), b"");
         let number = |path| {
             result.pointer(path).and_then(|found| found.as_f64()).unwrap_or_else(|| panic!("{result}"))
@@ -174,6 +176,10 @@ fn the_bench_makes_the_load_that_is_asked_for_and_says_what_it_cost() {
             number("/costs/brokers/sync_rounds") > 0.0 && number("/timeline/1/from_second") > 0.0,
             "{result}"
         );
+        let lines = std::fs::read_to_string(&log).expect("a log");
+        assert!(lines.starts_with("due_unix_us,until,latency_us\n"), "{lines}");
+        let unsent = result["unsent"].as_u64().expect("a count");
+        assert_eq!(lines.matches(until).count() as u64 + unsent, 400, "{lines}");
         let html = std::fs::read_to_string(&page).expect("a page");
         assert!(
             html.contains(&format!("<h1>raftline bench {bench}")) && html.matches("<svg").count() == 3,
@@ -185,6 +191,11 @@ fn the_bench_makes_the_load_that_is_asked_for_and_says_what_it_cost() {
     let read = String::from_utf8_lossy(&read);
     assert!(read.contains("key-2") && !read.contains("key-3") && read.contains("GET /shop"), "{read}");
     assert!(broker.refused(&["bench", "produce", "--size-max", "9"], b"").contains("less than --size 1024"));
+    assert!(
+        broker
+            .refused(&["bench", "e2e", "--latency-log", "/dev/full"], b"")
+            .contains("cannot write /dev/full")
+    );
 }
 
 #[test]

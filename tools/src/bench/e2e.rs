@@ -1,6 +1,7 @@
 //! `raftline bench e2e`: each record carries when it was due; a consumer in the same process reads it and looks at
 //! the same clock.
 
+use super::latency_log::LatencyLog;
 use super::load::{self, Schedule, Settled};
 use super::produce::{schedule, settings, show};
 use super::report::{Latencies, Measured, print_result};
@@ -32,6 +33,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     }
     let rate = Some(args.rate.unwrap_or(RATE_DEFAULT));
     let (values, disk) = (args.values(MARK_BYTES)?, args.measure_disk()?);
+    let log = LatencyLog::create(args.latency_log.as_deref())?;
     let client = common.client().await?;
     let partitions = ensure_topics(&client, &args).await?;
     let mut consumer = client.consumer(ConsumerConfig::default());
@@ -47,7 +49,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     let arrived = Arc::new(AtomicU64::new(0));
     let bar = tokio::spawn(show(time, arrived.clone()));
     let (total, expected) = watch::channel(None);
-    let reader = tokio::spawn(read(consumer, run, schedule, arrived, expected));
+    let reader = tokio::spawn(read(consumer, run, schedule, arrived, expected, log.clone()));
     let costs = tokio::spawn(costs::measure(client.clone(), schedule));
     let mut tasks = Vec::new();
     for _ in 0..args.producers {
@@ -55,7 +57,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
         let mut values = values.clone();
         let value = move |due: Instant| marked(run, due - schedule.start, &values.take());
         let acknowledged = Arc::new(AtomicU64::new(0));
-        let load = load::run(producer, args.targets(), schedule, value, acknowledged.clone());
+        let load = load::run(producer, args.targets(), schedule, value, acknowledged.clone(), log.clone());
         tasks.push(tokio::spawn(async move {
             load.await.map(|settled| (settled, acknowledged.load(Ordering::Relaxed)))
         }));
@@ -88,7 +90,8 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
         latencies: Some(latencies),
         disk,
     };
-    print_result(common, "e2e", settings(&args, partitions[0], rate), &measured)
+    print_result(common, "e2e", settings(&args, partitions[0], rate), &measured)?;
+    log.flush()
 }
 
 fn marked(run: u64, due: Duration, filling: &[u8]) -> Bytes {
@@ -112,6 +115,7 @@ async fn read(
     schedule: Schedule,
     arrived: Arc<AtomicU64>,
     mut expected: watch::Receiver<Option<u64>>,
+    log: LatencyLog,
 ) -> anyhow::Result<(Latencies, u64)> {
     let (mut latencies, mut bytes) = (Latencies::default(), 0);
     loop {
@@ -130,7 +134,9 @@ async fn read(
         let due = schedule.start + due;
         arrived.fetch_add(1, Ordering::Relaxed);
         if due >= schedule.measure_from {
-            latencies.note(clock::monotonic().duration_since(due));
+            let latency = clock::monotonic().duration_since(due);
+            latencies.note(latency);
+            log.note("consumed", latency);
             bytes += record.value.map_or(0, |value| value.len() as u64);
         }
     }

@@ -1,6 +1,7 @@
 //! Sending at a pace, or as fast as it goes, and settling what was sent.
 
 use super::Filling;
+use super::latency_log::LatencyLog;
 use super::report::{Latencies, Span, rounded};
 use super::timer::Timer;
 use crate::clock;
@@ -70,6 +71,7 @@ pub struct Settled {
     pub unsent: u64,
     /// The first failure.
     pub failure: Option<DeliveryError>,
+    log: LatencyLog,
 }
 
 impl Settled {
@@ -129,6 +131,7 @@ impl Settled {
         if let Some(nth) = schedule.span_of(due) {
             self.latencies.note(now.duration_since(due));
             self.span(nth).1.note(now.duration_since(due));
+            self.log.note("acknowledged", now.duration_since(due));
         }
     }
 }
@@ -185,8 +188,10 @@ pub async fn run(
     schedule: Schedule,
     mut value: impl FnMut(Instant) -> Bytes,
     acknowledged: Arc<AtomicU64>,
+    log: LatencyLog,
 ) -> anyhow::Result<Settled> {
-    let (mut settlers, settled) = (HashMap::new(), Arc::<Mutex<Settled>>::default());
+    let (mut settlers, settled) =
+        (HashMap::new(), Arc::new(Mutex::new(Settled { log, ..Settled::default() })));
     let (mut sent, mut timer) = (0_u64, Timer::new()?);
     for (nth, topic) in targets.topics.iter().enumerate().cycle() {
         let now = clock::monotonic();

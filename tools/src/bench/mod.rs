@@ -5,12 +5,13 @@
 //! coordinated omission). Without a rate, as much is sent as the cluster takes, and latency is mostly queueing.
 //!
 //! In reading order: this file (the options), [`load`] (sending at a pace), [`produce`], [`consume`], [`e2e`],
-//! [`disk`] (the disk by itself), `costs`, [`report`], `page`.
+//! [`disk`] (the disk by itself), `costs`, [`report`], [`latency_log`], `page`.
 
 pub mod consume;
 mod costs;
 pub mod disk;
 pub mod e2e;
+pub mod latency_log;
 pub mod load;
 mod page;
 pub mod produce;
@@ -98,6 +99,9 @@ pub struct LoadArgs {
     /// Also write the result, with its curves, as a page that needs nothing else.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
+    /// Also write the latency of each measured record as CSV, with when it was due. Best on a disk that no broker uses.
+    #[arg(long, value_name = "FILE")]
+    pub latency_log: Option<PathBuf>,
 }
 
 /// What values are made of.

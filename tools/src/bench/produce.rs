@@ -1,5 +1,6 @@
 //! `raftline bench produce`.
 
+use super::latency_log::LatencyLog;
 use super::load::{self, Schedule, Settled};
 use super::report::{Measured, print_result, progress};
 use super::{LoadArgs, costs, ensure_topics};
@@ -18,6 +19,7 @@ use std::time::Duration;
 /// The cluster cannot be reached, or nothing was acknowledged.
 pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
     let (values, disk) = (args.values(0)?, args.measure_disk()?);
+    let log = LatencyLog::create(args.latency_log.as_deref())?;
     let client = common.client().await?;
     let partitions = ensure_topics(&client, args).await?[0];
     let mut producers = Vec::new();
@@ -32,7 +34,14 @@ pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
     for producer in producers {
         let mut values = values.clone();
         let value = move |_| values.take();
-        tasks.push(tokio::spawn(load::run(producer, args.targets(), schedule, value, acknowledged.clone())));
+        tasks.push(tokio::spawn(load::run(
+            producer,
+            args.targets(),
+            schedule,
+            value,
+            acknowledged.clone(),
+            log.clone(),
+        )));
     }
     let mut settled = Settled::default();
     for task in tasks {
@@ -60,7 +69,8 @@ pub async fn run(common: &Common, args: &LoadArgs) -> anyhow::Result<()> {
         latencies: Some(settled.latencies),
         disk,
     };
-    print_result(common, "produce", settings(args, partitions, args.rate), &measured)
+    print_result(common, "produce", settings(args, partitions, args.rate), &measured)?;
+    log.flush()
 }
 
 /// For each producer, and how long it takes in all.
