@@ -65,12 +65,11 @@ impl Values {
     }
 
     /// Every key with what it means, for the console.
-    pub(crate) fn documented(&self) -> serde_json::Value {
-        let entries = KEYS.iter().map(|key| {
-let (value, source) = self.shown(key).unzip();
-serde_json::json!({ "name": key.name, "value": value, "source": source, "documentation": key.help })
-});
-        entries.collect()
+    pub(crate) fn documented(&self) -> impl Iterator<Item = serde_json::Value> {
+        KEYS.iter().map(|key| {
+            let (value, source) = self.shown(key).unzip();
+            serde_json::json!({ "name": key.name, "value": value, "source": source, "documentation": key.help })
+        })
     }
 
     /// Its value without secrets, and where that came from.

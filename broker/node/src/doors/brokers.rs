@@ -98,8 +98,8 @@ impl Forwarding for ForwardingService {
         self.check(&cluster_name)?;
         let inquiry = serde_json::from_str(&inquiry)
             .map_err(|_| Status::invalid_argument("it is of another version"))?;
-        let (answer, batches) = self.0.answer_inquiry(inquiry).await.map_err(Status::unavailable)?;
-        Ok(Response::new(InspectReply { answer: answer.to_string(), batches }))
+        let (answer, batches) = self.0.answer_inquiry(inquiry).await;
+        Ok(Response::new(InspectReply { answer, batches }))
     }
 
     async fn read_ends(&self, request: Request<ReadEndsRequest>) -> Result<Response<ReadEndsReply>, Status> {

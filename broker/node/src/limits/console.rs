@@ -21,13 +21,19 @@ pub const INQUIRY_WAIT: Duration = Duration::from_millis(800);
 /// the verdict is kept for so long.
 pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
 
-/// The message browser reads so many partitions for one answer, one after the other.
+/// The message browser reads so many partitions for one answer.
 pub const BROWSED_PARTITIONS_MAX: usize = 32;
 
-/// It reads so much of each at a time, or one batch.
+/// A leader is asked for so many of them at once.
+pub const EXCERPTS_MAX: usize = 8;
+
+/// What is read at first for each record that is to be shown.
+pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
+
+/// Once so much is read, no further batch of that partition is, and no further partition for that question.
 pub const BROWSED_BYTES: u64 = 256 << 10;
 
-/// It pauses for so long after each, about ten times what the reading takes: a search does not get a whole processor.
+/// The pause for each partition that has records, about ten times what the longest reading takes: a search does not get a whole processor.
 pub const BROWSING_PAUSE: Duration = Duration::from_millis(5);
 
 /// Shown of a value; of a key and of each header a sixty-fourth.

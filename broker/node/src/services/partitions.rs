@@ -247,6 +247,17 @@ impl Partitions {
         found_offset(reply.map_err(|Busy| FetchError::Busy)?)
     }
 
+    /// The same of several, in one turn of each shard.
+    pub(super) async fn peek_offsets(
+        &self,
+        groups: &[GroupId],
+        query: OffsetQuery,
+    ) -> Vec<Result<FoundOffset, FetchError>> {
+        let replies =
+            self.shards.ask_each(groups, |request, group| Event::PeekOffset { request, group, query }).await;
+        replies.into_iter().map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?)).collect()
+    }
+
     /// Waits until the replica here has all that is committed by now, and says how that is known. Of the coordinator group, too.
     pub(crate) async fn barrier(
         &self,

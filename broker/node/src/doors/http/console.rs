@@ -18,6 +18,7 @@ use crate::services::access::rights::Right::{self, ByName, OnCluster, Public};
 use crate::services::broker::Broker;
 use crate::services::gate::RequestContext;
 use crate::services::gate::Work::{Alter, Describe, Fetch};
+use crate::services::inspection::json_text;
 use axum::Extension;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -25,12 +26,12 @@ use axum::routing::{MethodRouter, delete, get, put};
 use parking_lot::Mutex;
 use raftline_proto::access::{Operation, Resource};
 use raftline_shard::image::TopicImage;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 pub(super) use sessions::BrowserSession;
 use std::collections::VecDeque;
 use std::pin::Pin;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 #[derive(Default)]
 pub(super) struct Console {
@@ -40,6 +41,8 @@ pub(super) struct Console {
     streams: Mutex<Vec<Weak<Arc<str>>>>,
     /// One batch is unpacked at a time: it may grow a thousand times.
     unpacking: Arc<tokio::sync::Mutex<()>>,
+    /// That view, which stays as it is while the broker runs.
+    broker_configs: OnceLock<String>,
 }
 
 /// A request that was let in.
@@ -75,7 +78,17 @@ struct ViewQuery {
     cursor: String,
 }
 
-type Viewed = Result<Value, HttpRefusal>;
+/// In JSON, on one line.
+type Viewed = Result<String, HttpRefusal>;
+
+/// A view whose rows are written straight to text.
+#[derive(Serialize)]
+struct ListView<Row> {
+    rows: Vec<Row>,
+    /// An object with its other fields.
+    #[serde(flatten)]
+    rest: Value,
+}
 
 /// May move the query on, for the next time.
 type ConsoleView =
@@ -204,6 +217,10 @@ impl ViewQuery {
         }
         (total, rows)
     }
+}
+
+fn list_view(rows: impl IntoIterator<Item: Serialize>, rest: Value) -> String {
+    json_text(&ListView { rows: rows.into_iter().collect(), rest })
 }
 
 fn not_found(why: impl Into<String>) -> HttpRefusal {

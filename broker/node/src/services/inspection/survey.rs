@@ -1,6 +1,6 @@
 //! All brokers at a glance. It is made once for all who watch, and not at all while nobody does.
 
-use super::Inquiry;
+use super::{Inquiry, json_text};
 use crate::engine::view::TROUBLE_KEPT;
 use crate::limits::console::{REFRESH_INTERVAL, VERDICT_AGE_MAX};
 use crate::services::broker::Broker;
@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub(crate) struct SurveyCache {
-    last: tokio::sync::Mutex<Option<(Monotonic, Value)>>,
+    last: tokio::sync::Mutex<Option<(Monotonic, String)>>,
     verdict: parking_lot::Mutex<StopVerdict>,
 }
 
@@ -36,13 +36,13 @@ pub(crate) struct PartitionCounts {
 }
 
 impl Broker {
-    /// Less than a second old.
-    pub(crate) async fn survey(self: &Arc<Self>) -> Value {
+    /// In JSON, less than a second old.
+    pub(crate) async fn survey(self: &Arc<Self>) -> String {
         let mut last = self.survey.last.lock().await;
         let now = self.clock.monotonic();
         match &*last {
             Some((made, survey)) if now.since(*made) < REFRESH_INTERVAL.mul_f64(0.9) => survey.clone(),
-            _ => last.insert((now, self.survey_now().await)).1.clone(),
+            _ => last.insert((now, json_text(&self.survey_now().await))).1.clone(),
         }
     }
 
@@ -75,7 +75,7 @@ impl Broker {
     async fn survey_now(self: &Arc<Self>) -> Value {
         let image = self.view.image();
         let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
-        let reports = self.inquire_all(nodes, &Inquiry::Broker).await;
+        let reports = self.inquire_all::<Value>(nodes, &Inquiry::Broker).await;
         let counts = self.count_partitions(&image.topics.iter().collect::<Vec<_>>()).await;
         let (outlook, mut brokers, mut warnings) = (self.outlook(), Vec::new(), Vec::new());
         let mut problems = if reports.is_empty() { self.not_ready() } else { Vec::new() };

@@ -1,6 +1,6 @@
 //! Consumer groups: who is in them, and how far they are behind.
 
-use super::{ViewQuery, Viewed, Viewer, not_found, unavailable};
+use super::{ViewQuery, Viewed, Viewer, list_view, not_found, unavailable};
 use crate::doors::http::answers::HttpRefusal;
 use crate::limits::ENDS_MAX;
 use crate::limits::console::{INQUIRY_WAIT, ROWS_MAX};
@@ -11,7 +11,7 @@ use raftline_machines::consumer_groups::types::{
 };
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::GroupId;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::collections::BTreeMap;
 
 /// The list asks for the lag of so many groups: each is a question to a majority.
@@ -58,7 +58,10 @@ pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> Viewed {
             "coordinator": coordinator.0, "lag": lag,
         }));
     }
-    Ok(json!({ "total": total, "rows": rows, "is_whole": all.missing == 0, "has_lags": total <= LAGS_MAX }))
+    Ok(list_view(
+        rows,
+        json!({ "total": total, "is_whole": all.missing == 0, "has_lags": total <= LAGS_MAX }),
+    ))
 }
 
 pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> Viewed {
@@ -81,9 +84,10 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     let rows = shown.into_iter().map(|((topic, partition), it)| json!({
         "topic": topic, "partition": partition, "committed": it.committed, "end": it.end, "lag": it.lag(), "member": it.member,
     }));
-    Ok(
-        json!({ "state": state, "members": members, "lag": total_lag(&progress), "total": total, "rows": rows.collect::<Value>() }),
-    )
+    Ok(list_view(
+        rows,
+        json!({ "state": state, "members": members, "lag": total_lag(&progress), "total": total }),
+    ))
 }
 
 /// Its state, and of each member the id, the client and the host.

@@ -6,7 +6,6 @@ use crate::doors::http::header_text;
 use crate::limits::console::{REFRESH_INTERVAL, STREAMS_MAX, STREAMS_PER_USER_MAX};
 use crate::services::access::rights::Right;
 use crate::services::gate::ANONYMOUS;
-use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
@@ -26,11 +25,13 @@ pub(super) async fn respond(
     headers: HeaderMap,
 ) -> Result<Response, HttpRefusal> {
     if !header_text(&headers, "accept").contains("text/event-stream") {
-        return Ok(Json(view(&viewer, &mut query).await?).into_response());
+        return Ok(
+            ([(header::CONTENT_TYPE, "application/json")], view(&viewer, &mut query).await?).into_response()
+        );
     }
     let place = take_place(&viewer)
         .ok_or_else(|| unavailable("too many pages of this broker's console are open: close some"))?;
-    let first = view(&viewer, &mut query).await?.to_string();
+    let first = view(&viewer, &mut query).await?;
     let (events, body) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
@@ -69,21 +70,22 @@ async fn keep_up(
     mut last: String,
     events: &EventSender,
 ) {
-    let mut event = format!("data: {last}\n\n");
+    let data = |view: &str| ["data: ", view, "\n\n"].concat();
+    let mut event = data(&last);
     while events.send(Ok(event)).await.is_ok() {
         tokio::time::sleep(REFRESH_INTERVAL).await;
         if !viewer.is_still_let_in() {
             return;
         }
         let next = match again(view, viewer, &mut query).await {
-            Ok(next) => next.to_string(),
+            Ok(next) => next,
             Err(refusal) => {
                 return drop(
                     events.send(Ok(format!("event: refused\ndata: {}\n\n", json!(refusal.message)))).await,
                 );
             }
         };
-        event = if next == last { ":\n\n".to_owned() } else { format!("data: {next}\n\n") };
+        event = if next == last { ":\n\n".to_owned() } else { data(&next) };
         last = next;
     }
 }

@@ -1,30 +1,54 @@
 //! The message browser. Values go out as they are, in base64: the browser decodes them, so no record can harm a broker that way.
 
-use super::{ViewQuery, Viewed, Viewer, not_found};
+use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
 use crate::doors::http::answers::HttpRefusal;
 use crate::limits::console::{
     BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX,
 };
-use crate::services::inspection::{BrowseFrom, Inquiry};
+use crate::services::inspection::Inquiry;
+use crate::services::inspection::excerpts::{BrowseFrom, Excerpt};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raftline_proto::access::{Operation, QuotaKind};
 use raftline_proto::batch::{BatchError, BatchView};
-use raftline_proto::metadata::PartitionRecord;
-use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use raftline_proto::ids::NodeId;
+use serde::Serialize;
+use serde_json::json;
+use serde_json::value::{RawValue, to_raw_value};
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// What is taken of one partition for one answer.
 struct PartitionScan {
     partition: usize,
+    group: u64,
+    from: BrowseFrom,
     filter: String,
     records_max: usize,
     bytes_left: usize,
     /// The first offset that was not looked at.
     next: u64,
-    found: Vec<Value>,
+    /// There is no more for now.
+    is_at_end: bool,
+    /// Each a [`RecordRow`].
+    found: Vec<Box<RawValue>>,
+}
+
+/// By partition; or why it was not read, for people.
+type ScanOutcomes = BTreeMap<usize, Result<PartitionScan, String>>;
+
+#[derive(Serialize)]
+struct RecordRow {
+    partition: usize,
+    offset: u64,
+    time: i64,
+    key: Option<String>,
+    value: Option<String>,
+    /// Of the whole value.
+    size: Option<usize>,
+    headers: Vec<[Option<String>; 2]>,
 }
 
 pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
@@ -53,28 +77,33 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
     if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
         remarks.push(format!("The search began {records_max} offsets before each partition's end: for all, read from the start."));
     }
+    let (outlook, mut by_leader) = (viewer.broker.outlook(), BTreeMap::<_, VecDeque<_>>::new());
     for (partition, record) in chosen {
         let known = cursor.get(&record.group.0).copied();
-        let scan = PartitionScan {
+        by_leader.entry(viewer.broker.standing(&outlook, record).0).or_default().push_back(PartitionScan {
             partition,
+            group: record.group.0,
+            from: known.map_or(beginning, BrowseFrom::Offset),
             filter: query.filter.clone(),
             records_max,
             bytes_left,
             next: known.unwrap_or(0),
+            is_at_end: true,
             found: Vec::new(),
-        };
-        match scan.run(viewer, record, known.map_or(beginning, BrowseFrom::Offset)).await {
-            Ok((scan, is_done)) => {
-                cursor.insert(record.group.0, scan.next);
+        });
+    }
+    for (partition, outcome) in scan_all(viewer, by_leader).await {
+        match outcome {
+            Ok(scan) => {
+                cursor.insert(scan.group, scan.next);
                 rows.extend(scan.found);
-                is_at_end &= is_done;
+                is_at_end &= scan.is_at_end;
             }
             Err(why) => remarks.push(format!("Partition {partition} was not read: {why}.")),
         }
-        tokio::time::sleep(BROWSING_PAUSE).await;
     }
     query.cursor = cursor.iter().map(|(group, next)| format!("{group}:{next}")).collect::<Vec<_>>().join(",");
-    Ok(json!({ "rows": rows, "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks }))
+    Ok(list_view(rows, json!({ "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks })))
 }
 
 fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRefusal> {
@@ -102,21 +131,63 @@ fn read_cursor(text: &str) -> Result<BTreeMap<u64, u64>, HttpRefusal> {
         .ok_or_else(|| HttpRefusal::malformed("`cursor` is not as an answer has told it"))
 }
 
+/// A leader that does not answer is waited for once, however many partitions it has.
+async fn scan_all(
+    viewer: &Viewer,
+    by_leader: BTreeMap<Option<NodeId>, VecDeque<PartitionScan>>,
+) -> ScanOutcomes {
+    let mut outcomes = ScanOutcomes::new();
+    for (leader, mut scans) in by_leader {
+        while !scans.is_empty() {
+            match scan_first(viewer, leader, &mut scans).await {
+                Ok(some) => outcomes.extend(some),
+                Err(why) => outcomes.extend(scans.drain(..).map(|scan| (scan.partition, Err(why.clone())))),
+            }
+        }
+    }
+    outcomes
+}
+
+/// Takes as many of `scans` as the leader answers for at once: at least one.
+async fn scan_first(
+    viewer: &Viewer,
+    leader: Option<NodeId>,
+    scans: &mut VecDeque<PartitionScan>,
+) -> Result<ScanOutcomes, String> {
+    let inquiry = Inquiry::Excerpts {
+        places: scans.iter().map(|scan| (scan.group, scan.from)).collect(),
+        records_max: if scans[0].filter.is_empty() { scans[0].records_max as u64 } else { u64::MAX },
+    };
+    let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
+        viewer.broker.inquire(leader.ok_or("it has no leader")?, inquiry).await?;
+    if !(1..=scans.len()).contains(&excerpts.len()) {
+        return Err("its leader's answer does not fit the question".to_owned());
+    }
+    let (mut batches, mut outcomes) = (batches.into_iter(), ScanOutcomes::new());
+    for (scan, excerpt) in scans.drain(..excerpts.len()).zip(excerpts) {
+        let partition = scan.partition;
+        let outcome = match excerpt {
+            Ok(it) => scan.run(viewer, it.offsets, batches.by_ref().take(it.batches).collect()).await,
+            Err(why) => Err(why),
+        };
+        outcomes.insert(partition, outcome);
+    }
+    Ok(outcomes)
+}
+
 impl PartitionScan {
-    /// Also tells whether there is no more for now.
     async fn run(
         mut self,
         viewer: &Viewer,
-        record: &PartitionRecord,
-        from: BrowseFrom,
-    ) -> Result<(Self, bool), String> {
+        offsets: Range<u64>,
+        batches: Vec<Bytes>,
+    ) -> Result<Self, String> {
         let broker = &viewer.broker;
-        let leader = broker.standing(&broker.outlook(), record).0.ok_or("it has no leader")?;
-        let (range, batches) = broker.inquire(leader, Inquiry::Records(record.group.0, from)).await?;
-        self.next = self.next.max(range["from"].as_u64().unwrap_or(0));
+        self.next = self.next.max(offsets.start);
         if batches.is_empty() {
-            return Ok((self, true));
+            return Ok(self);
         }
+        tokio::time::sleep(BROWSING_PAUSE).await;
         broker
             .hold_up(broker.charge(&viewer.context, QuotaKind::Fetch, batches.iter().map(Bytes::len).sum()))
             .await;
@@ -124,8 +195,8 @@ impl PartitionScan {
         let scanned = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             self.take(&batches).map_err(|error| format!("at offset {}: {error}", self.next))?;
-            let is_done = Some(self.next) >= range["end"].as_u64();
-            Ok((self, is_done))
+            self.is_at_end = self.next >= offsets.end;
+            Ok(self)
         });
         scanned.await.map_err(|error| error.to_string())?
     }
@@ -151,10 +222,10 @@ impl PartitionScan {
                     let shown =
                         headers.iter().flatten().chain([&key, &value]).flatten().map(String::len).sum();
                     self.bytes_left = self.bytes_left.saturating_sub(shown);
-                    self.found.push(json!({
-                        "partition": self.partition, "offset": record.offset.0, "time": record.timestamp.0, "key": key,
-                        "value": value, "size": size, "headers": headers,
-                    }));
+                    let (offset, time) = (record.offset.0, record.timestamp.0);
+                    let row =
+                        RecordRow { partition: self.partition, offset, time, key, value, size, headers };
+                    self.found.push(to_raw_value(&row).expect("it has no map"));
                 }
                 self.next = self.next.max(record.offset.0.saturating_add(1));
             }

@@ -1,16 +1,36 @@
 //! Brokers, topics, configs, schemas and rights, each with no more than its viewer may describe.
 
-use super::{ViewQuery, Viewed, Viewer, not_found};
+use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
 use crate::security::AclMode;
 use crate::services::access::subjects::of_subject;
-use crate::services::inspection::Inquiry;
+use crate::services::inspection::{Inquiry, ToldLog, json_text};
 use crate::services::schemas::settings::compatibility;
 use crate::services::schemas::{self, Deleted, WhichVersion};
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::{NodeId, SchemaId};
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
+use serde::Serialize;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Serialize)]
+struct PartitionRow<'a> {
+    partition: usize,
+    leader: Option<u32>,
+    term: Option<u64>,
+    start: Option<u64>,
+    end: Option<u64>,
+    replicas: Vec<ReplicaCell<'a>>,
+}
+
+#[derive(Serialize)]
+struct ReplicaCell<'a> {
+    node: u32,
+    up: bool,
+    in_sync: bool,
+    witness: bool,
+    log: Option<&'a ToldLog>,
+}
 
 pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> Viewed {
     Ok(viewer.broker.survey().await)
@@ -32,7 +52,7 @@ pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &View
             "leaderless": counts.leaderless, "under_replicated": counts.under_replicated,
         }));
     }
-    Ok(json!({ "total": total, "rows": rows }))
+    Ok(list_view(rows, json!({ "total": total })))
 }
 
 /// Each replica speaks for itself, to who may describe the cluster; others are told offsets, as by ListOffsets.
@@ -41,24 +61,36 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     let (total, shown) = query.window(topic.partitions.iter().enumerate());
     let nodes: BTreeSet<NodeId> = shown.iter().flat_map(|(_, record)| record.replicas.clone()).collect();
     let inquiry = Inquiry::Replicas(shown.iter().map(|(_, record)| record.group.0).collect());
-    let told = broker.inquire_all(nodes, &inquiry).await;
+    let told = broker.inquire_all::<Vec<Option<ToldLog>>>(nodes, &inquiry).await;
     let (outlook, sees_logs) = (broker.outlook(), viewer.may(Operation::Describe, Resource::CLUSTER));
-    let rows = shown.iter().enumerate().map(|(nth, (index, record))| {
-        let log = |node: NodeId| told.get(&node)?.as_ref().ok()?.get(nth);
+    let rows = shown.iter().enumerate().map(|(nth, &(partition, record))| {
+        let log = |node: NodeId| told.get(&node)?.as_ref().ok()?.get(nth)?.as_ref();
         let (leader, in_sync) = broker.standing(&outlook, record);
-        let replicas = record.replicas.iter().copied().chain(record.awaited()).map(|node| json!({
-            "node": node.0, "up": outlook.hears(node), "in_sync": in_sync.contains(&node),
-            "witness": record.witnesses().contains(&node), "log": log(node).filter(|_| sees_logs),
-        }));
-        let led = leader.and_then(log).unwrap_or(&Value::Null);
-        json!({
-            "partition": index, "leader": leader.map(NodeId::get), "term": broker.view.leader(record.group).map(|it| it.term.0),
-            "start": led["start"], "end": led["end"], "replicas": replicas.collect::<Value>(),
-        })
+        let replicas = record.replicas.iter().copied().chain(record.awaited()).map(|node| ReplicaCell {
+            node: node.0,
+            up: outlook.hears(node),
+            in_sync: in_sync.contains(&node),
+            witness: record.witnesses().contains(&node),
+            log: log(node).filter(|_| sees_logs),
+        });
+        let (start, end) = match leader.and_then(log) {
+            Some(ToldLog::Open { start, end, .. }) => (Some(*start), Some(*end)),
+            Some(ToldLog::Closed { .. }) | None => (None, None),
+        };
+        let term = broker.view.leader(record.group).map(|it| it.term.0);
+        PartitionRow {
+            partition,
+            leader: leader.map(NodeId::get),
+            term,
+            start,
+            end,
+            replicas: replicas.collect(),
+        }
     });
-    Ok(
-        json!({ "total": total, "rows": rows.collect::<Value>(), "may_alter": viewer.may(Operation::Alter, Resource::CLUSTER) }),
-    )
+    Ok(list_view(
+        rows,
+        json!({ "total": total, "may_alter": viewer.may(Operation::Alter, Resource::CLUSTER) }),
+    ))
 }
 
 pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> Viewed {
@@ -67,13 +99,15 @@ pub(super) async fn topic_configs(viewer: &Viewer, query: &ViewQuery) -> Viewed 
         "name": key.name, "value": effective(key, &topic.configs, topic.replication()), "documentation": key.documentation,
         "source": if topic.configs.contains_key(key.name) { "set for the topic" } else { "default" },
     }));
-    Ok(
-        json!({ "rows": rows.collect::<Value>(), "may_alter": viewer.may(Operation::AlterConfigs, Resource::topic(&topic.name)) }),
-    )
+    Ok(list_view(
+        rows,
+        json!({ "may_alter": viewer.may(Operation::AlterConfigs, Resource::topic(&topic.name)) }),
+    ))
 }
 
 pub(super) async fn broker_configs(viewer: &Viewer, _: &ViewQuery) -> Viewed {
-    Ok(json!({ "rows": viewer.broker.settings.documented() }))
+    let make = || list_view(viewer.broker.settings.documented(), json!({}));
+    Ok(viewer.console.broker_configs.get_or_init(make).clone())
 }
 
 pub(super) async fn subjects(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> Viewed {
@@ -85,7 +119,7 @@ pub(super) async fn subjects(Viewer { broker, context, .. }: &Viewer, query: &Vi
         .into_iter()
         .flat_map(|(name, _)| schemas::find(known, name, WhichVersion::Latest, Deleted::LeftOut));
     let rows = rows.map(|it| json!({ "name": it.subject, "version": it.version, "id": it.id.0, "language": it.schema.language }));
-    Ok(json!({ "total": total, "rows": rows.collect::<Value>() }))
+    Ok(list_view(rows, json!({ "total": total })))
 }
 
 pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> Viewed {
@@ -95,11 +129,11 @@ pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> Viewed {
         .number
         .map_or(WhichVersion::Latest, |it| WhichVersion::Number(it.try_into().unwrap_or(u32::MAX)));
     let found = schemas::find(known, name, version, Deleted::LeftOut)?;
-    Ok(json!({
+    Ok(json_text(&json!({
         "version": found.version, "id": found.id.0, "language": found.schema.language, "text": found.schema.text,
         "versions": schemas::versions(known, name, Deleted::LeftOut)?.into_keys().collect::<Value>(),
         "compatibility": viewer.may(Operation::DescribeConfigs, of_subject(name)).then(|| compatibility(known, name).name()),
-    }))
+    })))
 }
 
 pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> Viewed {
@@ -111,7 +145,7 @@ pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &View
     broker.demand_schema(context, [("", id)])?;
     let (definition, used) = broker.schemas.for_readers(id).await?;
     broker.demand_references(context, &used)?;
-    Ok(definition)
+    Ok(json_text(&definition))
 }
 
 pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> Viewed {
@@ -122,7 +156,7 @@ pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> 
     }
     let (total, shown) = query.window(users);
     let rows = shown.into_iter().map(|(name, mechanisms)| json!({ "name": name, "mechanisms": mechanisms }));
-    Ok(json!({ "total": total, "rows": rows.collect::<Value>() }))
+    Ok(list_view(rows, json!({ "total": total })))
 }
 
 pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> Viewed {
@@ -138,7 +172,8 @@ pub(super) async fn acls(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> V
         "principal": acl.principal, "permission": acl.permission.name(), "operation": acl.operation.name(), "hosts": acl.hosts.to_string(),
         "resource": acl.pattern.resource_type.name(), "pattern": acl.pattern.pattern_type.name(), "name": acl.pattern.name,
     }));
-    Ok(
-        json!({ "total": total, "rows": rows.collect::<Value>(), "enforced": broker.security.config.acls == AclMode::Enforce }),
-    )
+    Ok(list_view(
+        rows,
+        json!({ "total": total, "enforced": broker.security.config.acls == AclMode::Enforce }),
+    ))
 }
