@@ -11,6 +11,9 @@ pub const STREAMS_PER_USER_MAX: usize = 16;
 /// How often such a page is made anew. It is sent if it has changed.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// What one page has asked of other brokers serves other pages for so long: less than an interval, so none sees it twice.
+pub const SHARED_AGE_MAX: Duration = Duration::from_millis(900);
+
 /// Rows of a list in one answer.
 pub const ROWS_MAX: usize = 100;
 

@@ -3,7 +3,7 @@
 //!
 //! In reading order: this file (the coordinators on this node), `routing` (any).
 
-mod routing;
+pub(crate) mod routing;
 #[cfg(test)]
 mod tests;
 

@@ -1,8 +1,9 @@
 //! What any broker says of itself, its replicas and its records, for the console of this one. Nothing is decided by it.
 //!
-//! In reading order: this file (the questions), [`survey`] (all brokers at a glance), [`excerpts`] (records).
+//! In reading order: this file (the questions), [`survey`] (all brokers at a glance), [`excerpts`] (records), [`recent`] (shared answers).
 
 pub(crate) mod excerpts;
+pub(crate) mod recent;
 pub(crate) mod survey;
 
 use super::broker::Broker;

@@ -18,18 +18,21 @@ use crate::services::access::rights::Right::{self, ByName, OnCluster, Public};
 use crate::services::broker::Broker;
 use crate::services::gate::RequestContext;
 use crate::services::gate::Work::{Alter, Describe, Fetch};
-use crate::services::inspection::json_text;
+use crate::services::groups::routing::AllGroups;
+use crate::services::inspection::recent::RecentAnswers;
+use crate::services::inspection::{ToldLog, json_text};
 use axum::Extension;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, delete, get, put};
 use parking_lot::Mutex;
 use raftline_proto::access::{Operation, Resource};
+use raftline_proto::ids::NodeId;
 use raftline_shard::image::TopicImage;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 pub(super) use sessions::BrowserSession;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 
@@ -43,7 +46,13 @@ pub(super) struct Console {
     unpacking: Arc<tokio::sync::Mutex<()>>,
     /// That view, which stays as it is while the broker runs.
     broker_configs: OnceLock<String>,
+    /// By the groups of a page of partitions.
+    replicas: RecentAnswers<Vec<u64>, ToldLogs>,
+    groups: RecentAnswers<(), AllGroups>,
 }
+
+/// By broker, an item for each group that was asked for.
+type ToldLogs = BTreeMap<NodeId, Result<Vec<Option<ToldLog>>, String>>;
 
 /// A request that was let in.
 #[derive(Clone)]

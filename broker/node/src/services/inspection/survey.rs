@@ -1,8 +1,9 @@
 //! All brokers at a glance. It is made once for all who watch, and not at all while nobody does.
 
+use super::recent::RecentAnswers;
 use super::{Inquiry, json_text};
 use crate::engine::view::TROUBLE_KEPT;
-use crate::limits::console::{REFRESH_INTERVAL, VERDICT_AGE_MAX};
+use crate::limits::console::VERDICT_AGE_MAX;
 use crate::services::broker::Broker;
 use crate::services::host;
 use crate::services::metrics::topics::PARTITIONS_AT_ONCE;
@@ -17,7 +18,7 @@ use std::sync::Arc;
 
 #[derive(Default)]
 pub(crate) struct SurveyCache {
-    last: tokio::sync::Mutex<Option<(Monotonic, String)>>,
+    last: RecentAnswers<(), String>,
     verdict: parking_lot::Mutex<StopVerdict>,
 }
 
@@ -38,12 +39,8 @@ pub(crate) struct PartitionCounts {
 impl Broker {
     /// In JSON, less than a second old.
     pub(crate) async fn survey(self: &Arc<Self>) -> String {
-        let mut last = self.survey.last.lock().await;
-        let now = self.clock.monotonic();
-        match &*last {
-            Some((made, survey)) if now.since(*made) < REFRESH_INTERVAL.mul_f64(0.9) => survey.clone(),
-            _ => last.insert((now, json_text(&self.survey_now().await))).1.clone(),
-        }
+        let survey = Box::pin(async { json_text(&self.survey_now().await) });
+        Arc::unwrap_or_clone(self.survey.last.get(self.clock.monotonic(), (), survey).await)
     }
 
     /// Its leader, if that is heard here, and who is in sync.

@@ -35,9 +35,8 @@ impl PartitionProgress {
 
 pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     let Viewer { broker, context, .. } = viewer;
-    let all = broker
-        .list_groups(&ListGroups { states: Vec::new(), types: Vec::new() }, Some(broker.clock.monotonic()))
-        .await;
+    let (now, list) = (broker.clock.monotonic(), ListGroups { states: Vec::new(), types: Vec::new() });
+    let all = viewer.console.groups.get(now, (), Box::pin(broker.list_groups(&list, Some(now)))).await;
     let (total, shown) = query.window(
         all.groups
             .values()

@@ -60,8 +60,13 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     let (broker, topic) = (&viewer.broker, viewer.topic(Operation::Describe, &query.name)?);
     let (total, shown) = query.window(topic.partitions.iter().enumerate());
     let nodes: BTreeSet<NodeId> = shown.iter().flat_map(|(_, record)| record.replicas.clone()).collect();
-    let inquiry = Inquiry::Replicas(shown.iter().map(|(_, record)| record.group.0).collect());
-    let told = broker.inquire_all::<Vec<Option<ToldLog>>>(nodes, &inquiry).await;
+    let groups: Vec<_> = shown.iter().map(|(_, record)| record.group.0).collect();
+    let inquiry = Inquiry::Replicas(groups.clone());
+    let told = viewer
+        .console
+        .replicas
+        .get(broker.clock.monotonic(), groups, broker.inquire_all(nodes, &inquiry))
+        .await;
     let (outlook, sees_logs) = (broker.outlook(), viewer.may(Operation::Describe, Resource::CLUSTER));
     let rows = shown.iter().enumerate().map(|(nth, &(partition, record))| {
         let log = |node: NodeId| told.get(&node)?.as_ref().ok()?.get(nth)?.as_ref();
