@@ -68,7 +68,8 @@ impl Broker {
                 return Err("it is down".to_owned());
             }
             let other = self.forwarder.connection(node).await.map_err(|_| "it cannot be reached")?;
-            other.inspect(json_text(&inquiry)).await.map_err(|status| status.message().to_owned())
+            let answer = self.forwarder.unless_down(node, other.inspect(json_text(&inquiry))).await;
+            answer.ok_or("it is down")?.map_err(|status| status.message().to_owned())
         };
         let (answer, batches) =
             tokio::time::timeout(wait, Box::pin(asked)).await.map_err(|_| "no answer came in time")??;

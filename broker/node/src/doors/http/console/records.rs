@@ -72,22 +72,26 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
         (beginning(query, records_max)?, read_cursor(&query.cursor)?, PAGE_BYTES_MAX / chosen.len());
     if !cursor.is_empty() && chosen.iter().all(|(_, record)| !cursor.contains_key(&record.group.0)) {
         remarks.push("The topic was deleted and made anew: it is read from its start.".to_owned());
-        cursor = chosen.iter().map(|(_, record)| (record.group.0, 0)).collect();
+        cursor = chosen.iter().map(|(_, record)| (record.group.0, BrowseFrom::Offset(0))).collect();
     }
     if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
         remarks.push(format!("The search began {records_max} offsets before each partition's end: for all, read from the start."));
     }
     let (outlook, mut by_leader) = (viewer.broker.outlook(), BTreeMap::<_, VecDeque<_>>::new());
     for (partition, record) in chosen {
-        let known = cursor.get(&record.group.0).copied();
+        let from = cursor.get(&record.group.0).copied().unwrap_or(beginning);
+        if matches!(from, BrowseFrom::Last(0)) {
+            // If it cannot be read now, its end will be another one by the time it can.
+            cursor.insert(record.group.0, BrowseFrom::Time(viewer.broker.clock.now().wall.0));
+        }
         by_leader.entry(viewer.broker.standing(&outlook, record).0).or_default().push_back(PartitionScan {
             partition,
             group: record.group.0,
-            from: known.map_or(beginning, BrowseFrom::Offset),
+            from,
             filter: query.filter.clone(),
             records_max,
             bytes_left,
-            next: known.unwrap_or(0),
+            next: if let Some(BrowseFrom::Offset(next)) = cursor.get(&record.group.0) { *next } else { 0 },
             is_at_end: true,
             found: Vec::new(),
         });
@@ -95,14 +99,14 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
     for (partition, outcome) in scan_all(viewer, by_leader).await {
         match outcome {
             Ok(scan) => {
-                cursor.insert(scan.group, scan.next);
+                cursor.insert(scan.group, BrowseFrom::Offset(scan.next));
                 rows.extend(scan.found);
                 is_at_end &= scan.is_at_end;
             }
             Err(why) => remarks.push(format!("Partition {partition} was not read: {why}.")),
         }
     }
-    query.cursor = cursor.iter().map(|(group, next)| format!("{group}:{next}")).collect::<Vec<_>>().join(",");
+    query.cursor = write_cursor(&cursor);
     Ok(list_view(rows, json!({ "cursor": query.cursor, "is_at_end": is_at_end, "remarks": remarks })))
 }
 
@@ -122,13 +126,27 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRe
 }
 
 /// By Raft group, which a topic that is made anew has others of.
-fn read_cursor(text: &str) -> Result<BTreeMap<u64, u64>, HttpRefusal> {
+fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpRefusal> {
     let places = text.split_terminator(',').map(|place| {
-        place.split_once(':').and_then(|(group, next)| group.parse().ok().zip(next.parse().ok()))
+        let (group, next) = place.split_once(':')?;
+        let from = match next.strip_prefix('t') {
+            Some(time) => BrowseFrom::Time(time.parse().ok()?),
+            None => BrowseFrom::Offset(next.parse().ok()?),
+        };
+        Some((group.parse().ok()?, from))
     });
     places
         .collect::<Option<_>>()
         .ok_or_else(|| HttpRefusal::malformed("`cursor` is not as an answer has told it"))
+}
+
+fn write_cursor(cursor: &BTreeMap<u64, BrowseFrom>) -> String {
+    let places = cursor.iter().filter_map(|(group, from)| match from {
+        BrowseFrom::Offset(next) => Some(format!("{group}:{next}")),
+        BrowseFrom::Time(time) => Some(format!("{group}:t{time}")),
+        BrowseFrom::Last(_) => None,
+    });
+    places.collect::<Vec<_>>().join(",")
 }
 
 /// A leader that does not answer is waited for once, however many partitions it has.
