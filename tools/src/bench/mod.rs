@@ -100,6 +100,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
     /// Also write the latency of each measured record as CSV, with when it was due. Best on a disk that no broker uses.
+    /// A bench that is interrupted leaves out the last 8 KiB.
     #[arg(long, value_name = "FILE")]
     pub latency_log: Option<PathBuf>,
 }
