@@ -27,7 +27,7 @@ pub const VERDICT_AGE_MAX: Duration = Duration::from_secs(30);
 /// The message browser reads so many partitions for one answer.
 pub const BROWSED_PARTITIONS_MAX: usize = 32;
 
-/// A leader is asked for so many of them at once.
+/// A leader answers for so many of them at once.
 pub const EXCERPTS_MAX: usize = 8;
 
 /// What is read at first for each record that is to be shown.
