@@ -11,6 +11,24 @@ pub const STREAMS_PER_USER_MAX: usize = 16;
 /// How often such a page is made anew. It is sent if it has changed.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Before each step of a refresh, so that one request of a client does not meet several.
+pub const STEP_PAUSE: Duration = Duration::from_millis(2);
+
+/// After that pause a step waits so long for a processor to spare.
+pub const LULL_WAIT: Duration = Duration::from_millis(3);
+
+/// How often it looks for one. The kernel's timer slack adds 50 µs.
+pub const LULL_POLL_INTERVAL: Duration = Duration::from_micros(60);
+
+/// So many looks fit into that wait.
+pub const LULL_POLLS_MAX: u32 = 25;
+
+/// If they were all in vain, no page looks for so long: on a machine without lulls that would only add load.
+pub const LULL_BACKOFF: Duration = Duration::from_millis(50);
+
+/// A refresh that was held back for so long goes on without pauses: a busy broker is to be seen, too.
+pub const PACING_MAX: Duration = Duration::from_millis(200);
+
 /// What one page has asked of other brokers serves other pages for so long: less than an interval, so none sees it twice.
 pub const SHARED_AGE_MAX: Duration = Duration::from_millis(900);
 
@@ -35,6 +53,9 @@ pub const RECORD_BYTES_GUESS: u64 = 2 << 10;
 
 /// Once so much is read, no further batch of that partition is, and no further partition for that question.
 pub const BROWSED_BYTES: u64 = 256 << 10;
+
+/// Uncompressed batches up to this size together are read in place: a change of threads would cost more.
+pub const SCANNED_IN_PLACE_BYTES_MAX: usize = 16 << 10;
 
 /// The pause for each partition that has records, about ten times what the longest reading takes: a search does not get a whole processor.
 pub const BROWSING_PAUSE: Duration = Duration::from_millis(5);

@@ -76,17 +76,18 @@ impl Broker {
         Ok((serde_json::from_str(&answer).map_err(|_| "it is of another version")?, batches))
     }
 
-    /// Side by side.
+    /// Side by side. Each question is a step of its own for a caller that is paced.
     pub(crate) async fn inquire_all<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         nodes: impl IntoIterator<Item = NodeId>,
         inquiry: &Inquiry,
     ) -> BTreeMap<NodeId, Result<T, String>> {
-        let asked = nodes.into_iter().map(|node| {
+        let (mut asked, mut answers) = (JoinSet::new(), BTreeMap::new());
+        for node in nodes {
             let (broker, inquiry) = (Arc::clone(self), inquiry.clone());
-            async move { (node, broker.inquire(node, inquiry).await.map(|(answer, _)| answer)) }
-        });
-        let (mut asked, mut answers) = (asked.collect::<JoinSet<_>>(), BTreeMap::new());
+            asked.spawn(async move { (node, broker.inquire(node, inquiry).await.map(|(answer, _)| answer)) });
+            tokio::task::yield_now().await;
+        }
         while let Some(answer) = asked.join_next().await {
             answers.extend(answer);
         }

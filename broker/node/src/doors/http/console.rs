@@ -1,10 +1,12 @@
 //! The console: a page for people at `/console`, and the JSON that it shows (docs/console.md). Its files are in `broker/node/console`.
 //!
-//! In reading order: this file (paths, and who looks), `sessions` (cookies), `live` (views as streams), `views`, `groups`, `records`, `changes`.
+//! In reading order: this file (paths, and who looks), `sessions` (cookies), `live` (views as streams), `pacing` (clients first),
+//! `views`, `groups`, `records`, `changes`.
 
 mod changes;
 mod groups;
 mod live;
+mod pacing;
 mod records;
 mod sessions;
 mod views;
@@ -42,6 +44,7 @@ pub(super) struct Console {
     sessions: Mutex<VecDeque<Arc<BrowserSession>>>,
     /// The principal of each page that is kept up to date, for as long as it is.
     streams: Mutex<Vec<Weak<Arc<str>>>>,
+    pacer: pacing::RefreshPacer,
     /// One batch is unpacked at a time: it may grow a thousand times.
     unpacking: Arc<tokio::sync::Mutex<()>>,
     /// That view, which stays as it is while the broker runs.
@@ -138,7 +141,7 @@ pub(super) fn paths(paths: Paths) -> Paths {
         .serve("/console/api/group", ("ConsoleGroup", Describe, ByName), view!(groups::group))
         .serve("/console/api/subjects", ("ConsoleSubjects", Describe, ByName), view!(views::subjects))
         .serve("/console/api/subject", ("ConsoleSubject", Describe, ByName), view!(views::subject))
-        .serve("/console/api/schema", ("ConsoleSchema", Describe, ByName), view!(views::schema))
+        .serve("/console/api/schema", ("ConsoleSchema", Describe, ByName), get(schema))
         .serve(
             "/console/api/users",
             ("ConsoleUsers", Describe, OnCluster(Operation::Describe)),
@@ -159,6 +162,14 @@ pub(super) fn paths(paths: Paths) -> Paths {
 
 fn route(view: ConsoleView) -> MethodRouter<Arc<Broker>> {
     get(move |Extension(viewer), Params(query), headers| live::respond(view, viewer, query, headers))
+}
+
+/// Never a stream: it does not change, and it queues with the registry's clients, which a paced refresh must not.
+async fn schema(
+    Extension(viewer): Extension<Viewer>,
+    Params(query): Params<ViewQuery>,
+) -> Result<Response, HttpRefusal> {
+    views::schema(&viewer, &query).await.map(live::document)
 }
 
 async fn file(uri: Uri) -> Response {

@@ -54,17 +54,24 @@ impl Broker {
         (leader, outlook.replicas(&self.view, record, leader).in_sync)
     }
 
-    pub(crate) async fn count_partitions(&self, topics: &[&Arc<TopicImage>]) -> PartitionCounts {
+    /// Lets others go first now and then, by how many partitions have been `seen` for the same page.
+    pub(crate) async fn count_partitions(
+        &self,
+        topics: &[&Arc<TopicImage>],
+        seen: &mut usize,
+    ) -> PartitionCounts {
         let (outlook, mut counts) = (self.outlook(), PartitionCounts::default());
-        let records: Vec<&PartitionRecord> = topics.iter().flat_map(|topic| &topic.partitions).collect();
-        for some in records.chunks(PARTITIONS_AT_ONCE) {
-            for record in some {
+        for topic in topics {
+            for record in &topic.partitions {
                 let (leader, in_sync) = self.standing(&outlook, record);
                 counts.under_replicated +=
                     usize::from(in_sync.len() < record.replicas.len() + record.awaited().count());
                 *leader.map_or(&mut counts.leaderless, |leader| counts.led.entry(leader).or_default()) += 1;
+                *seen += 1;
+                if seen.is_multiple_of(PARTITIONS_AT_ONCE) {
+                    tokio::task::yield_now().await;
+                }
             }
-            tokio::task::yield_now().await;
         }
         counts
     }
@@ -73,7 +80,7 @@ impl Broker {
         let image = self.view.image();
         let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
         let reports = self.inquire_all::<Value>(nodes, &Inquiry::Broker).await;
-        let counts = self.count_partitions(&image.topics.iter().collect::<Vec<_>>()).await;
+        let counts = self.count_partitions(&image.topics.iter().collect::<Vec<_>>(), &mut 0).await;
         let (outlook, mut brokers, mut warnings) = (self.outlook(), Vec::new(), Vec::new());
         let mut problems = if reports.is_empty() { self.not_ready() } else { Vec::new() };
         for (node, report) in reports {

@@ -1,6 +1,6 @@
 //! A view as one document, or as server-sent events for who accepts those: one whenever it has changed.
 
-use super::{ConsoleView, ViewQuery, Viewed, Viewer, unavailable};
+use super::{ConsoleView, ViewQuery, Viewer, unavailable};
 use crate::doors::http::answers::HttpRefusal;
 use crate::doors::http::header_text;
 use crate::limits::console::{REFRESH_INTERVAL, STREAMS_MAX, STREAMS_PER_USER_MAX};
@@ -12,7 +12,9 @@ use axum::response::{IntoResponse, Response};
 use raftline_proto::access::{Operation, Resource};
 use serde_json::json;
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -25,9 +27,7 @@ pub(super) async fn respond(
     headers: HeaderMap,
 ) -> Result<Response, HttpRefusal> {
     if !header_text(&headers, "accept").contains("text/event-stream") {
-        return Ok(
-            ([(header::CONTENT_TYPE, "application/json")], view(&viewer, &mut query).await?).into_response()
-        );
+        return view(&viewer, &mut query).await.map(document);
     }
     let place = take_place(&viewer)
         .ok_or_else(|| unavailable("too many pages of this broker's console are open: close some"))?;
@@ -45,6 +45,10 @@ pub(super) async fn respond(
     });
     Ok(([(header::CONTENT_TYPE, "text/event-stream")], Body::from_stream(ReceiverStream::new(body)))
         .into_response())
+}
+
+pub(super) fn document(json: String) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], json).into_response()
 }
 
 fn take_place(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
@@ -71,32 +75,46 @@ async fn keep_up(
     events: &EventSender,
 ) {
     let data = |view: &str| ["data: ", view, "\n\n"].concat();
-    let mut event = data(&last);
+    let (mut event, mut held_back) = (data(&last), Duration::ZERO);
     while events.send(Ok(event)).await.is_ok() {
-        tokio::time::sleep(REFRESH_INTERVAL).await;
+        tokio::time::sleep(REFRESH_INTERVAL.saturating_sub(held_back)).await;
         if !viewer.is_still_let_in() {
             return;
         }
-        let next = match again(view, viewer, &mut query).await {
-            Ok(next) => next,
+        let next;
+        (next, held_back) = match again(view, viewer, &mut query).await {
+            Ok(refreshed) => refreshed,
             Err(refusal) => {
                 return drop(
                     events.send(Ok(format!("event: refused\ndata: {}\n\n", json!(refusal.message)))).await,
                 );
             }
         };
-        event = if next == last { ":\n\n".to_owned() } else { data(&next) };
+        event = if next == last {
+            ":\n\n".to_owned()
+        } else {
+            held_back += viewer.console.pacer.give_way(viewer.broker.clock).await;
+            data(&next)
+        };
         last = next;
     }
 }
 
-/// Rights, quotas and metrics hold for each as for a request.
-async fn again(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
+/// Rights, quotas and metrics hold for each as for a request. Tells how long it has given way to clients, too.
+async fn again(
+    view: ConsoleView,
+    viewer: &Viewer,
+    query: &mut ViewQuery,
+) -> Result<(String, Duration), HttpRefusal> {
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
-    let _admitted =
+    let mut admitted =
         broker.admit_in_time(&mut context).await.map_err(|_| unavailable("it is not let in any more"))?;
     if let Right::OnCluster(operation) = viewer.right {
         broker.demand(&context, operation, Resource::CLUSTER)?;
     }
-    broker.metered(&context, view(viewer, query)).await
+    let work = pin!(broker.metered(&context, view(viewer, query)));
+    let (viewed, held_back) = viewer.console.pacer.run(broker.clock, work).await;
+    // Else an open page would show as slow requests.
+    admitted.arrival.at = admitted.arrival.at + held_back;
+    Ok((viewed?, held_back))
 }

@@ -3,7 +3,8 @@
 use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
 use crate::doors::http::answers::HttpRefusal;
 use crate::limits::console::{
-    BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX, VALUE_BYTES_MAX,
+    BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX,
+    SCANNED_IN_PLACE_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use crate::services::inspection::Inquiry;
 use crate::services::inspection::excerpts::{BrowseFrom, Excerpt};
@@ -11,7 +12,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use raftline_proto::access::{Operation, QuotaKind};
-use raftline_proto::batch::{BatchError, BatchView};
+use raftline_proto::batch::{BatchError, BatchHeader, BatchView, Codec};
 use raftline_proto::ids::NodeId;
 use serde::Serialize;
 use serde_json::json;
@@ -206,15 +207,21 @@ impl PartitionScan {
             return Ok(self);
         }
         tokio::time::sleep(BROWSING_PAUSE).await;
-        broker
-            .hold_up(broker.charge(&viewer.context, QuotaKind::Fetch, batches.iter().map(Bytes::len).sum()))
-            .await;
-        let turn = Arc::clone(&viewer.console.unpacking).lock_owned().await;
-        let scanned = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+        let bytes = batches.iter().map(Bytes::len).sum();
+        broker.hold_up(broker.charge(&viewer.context, QuotaKind::Fetch, bytes)).await;
+        let is_light = bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
+        let scan = move || {
             self.take(&batches).map_err(|error| format!("at offset {}: {error}", self.next))?;
             self.is_at_end = self.next >= offsets.end;
             Ok(self)
+        };
+        if is_light {
+            return scan();
+        }
+        let turn = Arc::clone(&viewer.console.unpacking).lock_owned().await;
+        let scanned = tokio::task::spawn_blocking(move || {
+            let _turn = turn;
+            scan()
         });
         scanned.await.map_err(|error| error.to_string())?
     }
@@ -255,6 +262,10 @@ impl PartitionScan {
         }
         Ok(())
     }
+}
+
+fn is_uncompressed(batch: &[u8]) -> bool {
+    BatchHeader::decode(batch).is_ok_and(|header| matches!(header.attributes.codec(), Ok(Codec::None)))
 }
 
 fn encoded(bytes: Option<&[u8]>, bytes_max: usize) -> Option<String> {

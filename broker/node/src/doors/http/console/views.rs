@@ -44,9 +44,9 @@ pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &View
         .filter(|it| it.name.contains(&query.filter) && broker.shows_topic(context, &it.name))
         .collect();
     all.sort_unstable_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
-    let ((total, shown), mut rows) = (query.window(all), Vec::new());
+    let ((total, shown), mut rows, mut seen) = (query.window(all), Vec::new(), 0);
     for topic in shown {
-        let counts = broker.count_partitions(&[topic]).await;
+        let counts = broker.count_partitions(&[topic], &mut seen).await;
         rows.push(json!({
             "name": topic.name, "partitions": topic.partitions.len(), "replication": topic.replication(),
             "leaderless": counts.leaderless, "under_replicated": counts.under_replicated,
