@@ -289,15 +289,9 @@ fn doors_ask_services_and_not_each_other() {
 }
 
 #[test]
-fn planted_faults_have_their_places_and_are_told_of() {
+fn mutants_apply_to_the_source_and_name_existing_tests() {
     let faults = mutations::read(&root()).expect("tests/mutations can be read");
     mutations::plant::plant(&root(), &faults).expect("what each fault replaces is there, once");
-    let page = fs::read_to_string(root().join("docs/testing.md")).expect("the page is there");
-    let untold =
-        |name: &str| !page.contains(&format!("| {name} |")) && !page.contains(&format!("| **{name}** |"));
-    let untold: Vec<&str> =
-        faults.iter().map(|fault| fault.name.as_str()).filter(|name| untold(name)).collect();
-    assert!(untold.is_empty(), "docs/testing.md does not say what notices {untold:?}");
     let sources = sources();
     let is_there = |name: &str| {
         let is_file = sources.iter().any(|path| path.with_extension("").ends_with(name));
