@@ -35,7 +35,7 @@ use super::ledger::Ledger;
 
 /// A property of the whole cluster's history.
 pub trait Check: fmt::Debug {
-    /// The property's name, as docs/testing.md calls it.
+    /// Returns the property's name for failure reports.
     fn name(&self) -> &'static str;
 
     /// Takes in the next fact; `ledger` holds everything first committed before it.
