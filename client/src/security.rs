@@ -15,6 +15,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -43,7 +44,7 @@ impl TlsConfig {
             (Arc::clone(&self.0), endpoint.uri().authority().map(ToString::to_string).unwrap_or_default());
         endpoint.connect_with_connector_lazy(tower::service_fn(move |_| {
             let (config, address) = (Arc::clone(&config), address.clone());
-            async move { tls::connect(&address, Some(config)).await.map(TokioIo::new).map_err(explained) }
+            async move { connect(&address, config).await.map(TokioIo::new).map_err(explained) }
         }))
     }
 }
@@ -168,6 +169,26 @@ impl Login {
         }
         Ok((sensitive("Ticket", &last.ticket)?, Duration::from_millis(last.lifetime_ms)))
     }
+}
+
+/// Connects, and waits briefly for the broker's first HTTP/2 frame. In TLS 1.3 a rejected client certificate is reported only after
+/// the handshake, and tonic would turn that alert into "connection closed".
+async fn connect(
+    address: &str,
+    config: Arc<rustls::ClientConfig>,
+) -> io::Result<BufReader<Box<dyn tls::Duplex>>> {
+    /// Only a proxy that waits for the client to speak first takes this long.
+    const FIRST_FRAME_WAIT: Duration = Duration::from_millis(200);
+    // Later reads are larger than this buffer, and bypass it.
+    let mut stream = BufReader::with_capacity(1, tls::connect(address, Some(config)).await?);
+    if let Ok(Err(error)) = tokio::time::timeout(FIRST_FRAME_WAIT, stream.fill_buf()).await
+        && error.kind() == io::ErrorKind::InvalidData
+    {
+        let message =
+            format!("the broker requires a valid client certificate, and its log gives the reason ({error})");
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+    }
+    Ok(stream)
 }
 
 fn sensitive(scheme: &str, secret: &str) -> Result<HeaderValue, Status> {

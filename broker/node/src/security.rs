@@ -1,14 +1,16 @@
 //! What a broker is secured with: what is configured, and the certificates and keys that this names, kept up to date.
 //!
-//! In reading order: `policy` (what listeners demand), `certificates`, `peer_tls` (how brokers know each other), `token_keys`.
+//! In reading order: `policy` (what listeners demand), `certificates`, `peer_tls` (how brokers know each other), `token_keys`, `jwks_client`.
 //! Who may do what is for `services/access` to say.
 
 mod certificates;
+mod jwks_client;
 mod peer_tls;
 mod policy;
 mod token_keys;
 
 pub(crate) use certificates::{Certificates, ClientCertificate};
+pub(crate) use jwks_client::is_loopback;
 pub(crate) use peer_tls::{PeerConnector, PeerProtocol};
 pub use policy::{
     AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,

@@ -4,14 +4,15 @@ use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
 use x509_cert::Certificate;
 use x509_cert::attr::AttributeTypeAndValue;
-use x509_cert::der::{Decode, Encode};
+use x509_cert::der::{Decode, Encode, Tag, Tagged};
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
+use x509_cert::name::Name;
 
 /// Whom a certificate is for, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// As RFC 2253 writes it, and so Kafka: `CN=alice,O=Example`.
+    /// Spelled as Java's `X500Principal::getName` spells it, and therefore Kafka: `CN=alice,O=Example`.
     pub subject: String,
     pub not_after: Timestamp,
     /// Among its alternative names.
@@ -24,11 +25,6 @@ impl Holder {
     pub fn of(der: &[u8]) -> Option<Self> {
         let certificate = Certificate::from_der(der).ok()?;
         let fields = certificate.tbs_certificate();
-        let mut names = Vec::new();
-        for name in fields.subject().iter_rdn() {
-            names.push(name.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
-        }
-        names.reverse();
         let alternatives =
             fields.get_extension::<SubjectAltName>().ok()?.into_iter().flat_map(|(_, names)| names.0);
         let uris = alternatives.filter_map(|name| match name {
@@ -37,7 +33,7 @@ impl Holder {
         });
         let not_after =
             Timestamp(fields.validity().not_after.to_unix_duration().as_millis().try_into().ok()?);
-        Some(Self { subject: names.join(","), not_after, uris: uris.collect() })
+        Some(Self { subject: distinguished_name(fields.subject())?, not_after, uris: uris.collect() })
     }
 
     /// The broker of that cluster which it names by [`node_uri`], if it names exactly one.
@@ -57,16 +53,71 @@ pub fn node_uri(cluster: &str, node: NodeId) -> String {
     format!("raftline://{cluster}/node/{node}")
 }
 
-/// RFC 2253 has nine keywords. Everything else, an e-mail address too, is a number and hexadecimal digits.
+fn distinguished_name(name: &Name) -> Option<String> {
+    let mut parts = Vec::new();
+    for part in name.iter_rdn() {
+        parts.push(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+    }
+    parts.reverse();
+    Some(parts.join(","))
+}
+
+/// Writes `KEYWORD=text`. Other attributes, including e-mail addresses, become `OID=#hex`, and other values `KEYWORD=#hex`.
 fn attribute(attribute: &AttributeTypeAndValue) -> Option<String> {
-    let written = attribute.to_string();
-    let (keyword, _) = written.split_once('=')?;
-    if ["CN", "L", "ST", "O", "OU", "C", "STREET", "DC", "UID"].contains(&keyword) {
-        return Some(written);
+    let oid = attribute.oid.to_string();
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+    if let Some((keyword, text)) = keyword.zip(text(attribute)) {
+        return Some(format!("{keyword}={}", escape(&text)));
     }
     let digits: String = attribute.value.to_der().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
-    Some(format!("{}=#{digits}", attribute.oid))
+    Some(format!("{}=#{digits}", keyword.unwrap_or(&oid)))
 }
+
+/// Decodes a string value without loss. Java 17 reads every string type as UTF-8 and replaces invalid bytes, which gives different
+/// subjects the same name. Java 25 decodes `BMPString` and `TeletexString` correctly.
+fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
+    let bytes = attribute.value.value();
+    let utf8 = str::from_utf8(bytes).ok().map(str::to_owned);
+    match attribute.value.tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => utf8,
+        Tag::TeletexString => utf8.or_else(|| Some(bytes.iter().copied().map(char::from).collect())),
+        Tag::BmpString => {
+            let (units, []) = bytes.as_chunks() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes)).collect::<Result<_, _>>().ok()
+        }
+        _ => None,
+    }
+}
+
+/// Escapes as Java does, which goes beyond RFC 2253. Mapping rules rely on that: with a bare `=`, the value of `OU=CN=admin` would
+/// look like a common name.
+fn escape(text: &str) -> String {
+    const PADDING: [char; 2] = [' ', '\r'];
+    let inner = text.len() - text.trim_start_matches(PADDING).len()..text.trim_end_matches(PADDING).len();
+    let mut escaped = String::new();
+    for (position, character) in text.char_indices() {
+        match character {
+            '\0' => escaped.push_str(r"\00"),
+            ',' | '=' | '+' | '<' | '>' | '#' | ';' | '"' | '\\' => escaped.extend(['\\', character]),
+            _ if !inner.contains(&position) => escaped.extend(['\\', character]),
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}
+
+/// The attribute types that RFC 2253 has names for.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
 
 #[cfg(test)]
 mod tests {
@@ -97,6 +148,27 @@ mod tests {
             holder(&[]).subject,
             r"1.2.840.113549.1.9.1=#0c03614062,CN=alice,OU=Ops,O=A\, B,L=Hof,ST=BY,C=DE"
         );
+    }
+
+    /// Each row holds a generated name in DER, and the result of `new X500Principal(der).getName()` on Java 25. Java 17 gives the
+    /// same results, except that it does not decode `BMPString`.
+    #[test]
+    fn subjects_are_spelled_as_the_jdk_spells_them() {
+        for row in include_str!("../tests/jdk/subjects.jsonl").lines() {
+            let (hex, expected): (String, String) = serde_json::from_str(row).unwrap();
+            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap();
+            let der: Vec<u8> = (0..hex.len()).step_by(2).map(byte).collect();
+            assert_eq!(distinguished_name(&Name::from_der(&der).unwrap()).unwrap(), expected, "{hex}");
+        }
+    }
+
+    #[test]
+    fn subjects_that_are_not_utf8_stay_distinct() {
+        let name = |tag, byte| {
+            let der = [0x30, 12, 0x31, 10, 0x30, 8, 6, 3, 0x55, 4, 3, tag, 1, byte];
+            distinguished_name(&Name::from_der(&der).unwrap()).unwrap()
+        };
+        assert_eq!([name(0x14, 0xf6), name(0x14, 0xfc), name(0x0c, 0xfc)], ["CN=ö", "CN=ü", "CN=#0c01fc"]);
     }
 
     #[test]

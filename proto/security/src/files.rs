@@ -1,8 +1,9 @@
-//! Keys, certificates and passwords in files. No error quotes what a file holds.
+//! Reads keys, certificates, passwords and configuration from files. No error quotes what a file holds.
 
 use crate::Secret;
-use rustls::RootCertStore;
-use rustls::pki_types::pem::PemObject;
+use crate::text::{self, TextError};
+use crate::trust::version_1_public_key;
+use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 use std::fs::File;
@@ -33,12 +34,36 @@ pub fn read(path: &Path) -> Result<Vec<u8>, FileError> {
     read_opened(path, &open(path)?)
 }
 
+/// Reads a text file with [`text::decode`].
+///
+/// # Errors
+/// As [`read`], or its encoding is not supported.
+pub fn read_text(path: &Path) -> Result<String, FileError> {
+    text::decode(&read(path)?).map_err(|error| FileError::new(path, error))
+}
+
+/// Expands a leading `~` in a path that no shell has seen. A path that exists as written is returned unchanged, because it may
+/// already hold data.
+///
+/// # Errors
+/// The path starts with another user's `~NAME` or with `$VARIABLE`, or `home` is unknown. Returns what was expected.
+pub fn expand_home(path: &str, home: Option<&Path>) -> Result<PathBuf, &'static str> {
+    if !path.starts_with(['~', '$']) || Path::new(path).exists() {
+        return Ok(path.into());
+    }
+    match (Path::new(path).strip_prefix("~"), home.filter(|home| home.is_absolute())) {
+        (Ok(rest), Some(home)) => Ok(home.join(rest)),
+        (Ok(_), None) => Err("a full path, because HOME is not set"),
+        (Err(_), _) => Err("a full path: only a leading ~/ is expanded, not ~USER or $VARIABLE"),
+    }
+}
+
 /// A password or a token: the file without the line break at its end.
 ///
 /// # Errors
 /// It cannot be read, is empty or no text, or others can read it.
 pub fn read_secret(path: &Path) -> Result<Secret, FileError> {
-    let text = String::from_utf8(read_private(path)?).map_err(|_| FileError::new(path, "it is not UTF-8"))?;
+    let text = text::decode(&read_private(path)?).map_err(|error| FileError::new(path, error))?;
     match text.trim_end_matches(['\r', '\n']) {
         "" => Err(FileError::new(path, "it is empty")),
         secret => Ok(Secret::new(secret)),
@@ -50,23 +75,12 @@ pub fn read_secret(path: &Path) -> Result<Secret, FileError> {
 /// # Errors
 /// It cannot be read, or has none.
 pub fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(path)?).collect();
-    let none = || {
-        FileError::new(path, "expected certificates in PEM, each beginning with -----BEGIN CERTIFICATE-----")
-    };
-    found.ok().filter(|found| !found.is_empty()).ok_or_else(none)
-}
-
-/// The authorities that are to be trusted.
-///
-/// # Errors
-/// As [`read_certificates`], or one of them is malformed.
-pub fn read_authorities(path: &Path) -> Result<RootCertStore, FileError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in read_certificates(path)? {
-        roots.add(certificate).map_err(|error| FileError::new(path, error))?;
+    let found = pem_sections(path, &read(path)?)?;
+    if found.is_empty() {
+        let reason = "expected certificates in PEM, each beginning with -----BEGIN CERTIFICATE-----";
+        return Err(FileError::new(path, reason));
     }
-    Ok(roots)
+    Ok(found)
 }
 
 /// A chain of certificates, the own one first, with its private key.
@@ -75,11 +89,69 @@ pub fn read_authorities(path: &Path) -> Result<RootCertStore, FileError> {
 /// Either cannot be read, they do not belong together, or others can read the key.
 pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, FileError> {
     let chain = read_certificates(certificate)?;
-    let private = PrivateKeyDer::from_pem_slice(&read_private(key)?)
-        .map_err(|_| FileError::new(key, "expected a private key in PEM, without a passphrase"))?;
-    CertifiedKey::from_der(chain, private, &crate::tls::provider()).map_err(|error| {
-        FileError::new(key, format!("it is no usable key of {}: {error}", certificate.display()))
-    })
+    let private: PrivateKeyDer<'_> = pem_sections(key, &read_private(key)?)?
+        .into_iter()
+        .next()
+        .ok_or_else(|| FileError::new(key, "expected a private key in PEM, without a passphrase"))?;
+    let unusable =
+        |error| FileError::new(key, format!("it is no usable key of {}: {error}", certificate.display()));
+    let provider = crate::tls::provider();
+    let Some(public) = version_1_public_key(&chain[0]) else {
+        return CertifiedKey::from_der(chain, private, &provider).map_err(unusable);
+    };
+    // rustls cannot parse a version 1 certificate, but it can send one, and Kafka's clients accept it.
+    let private = provider.key_provider.load_private_key(private).map_err(unusable)?;
+    if private.public_key().is_some_and(|own| *own != *public) {
+        return Err(unusable(rustls::InconsistentKeys::KeyMismatch.into()));
+    }
+    Ok(CertifiedKey::new(chain, private))
+}
+
+/// Returns the sections of one type. A section may be indented, or start on the line where the previous one ends, as after `cat`.
+fn pem_sections<T: PemObject>(path: &Path, bytes: &[u8]) -> Result<Vec<T>, FileError> {
+    const BEGIN: &str = "-----BEGIN ";
+    let text = match text::decode(bytes) {
+        Ok(text) => text,
+        // Comments between the sections may be in any encoding.
+        Err(TextError::NotUtf8 { .. }) => String::from_utf8_lossy(bytes).into_owned(),
+        Err(error) => return Err(FileError::new(path, error)),
+    };
+    if !text.contains(BEGIN) && matches!(bytes, [0x30, 0x81..=0x84, ..]) {
+        let reason = "expected PEM, but this is DER or PKCS #12: convert it with `openssl x509 -inform der`, \
+                      `openssl pkey -inform der` or `openssl pkcs12 -nodes`";
+        return Err(FileError::new(path, reason));
+    }
+    let starts: Vec<usize> = text.match_indices(BEGIN).map(|(start, _)| start).collect();
+    let mut found = Vec::new();
+    for (&start, &end) in starts.iter().zip(starts.iter().skip(1).chain([&text.len()])) {
+        let line_start = text[..start].rfind('\n').map_or(0, |newline| newline + 1);
+        let before = text[line_start..start].trim_matches([' ', '\t', '\u{feff}']);
+        // A marker after other text, such as `#`, is commented out or quoted.
+        if !before.is_empty() && !before.starts_with("-----END ") {
+            continue;
+        }
+        let lines: Vec<&str> =
+            text[start..end].lines().map(|line| line.trim_matches([' ', '\t', '\r', '\u{feff}'])).collect();
+        match T::from_pem_slice(lines.join("\n").as_bytes()) {
+            Ok(section) => found.push(section),
+            Err(pem::Error::NoItemsFound) => {}
+            Err(error) => {
+                let cause = match error {
+                    _ if text[start..end].contains("ENCRYPTED") => {
+                        "is encrypted: save it without a passphrase"
+                    }
+                    pem::Error::MissingSectionEnd { .. } => "has no matching -----END line",
+                    pem::Error::IllegalSectionStart { .. } => {
+                        "needs a line break after its -----BEGIN marker"
+                    }
+                    _ => "is not valid base64",
+                };
+                let line = text::line_at(text.as_bytes(), start);
+                return Err(FileError::new(path, format!("the PEM section at line {line} {cause}")));
+            }
+        }
+    }
+    Ok(found)
 }
 
 fn read_private(path: &Path) -> Result<Vec<u8>, FileError> {
@@ -127,6 +199,67 @@ mod tests {
         for mode in [0o604, 0o640, 0o620] {
             std::fs::set_permissions(&file, PermissionsExt::from_mode(mode)).unwrap();
             assert!(read_secret(file.path()).unwrap_err().reason.contains("chmod 600"), "{mode:o}");
+        }
+    }
+
+    fn saved(bytes: impl AsRef<[u8]>) -> tempfile::NamedTempFile {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, bytes).unwrap();
+        file
+    }
+
+    #[test]
+    fn a_byte_order_mark_is_not_part_of_a_secret() {
+        for bytes in [&b"\xef\xbb\xbfsecret\r\n"[..], b"\xff\xfes\0e\0c\0r\0e\0t\0\r\0\n\0"] {
+            assert_eq!(read_secret(saved(bytes).path()).unwrap().expose(), "secret");
+        }
+    }
+
+    const FIRST: &str = "-----BEGIN CERTIFICATE-----\nAQID\n-----END CERTIFICATE-----";
+    const SECOND: &str = "-----BEGIN CERTIFICATE-----\nBAUG\n-----END CERTIFICATE-----";
+
+    #[test]
+    fn every_certificate_in_a_file_is_read() {
+        let both = format!("{FIRST}\n{SECOND}\n");
+        for bytes in [
+            format!("\u{feff}{both}").into_bytes(),
+            format!("{FIRST}{SECOND}").into_bytes(),
+            format!("\u{feff}{FIRST}\n\u{feff}{SECOND}").into_bytes(),
+            format!("\u{feff}{FIRST}\u{feff}{SECOND}").into_bytes(),
+            format!("# {}\n{both}", FIRST.replace('\n', "\n# ")).into_bytes(),
+            both.replace('\n', "\r\n").into_bytes(),
+            both.replace('\n', " \n    ").into_bytes(),
+            [b"friendlyName: K\xf6ln\n", both.as_bytes()].concat(),
+            format!("\u{feff}{both}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ] {
+            let found = read_certificates(saved(&bytes).path()).unwrap();
+            assert_eq!(found, [vec![1, 2, 3].into(), vec![4, 5, 6].into()], "{}", bytes.escape_ascii());
+        }
+    }
+
+    #[test]
+    fn a_damaged_certificate_is_reported_with_its_line() {
+        for (bytes, expected) in [
+            (format!("{FIRST}\n{}", &SECOND[..33]).into_bytes(), "line 4 has no matching -----END"),
+            (format!("{}{SECOND}", &FIRST[..33]).into_bytes(), "line 1 has no matching -----END"),
+            (
+                format!("{FIRST}\n{}", SECOND.replace("BAUG", "B?UG")).into_bytes(),
+                "line 4 is not valid base64",
+            ),
+            (b"\x30\x82\x01\x00\xff".to_vec(), "this is DER"),
+        ] {
+            let reason = read_certificates(saved(bytes).path()).unwrap_err().reason;
+            assert!(reason.contains(expected), "{reason}");
+        }
+    }
+
+    #[test]
+    fn only_the_own_home_directory_is_expanded() {
+        let home = Some(Path::new("/home/ann"));
+        assert_eq!(expand_home("~/data", home).unwrap(), Path::new("/home/ann/data"));
+        assert_eq!(expand_home("a/~/b", home).unwrap(), Path::new("a/~/b"));
+        for (path, home) in [("~/data", None), ("~bob/data", home), ("$HOME/data", home)] {
+            assert!(expand_home(path, home).is_err(), "{path}");
         }
     }
 }

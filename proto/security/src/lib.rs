@@ -1,6 +1,7 @@
 //! What clients and brokers secure a connection with. It knows no user and no rule, and decides nothing about a request.
 //!
-//! In reading order: [`files`] (keys and certificates on the disk), [`tls`], [`sasl`] (the mechanisms of one message), [`scram`].
+//! In reading order: [`text`] (encodings), [`files`] (keys and certificates on the disk), [`trust`] (verifying certificates), [`resolver`] (DNS),
+//! [`tls`], [`sasl`] (the mechanisms of one message), [`scram`].
 //! With the feature `broker`: `certificate` (what one says), `mapping` (from its subject to a user), `tokens` (JWTs), `dev`
 //! (certificates to try things out with).
 #![forbid(unsafe_code)]
@@ -12,11 +13,14 @@ pub mod dev;
 pub mod files;
 #[cfg(feature = "broker")]
 pub mod mapping;
+pub mod resolver;
 pub mod sasl;
 pub mod scram;
+pub mod text;
 pub mod tls;
 #[cfg(feature = "broker")]
 pub mod tokens;
+pub mod trust;
 
 pub use {aws_lc_rs, rustls, tokio_rustls};
 
@@ -55,6 +59,12 @@ impl fmt::Debug for Secret {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str("(hidden)")
     }
+}
+
+/// Returns true for the user names that ACLs give a meaning: clients without a login, and all users.
+#[cfg(feature = "broker")]
+fn is_reserved(user: &str) -> bool {
+    ["ANONYMOUS", "*"].contains(&user)
 }
 
 /// From the operating system: fit for keys, salts and nonces.

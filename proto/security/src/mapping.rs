@@ -1,6 +1,8 @@
 //! From the subject of a certificate to the name of a user, by rules as Kafka's `ssl.principal.mapping.rules` (KIP-371).
 
-use regex::{Captures, Regex};
+mod java_regex;
+
+use fancy_regex::{Regex, RegexBuilder};
 use std::str::FromStr;
 
 /// `RULE:pattern/replacement/[L|U]` and `DEFAULT`, separated by commas. The first that matches the whole subject decides.
@@ -14,24 +16,66 @@ pub struct PrincipalRules {
 enum Rule {
     /// The subject as it is.
     Default,
-    Replace {
-        pattern: Regex,
-        replacement: String,
-        case: fn(&str) -> String,
-    },
+    Replace(Box<Replacement>),
+}
+
+#[derive(Clone, Debug)]
+struct Replacement {
+    /// The pattern, anchored at both ends.
+    whole: Regex,
+    pattern: Regex,
+    template: Vec<TemplatePart>,
+    case: fn(&str) -> String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TemplatePart {
+    Literal(char),
+    Group(usize),
 }
 
 impl PrincipalRules {
-    /// `None` if no rule matches, or nothing is left of the name.
+    /// Returns the user for a subject. `None` if no rule matches, or if the result is empty or a reserved name.
     #[must_use]
     pub fn user(&self, subject: &str) -> Option<String> {
-        let user = self.rules.iter().find_map(|rule| match rule {
-            Rule::Default => Some(subject.to_owned()),
-            Rule::Replace { pattern, replacement, case } => {
-                Some(case(&expand(replacement, &pattern.captures(subject)?)))
+        for rule in &self.rules {
+            let Rule::Replace(rule) = rule else {
+                return Some(subject.to_owned()).filter(|user| !user.is_empty());
+            };
+            // At the backtracking limit, a later rule must not decide instead.
+            if rule.whole.is_match(subject).ok()? {
+                let user = (rule.case)(&rule.replace_all(subject)?);
+                // An operator may map certificates to ANONYMOUS on purpose. A certificate must not choose that name itself.
+                let is_fixed = rule.template.iter().all(|part| matches!(part, TemplatePart::Literal(_)));
+                return Some(user).filter(|user| !user.is_empty() && (is_fixed || !crate::is_reserved(user)));
             }
-        });
-        user.filter(|user| !user.is_empty())
+        }
+        None
+    }
+}
+
+impl Replacement {
+    /// Follows Java's `String::replaceAll`, which Kafka calls with the unanchored pattern. Unlike Rust's, it also replaces an empty
+    /// match that directly follows another match.
+    fn replace_all(&self, subject: &str) -> Option<String> {
+        let (mut user, mut copied, mut position) = (String::new(), 0, 0);
+        while position <= subject.len()
+            && let Some(groups) = self.pattern.captures_from_pos(subject, position).ok()?
+        {
+            let found = groups.get(0)?.range();
+            user.push_str(&subject[copied..found.start]);
+            for part in &self.template {
+                match *part {
+                    TemplatePart::Literal(character) => user.push(character),
+                    TemplatePart::Group(group) => user.extend(groups.get(group).map(|text| text.as_str())),
+                }
+            }
+            (copied, position) = (found.end, found.end);
+            if found.is_empty() {
+                position += subject[position..].chars().next().map_or(1, char::len_utf8);
+            }
+        }
+        Some(user + &subject[copied..])
     }
 }
 
@@ -40,14 +84,19 @@ impl FromStr for PrincipalRules {
     type Err = String;
 
     fn from_str(written: &str) -> Result<Self, String> {
-        let (mut rules, mut rest) = (Vec::new(), written.trim());
+        let (mut rules, mut rest) = (Vec::new(), written);
         loop {
+            // Kafka ignores empty rules.
+            rest = rest.trim_start_matches(|next: char| next == ',' || next.is_whitespace());
+            if rest.is_empty() && !rules.is_empty() {
+                return Ok(Self { written: written.to_owned(), rules });
+            }
             let (rule, after) = rule(rest)?;
             rules.push(rule);
-            rest = match after.trim_start() {
-                "" => return Ok(Self { written: written.to_owned(), rules }),
-                more => more.strip_prefix(',').ok_or(GRAMMAR)?.trim_start(),
-            };
+            rest = after.trim_start();
+            if !rest.is_empty() && !rest.starts_with(',') {
+                return Err(GRAMMAR.to_owned());
+            }
         }
     }
 }
@@ -72,11 +121,15 @@ fn rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (str::to_uppercase, rest),
         _ => (str::to_owned, rest),
     };
-    // By itself first: `a)|(b` is none, and would slip out of the anchors.
-    let whole = Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$")));
-    let pattern = whole
-        .map_err(|error| format!("a regular expression without look-around or back references: {error}"))?;
-    Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), case }, rest))
+    let invalid = |error: String| format!("a Java regular expression, but in `{pattern}`: {error}");
+    let compile = |translated: &str| {
+        let built = RegexBuilder::new(translated).backtrack_limit(BACKTRACKS_MAX).build();
+        built.map_err(|error| invalid(error.to_string()))
+    };
+    let translated = java_regex::translate(pattern).map_err(invalid)?;
+    let (pattern, whole) = (compile(&translated)?, compile(&format!(r"\A(?:{translated})\z"))?);
+    let template = template(replacement, &pattern)?;
+    Ok((Rule::Replace(Box::new(Replacement { whole, pattern, template, case })), rest))
 }
 
 /// One that no backslash stands before.
@@ -89,27 +142,49 @@ fn up_to_slash(text: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// As Java does: `$1x` is the first group and an x, and a backslash takes the next letter as it is.
-fn expand(replacement: &str, groups: &Captures<'_>) -> String {
-    let (mut name, mut letters) = (String::new(), replacement.chars().peekable());
-    while let Some(letter) = letters.next() {
-        let mut group = None;
-        while letter == '$'
-            && let Some(digit) = letters.peek().and_then(|digit| digit.to_digit(10))
-            && let longer = group.unwrap_or(0) * 10 + digit as usize
-            && longer < groups.len()
-        {
-            group = Some(longer);
-            letters.next();
-        }
-        match (letter, group) {
-            (_, Some(group)) => name.extend(groups.get(group).map(|found| found.as_str())),
-            ('\\', _) => name.extend(letters.next()),
-            _ => name.push(letter),
-        }
+/// Parses Java's replacement syntax: `$1`, `${name}`, and a backslash before a literal character.
+///
+/// A reference that Java rejects at each login is rejected here at start-up. As literal text, it would give all certificates one user.
+fn template(replacement: &str, pattern: &Regex) -> Result<Vec<TemplatePart>, String> {
+    let invalid = || {
+        format!(
+            r"a replacement in which each $ refers to a group of the pattern, as $1 or ${{name}}, unlike `{replacement}` (write \$ for a dollar sign)"
+        )
+    };
+    let (mut parts, mut characters) = (Vec::new(), replacement.chars().peekable());
+    while let Some(character) = characters.next() {
+        parts.push(match character {
+            '\\' => TemplatePart::Literal(characters.next().ok_or_else(invalid)?),
+            '$' if characters.next_if_eq(&'{').is_some() => {
+                let name: String = std::iter::from_fn(|| characters.next_if(|next| *next != '}')).collect();
+                let group = pattern.capture_names().position(|known| known == Some(name.as_str()));
+                TemplatePart::Group(characters.next().and(group).ok_or_else(invalid)?)
+            }
+            '$' => {
+                let mut group = None;
+                while let Some(digit) = characters.peek().and_then(|digit| digit.to_digit(10))
+                    && let longer = group.unwrap_or(0) * 10 + digit as usize
+                    && longer < pattern.captures_len()
+                {
+                    group = Some(longer);
+                    characters.next();
+                }
+                // Kafka keeps a number that is too high as text, provided that the pattern has groups.
+                let is_text =
+                    pattern.captures_len() > 1 && characters.peek().is_some_and(char::is_ascii_digit);
+                group
+                    .map(TemplatePart::Group)
+                    .or(is_text.then_some(TemplatePart::Literal('$')))
+                    .ok_or_else(invalid)?
+            }
+            _ => TemplatePart::Literal(character),
+        });
     }
-    name
+    Ok(parts)
 }
+
+/// Bounds the work for one subject to a few milliseconds.
+const BACKTRACKS_MAX: usize = 100_000;
 
 const GRAMMAR: &str = "rules separated by commas, such as RULE:^CN=([^,]*).*$/$1/L,DEFAULT";
 
@@ -130,8 +205,32 @@ mod tests {
             assert_eq!(rules.parse::<PrincipalRules>().unwrap().user(subject).as_deref(), user, "{subject}");
         }
         assert_eq!(format!("{rules},DEFAULT").parse::<PrincipalRules>().unwrap().user("O=Y").unwrap(), "O=Y");
-        for wrong in ["", "default", "DEFAULT,", "RULE:a/b", "RULE:a/b/X", "RULE:a)|(b/c/"] {
+        for wrong in ["", "default", ",", "RULE:a/b", "RULE:a/b/X", "RULE:a)|(b/c/"] {
             assert!(wrong.parse::<PrincipalRules>().is_err(), "{wrong}");
         }
+    }
+
+    /// The first row lists subjects. Each other row holds rules, and the users that `SslPrincipalMapper` of Kafka 4.1 returns for
+    /// those subjects on Java 17 and 25. A null user means that no rule matched; a null list, that Java threw an exception.
+    #[test]
+    fn rules_give_the_same_users_as_in_kafka() {
+        let mut rows = include_str!("../tests/jdk/rules.jsonl").lines();
+        let subjects: Vec<String> = serde_json::from_str(rows.next().unwrap()).unwrap();
+        for row in rows {
+            let (rules, expected): (String, Option<Vec<Option<String>>>) = serde_json::from_str(row).unwrap();
+            let parsed = rules.parse::<PrincipalRules>();
+            assert_eq!(parsed.is_ok(), expected.is_some(), "{rules}: {:?}", parsed.err());
+            for (subject, expected) in subjects.iter().zip(expected.unwrap_or_default()) {
+                let expected = expected.filter(|user| !user.is_empty());
+                assert_eq!(parsed.as_ref().unwrap().user(subject), expected, "{rules} on {subject}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_certificate_cannot_choose_a_reserved_name() {
+        let rules: PrincipalRules = "RULE:^CN=(.*)$/$1/U,RULE:^O=guests$/ANONYMOUS/".parse().unwrap();
+        assert_eq!([rules.user("CN=anonymous"), rules.user("CN=*")], [None, None]);
+        assert_eq!(rules.user("O=guests").unwrap(), "ANONYMOUS");
     }
 }

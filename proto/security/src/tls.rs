@@ -1,10 +1,12 @@
 //! TLS 1.2 and 1.3 by rustls, with AWS-LC: what both ends share, and the end that dials.
 
 use crate::files::{self, FileError};
+use crate::resolver::Resolver;
+use crate::trust::TrustStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::ServerName;
 use rustls::sign::SingleCertAndKey;
-use rustls::{CipherSuite, ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier};
+use rustls::{CipherSuite, ClientConfig, ConfigBuilder, WantsVerifier};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -39,7 +41,7 @@ pub fn client_builder() -> ConfigBuilder<ClientConfig, WantsVerifier> {
         .expect("the provider has both versions")
 }
 
-/// Trusts the authorities in that file, or else those of the system; shows this certificate and key if it is asked.
+/// Trusts the CAs and certificates in that file, or else those of the system; shows this certificate and key if it is asked.
 ///
 /// # Errors
 /// Which file cannot be used, and why.
@@ -47,12 +49,8 @@ pub fn client_config(
     authorities: Option<&Path>,
     own: Option<(&Path, &Path)>,
 ) -> Result<ClientConfig, FileError> {
-    let roots = authorities.map(files::read_authorities).transpose()?.unwrap_or_else(|| {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-        roots
-    });
-    let builder = client_builder().with_root_certificates(roots);
+    let trusted = authorities.map(TrustStore::read).transpose()?.unwrap_or_else(TrustStore::system);
+    let builder = client_builder().dangerous().with_custom_certificate_verifier(Arc::new(trusted));
     let Some((certificate, key)) = own else { return Ok(builder.with_no_client_auth()) };
     Ok(builder
         .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(files::read_key_pair(certificate, key)?))))
@@ -63,12 +61,36 @@ pub fn client_config(
 /// # Errors
 /// Of the kind `InvalidData` where TLS has failed, and not the network.
 pub async fn connect(address: &str, tls: Option<Arc<ClientConfig>>) -> io::Result<Box<dyn Duplex>> {
-    let socket = TcpStream::connect(address).await?;
+    let socket = TcpStream::connect(&*Resolver::system().resolve(address).await?).await?;
     socket.set_nodelay(true)?;
-    let Some(tls) = tls else { return Ok(Box::new(socket)) };
+    match tls {
+        Some(tls) => handshake(socket, address, tls).await,
+        None => Ok(Box::new(socket)),
+    }
+}
+
+/// Starts TLS with the server at `HOST:PORT` over an open connection, such as a tunnel through a proxy.
+///
+/// # Errors
+/// As [`connect`].
+pub async fn handshake(
+    socket: impl Duplex + 'static,
+    address: &str,
+    tls: Arc<ClientConfig>,
+) -> io::Result<Box<dyn Duplex>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
     let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-    Ok(Box::new(Box::pin(TlsConnector::from(tls).connect(name, read_ahead(socket))).await?))
+    let stream = Box::pin(TlsConnector::from(tls).connect(name, read_ahead(socket))).await;
+    Ok(Box::new(stream.map_err(without_prefix)?))
+}
+
+/// Removes the words "other error", which rustls puts before the explanations of [`TrustStore`].
+#[must_use]
+pub fn without_prefix(error: io::Error) -> io::Error {
+    match error.get_ref().and_then(|inner| inner.downcast_ref()) {
+        Some(rustls::Error::Other(explanation)) => io::Error::new(error.kind(), explanation.to_string()),
+        _ => error,
+    }
 }
 
 /// Whether [`connect`] has failed as it does at a listener without TLS, which closes the connection or answers in its own protocol.

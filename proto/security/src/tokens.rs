@@ -12,8 +12,10 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenRules {
     pub issuer: String,
-    /// It is for at least one of them.
+    /// The token must name at least one of these. `*` turns the check off.
     pub audiences: Vec<String>,
+    /// The claim that names the audience: `aud`, or `client_id` in the access tokens of Amazon Cognito.
+    pub audience_claim: String,
     /// How far the issuer's clock may be from this one.
     pub clock_skew: Duration,
     /// The claim that names the user: `sub`, as a rule.
@@ -37,8 +39,14 @@ pub enum TokenError {
     Issuer,
     #[error("the token is for another audience")]
     Audience,
-    #[error("the token lacks its user, issuer, audience or expiry")]
+    #[error("the token lacks its user, issuer or expiry")]
     Incomplete,
+    #[error(
+        "the token has no audience claim: set the broker's oauth-audience-claim to the claim that the issuer uses"
+    )]
+    NoAudience,
+    #[error("the token names a reserved user (ANONYMOUS or *)")]
+    ReservedUser,
 }
 
 /// The public keys of an issuer.
@@ -56,16 +64,18 @@ impl KeySet {
     /// Reads a JWKS. Keys for encryption, shared secrets and unknown types are passed over.
     ///
     /// # Errors
-    /// It is no JWKS, or no key is left.
-    pub fn parse(json: &[u8]) -> Result<Self, &'static str> {
-        let set: Value = serde_json::from_slice(json).or(Err("expected a JWKS, and this is not JSON"))?;
+    /// It is not a JWKS. A JWKS without a usable key gives an empty set, which rejects every token.
+    pub fn parse(json: &[u8]) -> Result<Self, String> {
+        let text = crate::text::decode(json).map_err(|error| error.to_string())?;
+        let set: Value = serde_json::from_str(&text)
+            .map_err(|error| format!("expected a JWKS, but this is not valid JSON: {error}"))?;
         let keys = set["keys"].as_array().ok_or("expected a JWKS, with a list `keys`")?;
-        let keys: Vec<_> = keys.iter().filter_map(PublishedKey::of).collect();
-        if keys.is_empty() {
-            Err("the JWKS has no public key for signatures (RSA, EC or Ed25519)")
-        } else {
-            Ok(Self(keys))
-        }
+        Ok(Self(keys.iter().filter_map(PublishedKey::of).collect()))
+    }
+
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
     /// The user that a token names, and for how long from `now` it is taken.
@@ -79,6 +89,7 @@ impl KeySet {
         now: Timestamp,
     ) -> Result<(String, Duration), TokenError> {
         let claims = self.claims(token, rules)?;
+        check_audience(&claims, rules)?;
         // Seconds from now; they may have a fraction.
         let from_now = |claim: &Value| Some(claim.as_f64()? - now.0 as f64 / 1000.0);
         let skew = rules.clock_skew.as_secs_f64();
@@ -92,6 +103,9 @@ impl KeySet {
         let is_name =
             |user: &&str| (1..=TEXT_BYTES_MAX).contains(&user.len()) && !user.contains(char::is_control);
         let user = claims[&rules.user_claim].as_str().filter(is_name).ok_or(TokenError::Incomplete)?;
+        if crate::is_reserved(user) {
+            return Err(TokenError::ReservedUser);
+        }
         Ok((user.to_owned(), Duration::from_secs_f64(left.min(LIFETIME_SECONDS_MAX))))
     }
 
@@ -113,9 +127,10 @@ impl KeySet {
                 && key.key.family().algorithms().contains(&header.alg)
         };
         let mut validation = Validation::new(header.alg);
-        validation.set_required_spec_claims(&["iss", "aud"]);
+        validation.set_required_spec_claims(&["iss"]);
         validation.set_issuer(&[&rules.issuer]);
-        validation.set_audience(&rules.audiences);
+        // `check_audience` does this, because the claim may have another name.
+        validation.validate_aud = false;
         // By the caller's clock instead.
         validation.validate_exp = false;
         let mut refusal = TokenError::UnknownKey;
@@ -126,13 +141,25 @@ impl KeySet {
                 Ok(decoded) => return Ok(decoded.claims),
                 Err(ErrorKind::InvalidSignature) => TokenError::Signature,
                 Err(ErrorKind::InvalidIssuer) => return Err(TokenError::Issuer),
-                Err(ErrorKind::InvalidAudience) => return Err(TokenError::Audience),
                 Err(ErrorKind::MissingRequiredClaim(_)) => return Err(TokenError::Incomplete),
                 Err(_) => return Err(TokenError::Malformed),
             };
         }
         Err(refusal)
     }
+}
+
+fn check_audience(claims: &Value, rules: &TokenRules) -> Result<(), TokenError> {
+    if rules.audiences == ["*"] {
+        return Ok(());
+    }
+    let named = match &claims[&rules.audience_claim] {
+        Value::Null => return Err(TokenError::NoAudience),
+        Value::Array(several) => several.as_slice(),
+        one => std::slice::from_ref(one),
+    };
+    let is_expected = |named: &Value| rules.audiences.iter().any(|audience| named == audience.as_str());
+    named.iter().any(is_expected).then_some(()).ok_or(TokenError::Audience)
 }
 
 impl PublishedKey {
@@ -163,9 +190,18 @@ mod tests {
     use serde_json::json;
 
     fn verify(issuer: &TokenIssuer, token: &str) -> Result<(String, Duration), TokenError> {
+        verify_audience(issuer, token, ("aud", "a"))
+    }
+
+    fn verify_audience(
+        issuer: &TokenIssuer,
+        token: &str,
+        (claim, audience): (&str, &str),
+    ) -> Result<(String, Duration), TokenError> {
         let rules = TokenRules {
             issuer: "i".into(),
-            audiences: vec!["a".into()],
+            audiences: vec![audience.into()],
+            audience_claim: claim.into(),
             clock_skew: Duration::from_secs(30),
             user_claim: "sub".into(),
         };
@@ -194,7 +230,11 @@ mod tests {
             ("iss", json!("j"), Err(TokenError::Issuer)),
             ("iss", json!(null), Err(TokenError::Incomplete)),
             ("aud", json!(["x"]), Err(TokenError::Audience)),
-            ("aud", json!(null), Err(TokenError::Incomplete)),
+            ("aud", json!(null), Err(TokenError::NoAudience)),
+            ("aud", json!([]), Err(TokenError::Audience)),
+            ("aud", json!("*"), Err(TokenError::Audience)),
+            ("sub", json!("ANONYMOUS"), Err(TokenError::ReservedUser)),
+            ("sub", json!("*"), Err(TokenError::ReservedUser)),
             ("sub", json!(""), Err(TokenError::Incomplete)),
         ] {
             let mut claims = claims();
@@ -220,6 +260,22 @@ mod tests {
             verify(&issuer, &format!("eyJhbGciOiJIUzI1NiJ9.{body}.AAAA")),
             Err(TokenError::UnknownKey)
         );
-        assert!(KeySet::parse(br#"{"keys": [{"kty": "oct", "k": "AAAA"}]}"#).is_err());
+        assert!(KeySet::parse(br#"{"keys": [{"kty": "oct", "k": "AAAA"}]}"#).unwrap().is_empty());
+    }
+
+    #[test]
+    fn a_token_without_aud_is_accepted_by_option() {
+        let issuer = TokenIssuer::new("k");
+        let token = issuer.sign(r#"{"iss": "i", "client_id": "app", "sub": "ann", "exp": 1060}"#);
+        let verify = |rule| verify_audience(&issuer, &token, rule).map(drop);
+        assert_eq!([verify(("client_id", "app")), verify(("aud", "*"))], [Ok(()), Ok(())]);
+        assert_eq!(verify(("client_id", "other")), Err(TokenError::Audience));
+        assert_eq!(verify(("aud", "app")), Err(TokenError::NoAudience));
+    }
+
+    #[test]
+    fn a_jwks_may_start_with_a_byte_order_mark() {
+        let jwks = format!("\u{feff}{}", TokenIssuer::new("k").jwks());
+        assert!(!KeySet::parse(jwks.as_bytes()).unwrap().is_empty());
     }
 }

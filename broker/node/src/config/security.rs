@@ -3,11 +3,11 @@
 use super::{ConfigError, KafkaListener, Reader, host_port, ranged};
 use crate::security::{
     AclMode, ConnectionLimits, ListenerSecurity, OAuthConfig, PeerTls, SecurityConfig, TlsFiles, TlsMode,
+    is_loopback,
 };
 use raftline_security::sasl::Mechanism;
 use raftline_security::tokens::TokenRules;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::path::PathBuf;
 
 pub(super) const SCHEMES: &str = "tls, mtls, sasl, sasl+tls or sasl+mtls, each also after optional+";
@@ -147,6 +147,7 @@ impl Reader<'_> {
                 .split(',')
                 .map(|audience| audience.trim().to_owned())
                 .collect(),
+            audience_claim: self.text("oauth-audience-claim")?.unwrap_or_else(|| "aud".to_owned()),
             clock_skew: self.duration("oauth-clock-skew-ms", 0, 3_600_000)?,
             user_claim: needed("oauth-user-claim")?,
         };
@@ -224,10 +225,8 @@ fn jwks_source(text: &str) -> Option<String> {
         return Some(text.to_owned());
     }
     let url: hyper::Uri = text.parse().ok()?;
-    let host =
-        url.authority().filter(|server| !server.as_str().contains('@'))?.host().trim_matches(['[', ']']);
-    let is_loopback = host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    matches!((url.scheme_str()?, is_loopback), ("https", _) | ("http", true)).then(|| text.to_owned())
+    url.authority().filter(|server| !server.as_str().contains('@'))?;
+    matches!((url.scheme_str()?, is_loopback(&url)), ("https", _) | ("http", true)).then(|| text.to_owned())
 }
 
 /// A value as it is printed: without a key that was given in the place of its path, and without what a URL may hold of secrets.

@@ -1,9 +1,13 @@
 //! Where values come from: command line, environment, file, defaults, in this order of precedence.
 
+mod kafka_properties;
+
 use super::ConfigError;
 use super::keys::{Arity, KEYS, Key};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command};
+use raftline_security::files;
+use raftline_security::text::{describe_json_error, pasted_character_hint};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
@@ -142,10 +146,12 @@ pub fn gather(
     matches: &ArgMatches,
     environment: &dyn Fn(&str) -> Option<OsString>,
 ) -> Result<Values, ConfigError> {
-    let mut values = Values::default();
+    let (mut values, home) = (Values::default(), environment("HOME").map(PathBuf::from));
     let file = matches.get_one::<String>("config").map(PathBuf::from);
     let file = file.or_else(|| environment("RAFTLINE_CONFIG").map(PathBuf::from));
     if let Some(file) = file {
+        let file =
+            file.to_str().and_then(|file| files::expand_home(file, home.as_deref()).ok()).unwrap_or(file);
         read_file(&file, &mut values)?;
     }
     for key in KEYS {
@@ -154,6 +160,9 @@ pub fn gather(
         }
         if let Some(value) = from_flags(key, matches) {
             values.0.insert(key.name, value);
+        }
+        if let Some(value) = values.0.get_mut(key.name) {
+            expand_paths(key, value, home.as_deref())?;
         }
     }
     let dev = values.get("dev").is_some_and(|value| value.texts == ["true"]);
@@ -168,6 +177,23 @@ pub fn gather(
         }
     }
     Ok(values)
+}
+
+/// Expands `~` in the value of a key that takes a path. No shell does that in a file, in a systemd unit, or after `--flag=`.
+fn expand_paths(key: &Key, value: &mut Value, home: Option<&Path>) -> Result<(), ConfigError> {
+    if !["DIR", "FILE", "FILE|URL"].contains(&key.value) {
+        return Ok(());
+    }
+    for text in &mut value.texts {
+        let expanded = files::expand_home(text.trim(), home).map_err(|expected| ConfigError::Invalid {
+            key: key.name,
+            value: text.clone(),
+            origin: value.origin.clone(),
+            expected: expected.to_owned(),
+        })?;
+        *text = expanded.display().to_string();
+    }
+    Ok(())
 }
 
 fn from_flags(key: &Key, matches: &ArgMatches) -> Option<Value> {
@@ -205,12 +231,22 @@ fn from_environment(
 
 fn read_file(path: &Path, values: &mut Values) -> Result<(), ConfigError> {
     let unreadable = |reason: String| ConfigError::Unreadable { path: path.to_owned(), reason };
-    let text = std::fs::read_to_string(path).map_err(|error| unreadable(error.to_string()))?;
-    let table: toml::Table = match path.extension().is_some_and(|extension| extension == "json") {
-        true => serde_json::from_str(&text).map_err(|error| unreadable(error.to_string()))?,
-        false => toml::from_str(&text).map_err(|error| unreadable(error.to_string()))?,
+    let text = files::read_text(path).map_err(|error| unreadable(error.reason))?;
+    // No TOML document starts with a brace.
+    let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"))
+        || text.trim_start().starts_with('{');
+    let table: Result<toml::Table, String> = match is_json {
+        true => serde_json::from_str(&text).map_err(|error| describe_json_error(&text, &error)),
+        false => toml::from_str(&text)
+            .map_err(|error| format!("{}{}", error.to_string().trim_end(), pasted_character_hint(&text))),
     };
-    for (name, value) in table {
+    let has_unknown_key = |table: &toml::Table| table.keys().any(|name| Key::find(name).is_none());
+    if table.as_ref().map_or(true, has_unknown_key)
+        && let Some(explanation) = kafka_properties::explain(&text)
+    {
+        return Err(unreadable(explanation));
+    }
+    for (name, value) in table.map_err(unreadable)? {
         let Some(key) = Key::find(&name) else {
             return Err(ConfigError::UnknownKey {
                 nearest: Key::nearest(&name),
@@ -246,5 +282,65 @@ fn file_texts(key: &Key, value: &toml::Value) -> Option<Vec<String>> {
     match (key.arity, value) {
         (Arity::Many, toml::Value::Array(items)) => items.iter().map(scalar).collect(),
         _ => Some(vec![scalar(value)?]),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(name: &str, bytes: &[u8]) -> Result<Values, String> {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(name);
+        std::fs::write(&path, bytes).unwrap();
+        let matches =
+            command("raftlined").get_matches_from(["raftlined", "--config", path.to_str().unwrap()]);
+        gather(&matches, &|name| (name == "HOME").then(|| "/home/ann".into()))
+            .map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn files_are_read_as_editors_save_them() {
+        let utf16: Vec<u8> = "\u{feff}rack = 'Köln'\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        for (name, bytes) in [
+            ("raftline.json", "\u{feff}{\"rack\": \"Köln\"}\r\n".as_bytes()),
+            ("RAFTLINE.JSON", "{\"rack\": \"Köln\"}".as_bytes()),
+            ("raftline.conf", "{\"rack\": \"Köln\"}".as_bytes()),
+            ("raftline.toml", "\u{feff}rack = 'Köln'\r\n".as_bytes()),
+            ("raftline.toml", &utf16),
+        ] {
+            assert_eq!(read(name, bytes).unwrap().get("rack").unwrap().texts, ["Köln"], "{name}");
+        }
+    }
+
+    #[test]
+    fn a_tilde_in_a_path_is_the_home_directory() {
+        let values = read("a.toml", b"data-dir = '~/raftline'\ntls-ca = '~/ca.pem'\nrack = '~'").unwrap();
+        for (key, expected) in
+            [("data-dir", "/home/ann/raftline"), ("tls-ca", "/home/ann/ca.pem"), ("rack", "~")]
+        {
+            assert_eq!(values.get(key).unwrap().texts, [expected]);
+        }
+    }
+
+    #[test]
+    fn an_unusable_file_is_reported_with_its_cause() {
+        let properties = b"node.id=1\nlog.dirs=/var/lib/kafka\nlisteners=PLAINTEXT://localhost:9092\n";
+        for (name, bytes, expected) in [
+            ("latin1.toml", &b"node-id=1\n# K\xf6ln\n"[..], "line 2 is not valid UTF-8: save it as UTF-8"),
+            ("server.properties", properties, "this is Kafka's server.properties"),
+            (
+                "server.properties",
+                properties,
+                "line 2: log.dirs becomes data-dir\n  line 3: listeners becomes kafka",
+            ),
+            ("valid-toml.properties", b"node.id=1\n", "node.id becomes node-id"),
+            ("comma.json", b"{\"rack\": \"a\",\n}", "invalid JSON: trailing comma at line 1"),
+            ("pasted.toml", "\nrack =\u{a0}'a'".as_bytes(), "line 2 contains a no-break space"),
+            ("variable.toml", b"data-dir = '$HOME/data'", "only a leading ~/ is expanded"),
+        ] {
+            let message = read(name, bytes).unwrap_err();
+            assert!(message.contains(name) && message.contains(expected), "{message}");
+        }
     }
 }

@@ -10,7 +10,7 @@ use crate::services::broker::Broker;
 use crate::services::gate::{GRPC, HTTP, RequestContext};
 use raftline_security::certificate::Holder;
 use raftline_security::rustls::server::Acceptor;
-use raftline_security::tls::{Duplex, read_ahead};
+use raftline_security::tls::{Duplex, read_ahead, without_prefix};
 use raftline_security::tokio_rustls::LazyConfigAcceptor;
 use std::io;
 use std::pin::Pin;
@@ -170,7 +170,7 @@ impl<'a> Reception<'a> {
                 certificates.for_client(wanted(policy, &listener), (&*listener == GRPC).then_some(b"h2"))
             }
         };
-        let stream = begun.into_stream(config).await?;
+        let stream = begun.into_stream(config).await.map_err(without_prefix)?;
         self.visitor.has_tls = true;
         if let Some([shown, ..]) = stream.get_ref().1.peer_certificates() {
             self.believe(

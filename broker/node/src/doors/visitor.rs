@@ -46,7 +46,7 @@ impl Visitor {
 
     /// It has shown a client's certificate, which is that of this user.
     pub(super) fn certify(&mut self, user: Option<String>) {
-        match user.filter(|user| !user.is_empty()) {
+        match user.filter(|user| !user.is_empty() && !user.contains(char::is_control)) {
             Some(user) => (self.client.principal, self.is_certified) = (format!("User:{user}").into(), true),
             None => {
                 self.refusal = Some("no user follows from the certificate's subject: see tls-principal-rules")

@@ -43,6 +43,8 @@ pub const JWKS_FETCH_EVERY: Duration = Duration::from_secs(300);
 pub const JWKS_FETCH_PAUSE: Duration = Duration::from_secs(1);
 /// From dialling to the last byte.
 pub const JWKS_FETCH_TIMEOUT: Duration = Duration::from_secs(10);
+/// Redirects that one download follows.
+pub const JWKS_REDIRECTS_MAX: usize = 5;
 /// Some thousand keys.
 pub const JWKS_BYTES_MAX: usize = 1 << 20;
 

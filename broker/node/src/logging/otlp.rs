@@ -1,11 +1,15 @@
 //! Spans go to a collector of OpenTelemetry, in batches from a bounded queue: one that is down costs spans, and nothing else.
 
 use crate::config::Config;
+use hyper_util::rt::TokioIo;
 use opentelemetry::KeyValue;
 use opentelemetry::trace::{TraceContextExt as _, TracerProvider as _};
-use opentelemetry_otlp::{SpanExporter, WithExportConfig as _};
+use opentelemetry_otlp::{SpanExporter, WithTonicConfig as _};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SdkTracerProvider;
+use raftline_security::tls;
+use std::time::Duration;
+use tonic::transport::{Channel, Endpoint, Uri};
 use tracing::{Span, Subscriber};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 use tracing_subscriber::Layer;
@@ -15,7 +19,8 @@ use tracing_subscriber::registry::LookupSpan;
 pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
     config: &Config,
 ) -> Option<impl Layer<S> + use<S>> {
-    let exporter = SpanExporter::builder().with_tonic().with_endpoint(config.otlp_endpoint.clone()?).build();
+    let exporter = channel(config.otlp_endpoint.clone()?)
+        .and_then(|channel| Ok(SpanExporter::builder().with_tonic().with_channel(channel).build()?));
     let exporter =
         exporter.inspect_err(|error| eprintln!("raftlined: no traces are exported: {error}")).ok()?;
     let names = [
@@ -29,6 +34,16 @@ pub(super) fn layer<S: Subscriber + for<'a> LookupSpan<'a>>(
         .with_tracked_inactivity(false);
     // The exporter's own spans would be exported, and so on.
     Some(layer.with_filter(Targets::new().with_target(super::SPAN_TARGET, LevelFilter::INFO)))
+}
+
+/// Connects through the broker's resolver. tonic's own connector would resolve the name on tokio's blocking pool.
+fn channel(url: String) -> anyhow::Result<Channel> {
+    const EXPORT_TIMEOUT: Duration = Duration::from_secs(10);
+    let connector = tower::service_fn(|uri: Uri| async move {
+        let address = uri.authority().map(ToString::to_string).unwrap_or_default();
+        tls::connect(&address, None).await.map(TokioIo::new)
+    });
+    Ok(Endpoint::from_shared(url)?.timeout(EXPORT_TIMEOUT).connect_with_connector_lazy(connector))
 }
 
 pub(super) fn trace_id(span: &Span) -> Option<u128> {

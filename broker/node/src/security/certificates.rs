@@ -12,6 +12,7 @@ use raftline_security::rustls::ServerConfig;
 use raftline_security::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use raftline_security::tls::provider;
+use raftline_security::trust::{self, ClientAuth, TrustStore};
 use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -135,6 +136,13 @@ impl LoadedFiles {
         use ClientCertificate::{Asked, NotAsked, Required};
         let digest = digest(files);
         let own = Arc::new(files::read_key_pair(&files.server.0, &files.server.1)?);
+        if trust::is_version_1(&own.cert[0]) {
+            tracing::warn!(
+                "{} is an X.509 version 1 certificate, which Raftline's own clients accept only if it is in their trust file: {}",
+                files.server.0.display(),
+                trust::REISSUE_SERVER
+            );
+        }
         let for_clients = |wanted| server_config(&own, files.client_authorities.as_deref(), wanted);
         let for_clients = [for_clients(NotAsked)?, for_clients(Asked)?, for_clients(Required)?];
         let mut loaded = Self { digest, for_clients, for_peers: None, to_peers: None, expiries: Vec::new() };
@@ -142,14 +150,16 @@ impl LoadedFiles {
             let own = Arc::new(files::read_key_pair(&files.peer.0, &files.peer.1)?);
             if Holder::of(&own.cert[0]).and_then(|holder| holder.node(cluster)) != Some(node) {
                 let reason = format!(
-                    "other brokers would not take it for node {node}: it needs the alternative name URI:{}",
-                    node_uri(cluster, node)
+                    "other brokers would not take it for node {node}: it needs the alternative name URI:{uri}. \
+                     Reissue it with: openssl x509 -req -in node.csr -CA ca.pem -CAkey ca.key -days 365 \
+                     -extfile <(echo subjectAltName=DNS:HOST,URI:{uri}) -out node.pem",
+                    uri = node_uri(cluster, node)
                 );
                 return Err(FileError::new(&files.peer.0, reason));
             }
             loaded.for_peers = Some(server_config(&own, Some(authorities), Asked)?);
             loaded.to_peers =
-                Some(PeerCredentials { own, roots: Arc::new(files::read_authorities(authorities)?) });
+                Some(PeerCredentials { own, trusted: Arc::new(TrustStore::read(authorities)?) });
         }
         for (role, path) in certificate_files(files) {
             let first = files::read_certificates(path)?
@@ -170,13 +180,9 @@ fn server_config(
     let verifier = match authorities.filter(|_| wanted != ClientCertificate::NotAsked) {
         None => WebPkiClientVerifier::no_client_auth(),
         Some(path) => {
-            let builder = WebPkiClientVerifier::builder_with_provider(
-                files::read_authorities(path)?.into(),
-                provider(),
-            );
-            let builder =
-                if wanted == ClientCertificate::Asked { builder.allow_unauthenticated() } else { builder };
-            builder.build().map_err(|error| FileError::new(path, error))?
+            let auth =
+                if wanted == ClientCertificate::Asked { ClientAuth::Optional } else { ClientAuth::Required };
+            TrustStore::read(path)?.into_client_verifier(auth)
         }
     };
     let mut config = ServerConfig::builder_with_provider(provider())

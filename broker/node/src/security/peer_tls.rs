@@ -7,14 +7,11 @@ use raftline_security::certificate::Holder;
 use raftline_security::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
-use raftline_security::rustls::client::verify_server_cert_signed_by_trust_anchor;
-use raftline_security::rustls::crypto::{
-    WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
-};
 use raftline_security::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
-use raftline_security::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use raftline_security::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use raftline_security::tls::{self, Duplex};
+use raftline_security::trust::TrustStore;
 use std::io;
 use std::sync::Arc;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -33,7 +30,7 @@ pub(crate) enum PeerProtocol {
 #[derive(Clone, Debug)]
 pub(super) struct PeerCredentials {
     pub(super) own: Arc<CertifiedKey>,
-    pub(super) roots: Arc<RootCertStore>,
+    pub(super) trusted: Arc<TrustStore>,
 }
 
 impl PeerProtocol {
@@ -92,9 +89,8 @@ fn client_config(
     protocol: PeerProtocol,
 ) -> Arc<ClientConfig> {
     let credentials = certificates.loaded.load().to_peers.clone();
-    let PeerCredentials { own, roots } = credentials.expect("peer-tls is not taken without tls-ca");
-    let algorithms = tls::provider().signature_verification_algorithms;
-    let verifier = NodeVerifier { roots, algorithms, cluster: certificates.cluster.clone(), node };
+    let PeerCredentials { own, trusted } = credentials.expect("peer-tls is not taken without tls-ca");
+    let verifier = NodeVerifier { trusted, cluster: certificates.cluster.clone(), node };
     let builder = tls::client_builder().dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     let mut config = builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own)));
     config.alpn_protocols.push(protocol.name().to_vec());
@@ -104,8 +100,7 @@ fn client_config(
 /// Judges as rustls does, with the node in the place of the host's name.
 #[derive(Debug)]
 struct NodeVerifier {
-    roots: Arc<RootCertStore>,
-    algorithms: WebPkiSupportedAlgorithms,
+    trusted: Arc<TrustStore>,
     cluster: String,
     node: Option<NodeId>,
 }
@@ -119,13 +114,7 @@ impl ServerCertVerifier for NodeVerifier {
         _: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        verify_server_cert_signed_by_trust_anchor(
-            &shown.try_into()?,
-            &self.roots,
-            chain,
-            now,
-            self.algorithms.all,
-        )?;
+        self.trusted.verify_server_chain(shown, chain, now)?;
         match (Holder::of(shown).and_then(|holder| holder.node(&self.cluster)), self.node) {
             (None, _) => {
                 Err(Error::General(format!("its certificate names no node of cluster `{}`", self.cluster)))
@@ -143,7 +132,7 @@ impl ServerCertVerifier for NodeVerifier {
         shown: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, shown, signed, &self.algorithms)
+        self.trusted.verify_tls12_signature(message, shown, signed)
     }
 
     fn verify_tls13_signature(
@@ -152,10 +141,10 @@ impl ServerCertVerifier for NodeVerifier {
         shown: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, shown, signed, &self.algorithms)
+        self.trusted.verify_tls13_signature(message, shown, signed)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
+        self.trusted.supported_verify_schemes()
     }
 }

@@ -1,16 +1,14 @@
-//! The keys of whoever issues bearer tokens, from a file or a URL. Those that were read last stay for as long as none can be.
+//! The public keys of the token issuer, from a file or a URL. If they cannot be read, the last ones stay in use. If the issuer
+//! publishes an empty set, every token is rejected.
 
+use super::jwks_client::{self, Proxy};
 use super::{OAuthConfig, ReloadTrouble};
-use crate::limits::security::{
-    FILES_READ_EVERY, JWKS_BYTES_MAX, JWKS_FETCH_EVERY, JWKS_FETCH_PAUSE, JWKS_FETCH_TIMEOUT,
-};
-use anyhow::{Context, ensure};
-use axum::body::Body;
-use hyper::{Request, Uri, header};
-use hyper_util::rt::TokioIo;
+use crate::limits::security::{FILES_READ_EVERY, JWKS_FETCH_EVERY, JWKS_FETCH_PAUSE, JWKS_FETCH_TIMEOUT};
+use anyhow::Context;
 use raftline_security::files::{self, FileError};
 use raftline_security::tls;
 use raftline_security::tokens::KeySet;
+use raftline_security::trust::TrustStore;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::signal::unix::Signal;
@@ -29,8 +27,11 @@ pub(crate) struct TokenKeys {
 
 impl TokenKeys {
     pub(super) fn load(config: OAuthConfig) -> Result<Self, FileError> {
-        config.jwks_authorities.as_deref().map(files::read_authorities).transpose()?;
+        config.jwks_authorities.as_deref().map(TrustStore::read).transpose()?;
         let keys = (!is_url(&config)).then(|| read(config.jwks.as_ref())).transpose()?.map(Arc::new);
+        if keys.as_ref().is_some_and(|keys| keys.is_empty()) {
+            return Err(FileError::new(config.jwks.as_ref(), NO_KEYS));
+        }
         Ok(Self {
             config,
             keys: watch::Sender::new(keys),
@@ -52,14 +53,18 @@ impl TokenKeys {
 
     pub(super) async fn keep_current(self: Arc<Self>, mut hangup: Signal) {
         loop {
-            let found = self.find().await.map(|keys| self.keys.send_replace(Some(Arc::new(keys))));
+            let trouble = match self.find().await {
+                Ok(keys) => {
+                    let trouble =
+                        keys.is_empty().then(|| format!("every token is rejected (oauth-jwks): {NO_KEYS}"));
+                    self.keys.send_replace(Some(Arc::new(keys)));
+                    trouble
+                }
+                Err(error) => Some(format!("the keys for tokens (oauth-jwks) cannot be read: {error:#}")),
+            };
             let every =
-                if found.is_ok() && is_url(&self.config) { JWKS_FETCH_EVERY } else { FILES_READ_EVERY };
-            self.trouble.set(
-                found
-                    .err()
-                    .map(|error| format!("the keys for tokens (oauth-jwks) cannot be read: {error:#}")),
-            );
+                if trouble.is_none() && is_url(&self.config) { JWKS_FETCH_EVERY } else { FILES_READ_EVERY };
+            self.trouble.set(trouble);
             sleep(JWKS_FETCH_PAUSE).await;
             tokio::select! {
                 () = sleep(every) => {}
@@ -72,7 +77,9 @@ impl TokenKeys {
     async fn find(&self) -> anyhow::Result<KeySet> {
         let config = self.config.clone();
         if is_url(&config) {
-            return timeout(JWKS_FETCH_TIMEOUT, fetch(config)).await.context("no answer in time")?;
+            return timeout(JWKS_FETCH_TIMEOUT, Box::pin(fetch(config)))
+                .await
+                .context("no answer in time")?;
         }
         Ok(spawn_blocking(move || read(config.jwks.as_ref())).await??)
     }
@@ -82,35 +89,20 @@ fn is_url(config: &OAuthConfig) -> bool {
     config.jwks.contains("://")
 }
 
+/// Treats an empty file as an empty set: truncating the file is one way to revoke all keys.
 fn read(path: &Path) -> Result<KeySet, FileError> {
-    KeySet::parse(&files::read(path)?).map_err(|why| FileError::new(path, why))
+    let json = files::read(path)?;
+    if json.trim_ascii().is_empty() {
+        return Ok(KeySet::default());
+    }
+    KeySet::parse(&json).map_err(|why| FileError::new(path, why))
 }
 
-/// Redirections are not followed.
 async fn fetch(OAuthConfig { jwks, jwks_authorities, .. }: OAuthConfig) -> anyhow::Result<KeySet> {
-    let url: Uri = jwks.parse()?;
-    let server = url.authority().context("the URL has no host")?;
-    let (port, tls) = match url.scheme_str() {
-        Some("http") => (80, None),
-        _ => (
-            443,
-            Some(
-                spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??.into(),
-            ),
-        ),
-    };
-    let stream =
-        tls::connect(&format!("{}:{}", server.host(), server.port_u16().unwrap_or(port)), tls).await?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get(url.path_and_query().map_or("/", |path| path.as_str()))
-        .header(header::HOST, server.as_str())
-        .header(header::USER_AGENT, "raftlined")
-        .body(Body::empty())?;
-    let asking = async move {
-        let answer = sender.send_request(request).await?;
-        ensure!(answer.status().is_success(), "{server} answers {}", answer.status());
-        let json = axum::body::to_bytes(Body::new(answer.into_body()), JWKS_BYTES_MAX).await?;
-        KeySet::parse(&json).map_err(anyhow::Error::msg)
-    };
-    tokio::join!(asking, connection).0
+    let tls = spawn_blocking(move || tls::client_config(jwks_authorities.as_deref(), None)).await??;
+    let proxy = Proxy::from_environment(|name| std::env::var(name).ok());
+    let json = jwks_client::download(&jwks, tls.into(), proxy.as_ref()).await?;
+    KeySet::parse(&json).map_err(anyhow::Error::msg)
 }
+
+const NO_KEYS: &str = "the JWKS has no public key for signatures (RSA, EC or Ed25519)";

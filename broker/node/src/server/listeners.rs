@@ -3,12 +3,13 @@
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use raftline_security::resolver::Resolver;
 use tokio::net::TcpListener;
 
 use super::{Ready, ServeError, io};
 use crate::config::{Config, KafkaListener};
 use crate::doors::kafka;
-use crate::security::{AclMode, ListenerSecurity};
+use crate::security::{AclMode, ListenerSecurity, SecurityConfig};
 
 /// The listeners' sockets.
 pub(super) struct Listeners {
@@ -48,16 +49,16 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
         .filter(|(.., listener)| !is_guarded(*listener))
     {
         // A name that has no address is refused when it is bound.
-        let mut found = tokio::net::lookup_host(address).await.into_iter().flatten();
+        let mut found = Resolver::system().resolve(address).await.into_iter().flatten();
         match found.all(|found| found.ip().to_canonical().is_loopback()) {
             true => local.push(key),
-            false if security.insecure_listen => exposed.push(address.as_str()),
+            false if security.insecure_listen => exposed.push((key, address.as_str())),
             false => return Err(ServeError::Exposed { key, address: address.clone() }),
         }
     }
     local.dedup();
     if !exposed.is_empty() {
-        tracing::warn!("--insecure-listen: whoever reaches {} is let in without a login", exposed.join(", "));
+        tracing::warn!("{}", exposure_warning(&exposed, security));
     } else if !local.is_empty() {
         tracing::info!(
             "no login is needed for {}, which is why they listen on loopback only (see --insecure-listen)",
@@ -67,9 +68,30 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     Ok(())
 }
 
+/// Describes the risk of the listeners, given by key and address, that need no login beyond loopback.
+fn exposure_warning(exposed: &[(&str, &str)], security: &SecurityConfig) -> String {
+    let addresses: Vec<&str> = exposed.iter().map(|(_, address)| *address).collect();
+    let mut warning = format!(
+        "--insecure-listen: anyone who can reach {} is accepted without a login",
+        addresses.join(", ")
+    );
+    if let Some((_, grpc)) = exposed.iter().find(|(key, _)| *key == "grpc") {
+        let extent = match security.acls {
+            AclMode::Enforce => "as far as the ACLs allow User:ANONYMOUS",
+            AclMode::Off | AclMode::Log => "which includes deleting topics and removing brokers",
+        };
+        warning += &format!(". Through the gRPC port {grpc}, anyone can administer the cluster, {extent}");
+    }
+    warning
+}
+
+async fn bind_socket(address: &str) -> std::io::Result<TcpListener> {
+    TcpListener::bind(&*Resolver::system().resolve(address).await?).await
+}
+
 /// Binds them all.
 pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
-    let grpc = TcpListener::bind(&config.grpc)
+    let grpc = bind_socket(&config.grpc)
         .await
         .map_err(|error| ServeError::Listen { address: config.grpc.clone(), error })?;
     let bound = grpc.local_addr().map_err(|error| io("ask the listener for its address", error))?;
@@ -80,7 +102,7 @@ pub(super) async fn listen(config: &Config) -> Result<Listeners, ServeError> {
 
 async fn listen_for_http(config: &Config) -> Result<Option<(TcpListener, String)>, ServeError> {
     let Some(bind) = &config.http else { return Ok(None) };
-    let socket = TcpListener::bind(bind)
+    let socket = bind_socket(bind)
         .await
         .map_err(|error| ServeError::ListenForHttp { address: bind.clone(), error })?;
     let bound = socket.local_addr().map_err(|error| io("ask the HTTP listener for its address", error))?;
@@ -102,7 +124,7 @@ fn with_port(bind: &str, bound: SocketAddr) -> String {
 async fn listen_for_kafka(config: &Config) -> Result<Vec<kafka::Listener>, ServeError> {
     let mut listeners = Vec::new();
     for KafkaListener { name, bind, advertise, security } in &config.kafka {
-        let socket = TcpListener::bind(bind)
+        let socket = bind_socket(bind)
             .await
             .map_err(|error| ServeError::ListenForKafka { address: bind.clone(), error })?;
         let bound =
@@ -171,3 +193,15 @@ pub const KAFKA_ADDRESS_FILE: &str = "kafka.addr";
 
 /// And the address of the HTTP listener, if there is one.
 pub const HTTP_ADDRESS_FILE: &str = "http.addr";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_warning_says_that_an_open_grpc_port_allows_administration() {
+        let warning = |key| exposure_warning(&[(key, "0.0.0.0:1")], &SecurityConfig::default());
+        assert!(warning("grpc").contains("anyone can administer the cluster"));
+        assert!(warning("http").ends_with("0.0.0.0:1 is accepted without a login"));
+    }
+}

@@ -16,7 +16,8 @@ static KEYS: LazyLock<KeySet> = LazyLock::new(|| KeySet::parse(ISSUER.jwks().as_
 
 fuzz_target!(|text: &str| {
     let (issuer, audiences, user_claim) = ("i".into(), vec!["a".into()], "sub".into());
-    let rules = TokenRules { issuer, audiences, clock_skew: Duration::from_secs(30), user_claim };
+    let (audience_claim, clock_skew) = ("aud".into(), Duration::from_secs(30));
+    let rules = TokenRules { issuer, audiences, audience_claim, clock_skew, user_claim };
     let is_taken =
         |keys: &KeySet, token: &str| keys.verify(&Secret::new(token), &rules, Timestamp(1000)).is_ok();
     let token = ISSUER.sign(&format!(r#"{{"iss":"i","aud":"a","sub":"s","exp":{text}}}"#));

@@ -278,3 +278,16 @@ async fn keys_are_fetched_from_the_issuer_when_a_token_has_a_new_one() {
     assert_eq!((code(&old).await, code(&new).await), (58, 0), "while the issuer is down");
     secured.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_emptied_jwks_revokes_every_key() {
+    let secured = Secured::start("").await;
+    let code = async || stranger(&secured).await.show_token(&secured.bearer("ann")).await.error_code;
+    for emptied in [r#"{"keys": []}"#, ""] {
+        for (jwks, expected) in [(emptied, 58), (&secured.issuer.jwks(), 0)] {
+            std::fs::write(secured.path("jwks"), jwks).unwrap();
+            until(async || (code().await == expected).then_some(())).await;
+        }
+    }
+    secured.stop().await;
+}

@@ -159,3 +159,20 @@ async fn a_broker_does_not_start_unsafely() {
     }
     secured.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_certificate_in_the_trust_file_is_accepted_without_its_ca() {
+    let secured = Secured::start(
+        "--tls-client-ca=@/other/Ann.pem --tls-principal-rules=RULE:^CN=(?<cn>[^,]*).*$/${cn}/L",
+    )
+    .await;
+    secured.grant(Allow, "ann", "describe topic:t").await;
+    let open = async |own| {
+        Connection::over(dial(&secured, &secured.kafka("mtls"), ["node-1.pem", own, ""]).await.unwrap())
+    };
+    assert_eq!(open("other/Ann").await.described("t").await.error_code, 0);
+    for own in ["Ann", "other/node-1"] {
+        assert!(!open(own).await.is_served().await, "{own}");
+    }
+    secured.stop().await;
+}
