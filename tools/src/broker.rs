@@ -1,13 +1,18 @@
 //! `raftline broker`: the broker's own main in this binary, so that one executable is enough for a whole cluster.
 
 use clap::Args;
+use rustix::process::{Signal, getpid, kill_process};
 use std::ffi::OsString;
+use std::io;
 use std::process::ExitCode;
 
 /// Everything after `broker` is raftlined's.
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct BrokerArgs {
+    /// End at once when stdin is closed. `dev` and `demo` hold the other end, which closes even when they are killed.
+    #[arg(long, hide = true)]
+    exit_with_stdin: bool,
     /// As for `raftlined`: see `raftline broker --help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
     args: Vec<OsString>,
@@ -15,5 +20,16 @@ pub struct BrokerArgs {
 
 /// Runs until the broker is stopped.
 pub fn run(args: BrokerArgs) -> ExitCode {
+    if args.exit_with_stdin {
+        let watch = || {
+            _ = io::copy(&mut io::stdin(), &mut io::sink());
+            // The parent ends its brokers this way too. A clean stop would wait for peers that are also stopping.
+            _ = kill_process(getpid(), Signal::KILL);
+        };
+        if let Err(error) = std::thread::Builder::new().name("parent".into()).spawn(watch) {
+            crate::output::note(&format!("error: cannot start a thread: {error}"));
+            return ExitCode::FAILURE;
+        }
+    }
     raftline_broker::run(std::iter::once(OsString::from("raftlined")).chain(args.args))
 }

@@ -192,7 +192,7 @@ impl Processes {
         let log =
             File::options().create(true).append(true).open(&log).context("cannot write a broker's log")?;
         let mut command = Command::new(executable);
-        command.arg("broker");
+        command.args(["broker", "--exit-with-stdin"]);
         command.args(["--node-id", &node.to_string(), "--cluster", &self.cluster]);
         command.arg("--data-dir").arg(self.data_dir(node));
         command.args(["--grpc", &self.addresses[node as usize - 1]]);
@@ -201,7 +201,7 @@ impl Processes {
             command.args(["--peer", &format!("{}={address}", index + 1)]);
         }
         command
-            .stdin(Stdio::null())
+            .stdin(Stdio::piped())
             .stdout(log.try_clone().context("cannot write a broker's log")?)
             .stderr(log);
         // A group of its own: Ctrl-C in the terminal is for this process, which then ends its brokers.

@@ -162,3 +162,14 @@ fn a_cluster_for_development_is_watched_typed_into_and_started_again() {
     let (again, _dev) = start();
     run(&again, "consume a2 --timeout 60").until("later");
 }
+
+#[test]
+fn brokers_end_when_dev_is_killed() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut dev = Staying::start(&format!("dev --port 0 -o json --data-dir {}", folder.path().display()));
+    let ready: Value = dev.until("ready").parse().unwrap();
+    dev.child.kill().unwrap();
+    for address in ready["brokers"].as_str().unwrap().split(',') {
+        until_said("ConnectionRefused", || format!("{:?}", std::net::TcpStream::connect(address)));
+    }
+}
