@@ -8,7 +8,7 @@ use crate::{
 };
 use anyhow::anyhow;
 use clap::{Args, Parser, Subcommand};
-use raftline_client::{Client, ConnectError};
+use raftline_client::{AdminError, Client, ConnectError, ErrorCode};
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -90,17 +90,37 @@ impl Common {
         let usual = self.login.client_config()?;
         let connect_timeout = patience::question(timeout).min(usual.connect_timeout);
         let config = usual.request_timeout(patience::question(timeout)).connect_timeout(connect_timeout);
+        let problem =
+            || self.login.certificate_problem().map(|problem| format!("\n{problem}")).unwrap_or_default();
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
             ConnectError::Unreachable { tried } => anyhow!(
                 "no broker answered ({tried}): is the cluster up? --brokers or RAFTLINE_BROKERS say where it is, \
-                 `raftline broker --dev` starts one of a single node"
+                 `raftline broker --dev` starts one of a single node{}",
+                problem()
             ),
-            ConnectError::NotAuthenticated { tried } => anyhow!(
-                "{tried}: --ca-cert says whom to trust; --client-cert, --username or --token-file say who you are"
-            ),
+            ConnectError::NotAuthenticated { tried } => anyhow!(LoginFailed(format!(
+                "{tried}\n--ca-cert says whom to trust; --client-cert, --username or --token-file say who you are{}",
+                problem()
+            ))),
             other => other.into(),
         })
     }
+}
+
+/// The error of [`Common::client`] when the brokers answer, but authentication fails.
+#[derive(Debug)]
+struct LoginFailed(String);
+
+impl std::fmt::Display for LoginFailed {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str(&self.0)
+    }
+}
+
+/// Returns true if a command failed because of its credentials or permissions, which says nothing about the cluster's health.
+pub(crate) fn is_access_error(error: &anyhow::Error) -> bool {
+    error.is::<LoginFailed>()
+        || error.downcast_ref().and_then(AdminError::code) == Some(ErrorCode::NotAuthorized)
 }
 
 fn parse_timeout(text: &str) -> Result<f64, String> {
@@ -157,7 +177,7 @@ pub enum Command {
     Explain(explain::ExplainCommand),
     /// Watch brokers, topics and groups live.
     Top(top::TopArgs),
-    /// Show where the time of one record goes.
+    /// Write one real record to a topic and show where its time goes.
     #[command(subcommand)]
     Trace(trace::TraceCommand),
     /// Gather what somebody needs who is to help.

@@ -184,6 +184,8 @@ const LOOK_AGAIN: std::time::Duration = std::time::Duration::from_millis(200);
 struct Printer {
     format: Format,
     json: bool,
+    /// Records are escaped on a terminal. A pipe or file gets their exact bytes.
+    is_terminal: bool,
     /// Values are JSON, and stand in the document as such.
     has_schemas: bool,
     /// Of keys and of values.
@@ -198,6 +200,7 @@ impl Printer {
         Self {
             format,
             json,
+            is_terminal: io::IsTerminal::is_terminal(&io::stdout()),
             has_schemas: args.schema,
             decoders: [args.key_decoder, args.value_decoder],
             out: Vec::new(),
@@ -225,8 +228,14 @@ impl Printer {
             {
                 document["value"] = value;
             }
-            serde_json::to_writer(&mut self.out, &document).map_err(io::Error::other)?;
+            if self.is_terminal {
+                self.out.extend_from_slice(crate::escape::text(&document.to_string()).as_bytes());
+            } else {
+                serde_json::to_writer(&mut self.out, &document).map_err(io::Error::other)?;
+            }
             self.out.push(b'\n');
+        } else if self.is_terminal {
+            self.format.print_for_terminal(&record, &mut self.out);
         } else {
             self.format.print(&record, &mut self.out);
         }

@@ -2,10 +2,11 @@
 
 use crate::cli::{Cli, Common};
 use crate::login::LoginArgs;
-use crate::output::table;
+use crate::output::{note, table};
 use anyhow::{Context as _, ensure};
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args as _, CommandFactory as _, Subcommand};
+use raftline_security::{files, text};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeMap;
@@ -43,7 +44,29 @@ type SavedFlags = BTreeMap<String, String>;
 #[serde(default, deny_unknown_fields)]
 struct ContextFile {
     current: Option<String>,
+    #[serde(deserialize_with = "deserialize_contexts")]
     contexts: BTreeMap<String, SavedFlags>,
+}
+
+/// The value of a flag in a file that was edited by hand.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a string, a list of strings, true or false")]
+enum WrittenFlag {
+    Text(String),
+    List(Vec<String>),
+    Switch(bool),
+}
+
+fn deserialize_contexts<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<BTreeMap<String, SavedFlags>, D::Error> {
+    let saved = |(flag, value)| match value {
+        WrittenFlag::Text(text) => (flag, text),
+        WrittenFlag::List(texts) => (flag, texts.join(",")),
+        WrittenFlag::Switch(is_on) => (flag, is_on.to_string()),
+    };
+    let contexts = BTreeMap::<String, BTreeMap<String, WrittenFlag>>::deserialize(deserializer)?;
+    Ok(contexts.into_iter().map(|(name, flags)| (name, flags.into_iter().map(saved).collect())).collect())
 }
 
 /// Runs the command; `matches` are those of the whole command line.
@@ -54,7 +77,7 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
     let mut file = ContextFile::read()?;
     for variable in ["RAFTLINE_BROKERS", "RAFTLINE_CONTEXT"] {
         if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
-            let _ = writeln!(io::stderr(), "warning: {variable} is set, and goes before the current context");
+            note(&format!("warning: {variable} is set, and goes before the current context"));
         }
     }
     let done = match command {
@@ -137,7 +160,12 @@ pub fn grammar(common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<c
         flags.remove("username");
     }
     for flag in savable() {
-        let value = flags.remove(&flag);
+        let mut value = flags.remove(&flag);
+        if let Some(path) = value.as_mut().filter(|value| flag != "username" && value.starts_with('~')) {
+            let expanded = files::expand_home(path, std::env::home_dir().as_deref())
+                .map_err(|expected| anyhow::anyhow!("`{flag}` of context `{name}`: expected {expected}"))?;
+            *path = expanded.display().to_string();
+        }
         grammar = grammar.mut_arg(id_of(&flag), |arg| {
             // The environment may be that of another cluster.
             value.into_iter().fold(arg.env(None), clap::Arg::default_value)
@@ -155,9 +183,14 @@ pub fn grammar(common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<c
 impl ContextFile {
     fn read() -> anyhow::Result<Self> {
         let Ok(path) = path() else { return Ok(Self::default()) };
-        let read = || match std::fs::read_to_string(&path) {
+        let read = || match std::fs::read(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Self::default()),
-            text => anyhow::Ok(toml::from_str(&text?)?),
+            bytes => {
+                let text = text::decode(&bytes?)?;
+                toml::from_str(&text).map_err(|error| {
+                    anyhow::anyhow!("{}{}", error.to_string().trim_end(), text::pasted_character_hint(&text))
+                })
+            }
         };
         read().with_context(|| format!("mend or remove {}, or give --brokers", path.display()))
     }

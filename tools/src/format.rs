@@ -71,23 +71,32 @@ impl Format {
 
     /// Appends the record to `out`.
     pub fn print(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
+        self.print_with(record, |bytes, out| out.extend_from_slice(bytes), out);
+    }
+
+    /// Appends the record with its key, value and headers escaped. Escape sequences in the format string itself are kept.
+    pub fn print_for_terminal(&self, record: &ConsumedRecord, out: &mut Vec<u8>) {
+        self.print_with(record, crate::escape::append_bytes, out);
+    }
+
+    fn print_with(&self, record: &ConsumedRecord, append: impl Fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
         for part in &self.parts {
             match part {
                 Part::Text(text) => out.extend_from_slice(text),
-                Part::Value => out.extend_from_slice(record.value.as_deref().unwrap_or_default()),
+                Part::Value => append(record.value.as_deref().unwrap_or_default(), out),
                 Part::ValueLength => number(out, length(record.value.as_deref())),
                 Part::ValueLengthBinary => {
                     let length = i32::try_from(length(record.value.as_deref()));
                     let length = length.expect("a record is no longer than a batch");
                     out.extend_from_slice(&length.to_be_bytes());
                 }
-                Part::Key => out.extend_from_slice(record.key.as_deref().unwrap_or_default()),
+                Part::Key => append(record.key.as_deref().unwrap_or_default(), out),
                 Part::KeyLength => number(out, length(record.key.as_deref())),
                 Part::Topic => out.extend_from_slice(record.topic.as_bytes()),
                 Part::Partition => number(out, i64::from(record.partition.get())),
                 Part::Offset => out.extend_from_slice(record.offset.to_string().as_bytes()),
                 Part::Timestamp => number(out, record.timestamp.get()),
-                Part::Headers => headers(record, out),
+                Part::Headers => headers(record, &append, out),
             }
         }
     }
@@ -148,14 +157,14 @@ fn number(out: &mut Vec<u8>, number: i64) {
     out.extend_from_slice(number.to_string().as_bytes());
 }
 
-fn headers(record: &ConsumedRecord, out: &mut Vec<u8>) {
+fn headers(record: &ConsumedRecord, append: impl Fn(&[u8], &mut Vec<u8>), out: &mut Vec<u8>) {
     for (position, header) in record.headers.iter().enumerate() {
         if position > 0 {
             out.push(b',');
         }
-        out.extend_from_slice(header.name.as_bytes());
+        append(header.name.as_bytes(), out);
         out.push(b'=');
-        out.extend_from_slice(header.value.as_deref().unwrap_or(b"NULL"));
+        append(header.value.as_deref().unwrap_or(b"NULL"), out);
     }
 }
 

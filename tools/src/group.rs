@@ -1,5 +1,6 @@
 //! `raftline group`: consumer groups, how far they are, and where they go on (`offsets`).
 
+mod offset_file;
 mod offsets;
 
 use crate::cli::Common;
@@ -178,14 +179,14 @@ fn describe_text(described: &GroupDescription) -> String {
     let GroupDescription { group, assignor, members, partitions, .. } = described;
     let lag = total_lag(described).map_or_else(|| "unknown".to_owned(), output::count);
     let assignor = if assignor.is_empty() { String::new() } else { format!(", assignor {assignor}") };
-    let mut text = format!(
-        "group {} ({}): {}, members: {}, lag: {lag}, coordinator: node {}{assignor}\n",
+    let mut text = output::printable(&format!(
+        "group {} ({}): {}, members: {}, lag: {lag}, coordinator: node {}{assignor}",
         group.group,
         group.r#type,
         group.state,
         members.len(),
         group.coordinator_node
-    );
+    )) + "\n";
     if partitions.is_empty() {
         text.push_str("\nIt has read nothing yet: it has no committed offsets.\n");
     } else {
@@ -218,7 +219,7 @@ fn describe_text(described: &GroupDescription) -> String {
     let idle: Vec<String> = members
         .iter()
         .filter(|member| member.assignment.iter().all(|topic| topic.partitions.is_empty()))
-        .map(|member| format!("  {} {}\n", member.member_id, host(member)))
+        .map(|member| format!("  {} {}\n", output::printable(&member.member_id), host(member)))
         .collect();
     if !idle.is_empty() {
         text.push_str("\nmembers without partitions:\n");

@@ -20,10 +20,12 @@ pub mod context;
 pub mod debug;
 pub mod demo;
 pub mod dev;
+mod escape;
 pub mod explain;
 pub mod format;
 pub mod generate;
 pub mod group;
+mod input;
 pub mod lines;
 pub mod log;
 pub mod login;
@@ -46,7 +48,7 @@ use anyhow::Context as _;
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _};
 use cli::{Cli, Command, Common};
 use partition::PartitionCommand;
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -69,7 +71,7 @@ pub fn run() -> ExitCode {
         return fail(&error);
     }
     for line in raftline_broker::config::variables_that_nobody_reads() {
-        let _ = writeln!(io::stderr(), "warning: {line}");
+        output::note(&format!("warning: {line}"));
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -117,10 +119,10 @@ async fn dispatch(common: Common, command: Command, matches: &ArgMatches) -> any
         Command::Schema(command) => asked(&common, schema::run(&common, command)).await,
         Command::Explain(command) => explain::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Top(args) => top::run(&common, args).await.map(|()| ExitCode::SUCCESS),
-        Command::Trace(command) => asked(&common, trace::run(&common, command)).await,
+        Command::Trace(command) => trace::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Debug(command) => debug::run(&common, command).await.map(|()| ExitCode::SUCCESS),
         Command::Bench(command) => bench::run(&common, command).await.map(|()| ExitCode::SUCCESS),
-        Command::User(command) => user::run(&common, command).await.map(|()| ExitCode::SUCCESS),
+        Command::User(command) => user::run(&common, command, matches).await.map(|()| ExitCode::SUCCESS),
         Command::Acl(command) => patience::bounded(&common, acl::run(&common, command)).await,
         Command::Quota(command) => asked(&common, quota::run(&common, command)).await,
         Command::Cert(command) => cert::run(&common, command).map(|()| ExitCode::SUCCESS),
@@ -150,8 +152,7 @@ fn fail(error: &anyhow::Error) -> ExitCode {
     if error.chain().any(gone) {
         return ExitCode::from(READER_GONE);
     }
-    // If stderr is gone as well, the exit code is all that is left to say.
-    let _ = writeln!(io::stderr(), "error: {error:#}");
+    output::note(&format!("error: {error:#}"));
     ExitCode::FAILURE
 }
 

@@ -16,6 +16,7 @@ pub struct Lines<R> {
     /// Bytes at the buffer's start that are known to hold no line's end.
     searched: usize,
     ended: bool,
+    found_delimiter: bool,
 }
 
 impl<R: Read> Lines<R> {
@@ -27,7 +28,16 @@ impl<R: Read> Lines<R> {
     /// The same with another delimiter, which is not empty.
     pub fn ending_in(delimiter: Bytes, source: R) -> Self {
         assert!(!delimiter.is_empty());
-        Self { source, delimiter, buffer: BytesMut::new(), searched: 0, ended: false }
+        Self { source, delimiter, buffer: BytesMut::new(), searched: 0, ended: false, found_delimiter: false }
+    }
+
+    pub(crate) fn splits_at_newlines(&self) -> bool {
+        self.delimiter == "\n"
+    }
+
+    /// Returns true if any line so far has ended in the delimiter.
+    pub(crate) fn found_delimiter(&self) -> bool {
+        self.found_delimiter
     }
 
     fn fill(&mut self) -> io::Result<()> {
@@ -59,7 +69,7 @@ impl<R: Read> Iterator for Lines<R> {
             if let Some(found) = memchr::memmem::find(&self.buffer[self.searched..], &self.delimiter) {
                 let mut line = self.buffer.split_to(self.searched + found + self.delimiter.len());
                 line.truncate(self.searched + found);
-                self.searched = 0;
+                (self.searched, self.found_delimiter) = (0, true);
                 return Some(Ok(line.freeze()));
             }
             self.searched = self.buffer.len().saturating_sub(self.delimiter.len() - 1);

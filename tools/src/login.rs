@@ -4,7 +4,8 @@ use anyhow::Context;
 use clap::Args;
 use raftline_client::{ClientConfig, Credentials, Secret, TlsConfig};
 use raftline_proto::access::ScramMechanism;
-use raftline_security::files::read_secret;
+use raftline_security::files::{read_certificates, read_secret};
+use raftline_security::trust;
 use std::path::PathBuf;
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ pub struct LoginArgs {
     /// Connect with TLS, trusting the system's authorities.
     #[arg(long, global = true, help_heading = HEADING, env = "RAFTLINE_TLS")]
     tls: bool,
-    /// Connect with TLS, trusting the authorities in this PEM file.
+    /// Connect with TLS, trusting the CAs, or the broker's own certificate, in this PEM file.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CA_CERT")]
     ca_cert: Option<PathBuf>,
     /// Connect with TLS, and show this certificate.
@@ -25,10 +26,10 @@ pub struct LoginArgs {
     client_key: Option<PathBuf>,
     /// Log in as this user, with the password in RAFTLINE_PASSWORD or in --password-file.
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", env = "RAFTLINE_USERNAME")]
-    username: Option<String>,
+    pub(crate) username: Option<String>,
     /// Holds the password of --username.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_PASSWORD_FILE")]
-    password_file: Option<PathBuf>,
+    pub(crate) password_file: Option<PathBuf>,
     /// SCRAM-SHA-256 or SCRAM-SHA-512.
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", env = "RAFTLINE_SASL_MECHANISM", default_value = "SCRAM-SHA-256")]
     sasl_mechanism: ScramMechanism,
@@ -56,6 +57,13 @@ impl LoginArgs {
             .tls(tls.transpose()?)
             .credentials(self.credentials()?)
             .client_id("raftline"))
+    }
+
+    /// Explains why a broker would reject the client certificate. The broker's TLS alert carries no reason.
+    pub(crate) fn certificate_problem(&self) -> Option<String> {
+        let file = self.client_cert.as_ref()?;
+        trust::is_version_1(read_certificates(file).ok()?.first()?)
+            .then(|| format!("{}: {}", file.display(), trust::VERSION_1_CLIENT))
     }
 
     fn credentials(&self) -> anyhow::Result<Option<Credentials>> {

@@ -1,5 +1,6 @@
 //! What goes to stdout: one JSON document, or text for people.
 
+use crate::escape;
 use comfy_table::{CellAlignment, ContentArrangement, Table, presets};
 use serde::Serialize;
 use std::io::{self, Write};
@@ -24,14 +25,19 @@ pub fn print_json(document: &impl Serialize) -> io::Result<()> {
     print(&text)
 }
 
-/// Prints text as it is.
+/// Prints text, with the characters escaped that a terminal would interpret.
 ///
 /// # Errors
 /// Stdout is closed.
 pub fn print(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
-    stdout.write_all(text.as_bytes())?;
+    stdout.write_all(escape::text(text).as_bytes())?;
     stdout.flush()
+}
+
+/// Prints a line to stderr, escaped as by [`print()`]. A closed stderr is ignored.
+pub fn note(line: &str) {
+    _ = writeln!(io::stderr(), "{}", escape::text(line));
 }
 
 /// Rows under headings. Columns whose heading begins with `>` stand to the right. On a terminal it is made to fit, if it can; in a pipe
@@ -41,9 +47,9 @@ pub fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     table_within(console::Term::stdout().size_checked().map(|(_, width)| width), headings, &rows)
 }
 
-/// Without what a terminal would obey. Any client chooses the names of its group and of itself.
+/// Replaces control characters, including line breaks, with `?`. Use it for names that clients choose.
 pub fn printable(text: &str) -> String {
-    text.replace(char::is_control, "?")
+    text.replace(escape::is_unsafe, "?")
 }
 
 /// Only the last column is wrapped, beside the others or beneath them: half of an address or an id is of no use.

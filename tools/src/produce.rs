@@ -5,6 +5,7 @@ mod input;
 mod json;
 mod shape;
 mod template;
+mod text_lines;
 
 use crate::cli::Common;
 use crate::clock;
@@ -14,7 +15,6 @@ use crate::patience;
 use crate::schema::codec::Codec;
 
 use anyhow::Context as _;
-use bytes::Bytes;
 use clap::{Args, ValueEnum};
 
 use raftline_client::{
@@ -23,9 +23,9 @@ use raftline_client::{
 };
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use text_lines::LineContent;
 use tokio::sync::mpsc;
 
 /// Lines to records.
@@ -128,7 +128,8 @@ pub async fn run(common: &Common, args: ProduceArgs) -> anyhow::Result<()> {
     };
     let codec = patience::bounded(common, codec).await?;
     let began = clock::monotonic();
-    let mut lines = args.input.read_in_background()?;
+    let content = if args.shape.json || codec.is_some() { LineContent::Json } else { LineContent::Record };
+    let mut lines = args.input.read_in_background(content)?;
     let report = (args.report || args.input.is_typed()).then_some(common.output);
     let mut settled = SettledLines { report, ..SettledLines::default() };
     let mut tickets = VecDeque::new();
@@ -169,12 +170,12 @@ pub async fn run(common: &Common, args: ProduceArgs) -> anyhow::Result<()> {
 async fn send_all(
     (args, codec): (&ProduceArgs, Option<&Codec>),
     producer: &Producer,
-    lines: &mut mpsc::Receiver<io::Result<Bytes>>,
+    lines: &mut mpsc::Receiver<input::InputLine>,
     tickets: &mut VecDeque<(u64, Ticket)>,
     settled: &mut SettledLines,
 ) -> anyhow::Result<()> {
     let topic: Arc<str> = Arc::from(args.topic.as_str());
-    let mut number = 0;
+    let (mut number, mut has_warned_of_time, mut has_warned_of_blank) = (0, false, false);
     while settled.failure.is_none() {
         let line = tokio::select! {
             biased;
@@ -184,18 +185,25 @@ async fn send_all(
                 continue;
             }
         };
-        let Some(line) = line else { break };
+        let Some(input::InputLine { bytes, position }) = line else { break };
         number += 1;
-        let line = line.with_context(|| format!("line {number}"))?;
-        if args.shape.skips(&line) {
+        let place = || args.input.describe(position);
+        let not_sent = || format!("{} was not sent, those before it were", place());
+        let line = bytes.with_context(not_sent)?;
+        if args.shape.skips(&line, codec) {
             continue;
         }
+        if !has_warned_of_blank && args.shape.is_stray_blank(&line) {
+            has_warned_of_blank = true;
+            output::note(&format!("warning: {} is blank, and is sent as a record", place()));
+        }
         settled.bytes += line.len() as u64;
-        let record = args
-            .shape
-            .record(&topic, line, codec)
-            .with_context(|| format!("line {number} was not sent, those before it were"))?;
-        let ticket = producer.send(record).await.with_context(|| format!("line {number} was not sent"))?;
+        let record = args.shape.record(&topic, line, &args.input, codec).with_context(not_sent)?;
+        if !has_warned_of_time && let Some(doubt) = args.shape.doubt_about_time(&record) {
+            has_warned_of_time = true;
+            output::note(&format!("warning: {}: {doubt}", place()));
+        }
+        let ticket = producer.send(record).await.with_context(|| format!("{} was not sent", place()))?;
         tickets.push_back((number, ticket));
         while let Some(outcome) = tickets.front().and_then(|(_, ticket)| ticket.outcome_now()) {
             let Some((line, _)) = tickets.pop_front() else { break };

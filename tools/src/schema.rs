@@ -6,16 +6,16 @@ pub mod codec;
 mod survey;
 
 use crate::cli::Common;
-use crate::output::{OutputFormat, print, print_json, table};
-use anyhow::{Context as _, bail};
+use crate::input;
+use crate::output::{OutputFormat, print, print_json, printable, table};
+use anyhow::bail;
 use clap::{Args, Subcommand, ValueEnum};
 use raftline_client::descriptions::{
     RegisteredSchema, SchemaReference, SchemaText, SubjectChange, SubjectSettings,
 };
-use raftline_client::{Admin, SchemaName};
+use raftline_client::{Admin, AdminError, ErrorCode, SchemaName};
 use raftline_proto::ids::SchemaId;
 use serde_json::{Value, json};
-use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// What to do with schemas.
@@ -126,10 +126,38 @@ pub enum SchemaType {
 
 impl SchemaType {
     fn of(file: &Path) -> Self {
-        match file.extension().and_then(|extension| extension.to_str()) {
+        match file
+            .extension()
+            .and_then(|extension| extension.to_str())
+            .map(str::to_ascii_lowercase)
+            .as_deref()
+        {
             Some("proto") => Self::Protobuf,
             Some("json") => Self::Json,
             _ => Self::Avro,
+        }
+    }
+
+    /// Guesses the type from the text, for an error message. `None` if nothing in the text is distinctive.
+    fn guess(text: &str) -> Option<Self> {
+        let Ok(json) = text.parse::<Value>() else {
+            let is_protobuf = |line: &str| line.starts_with("syntax") || line.starts_with("message ");
+            return text.lines().map(str::trim_start).any(is_protobuf).then_some(Self::Protobuf);
+        };
+        match json["type"].as_str() {
+            Some("record" | "enum" | "fixed" | "map") => Some(Self::Avro),
+            Some("object") => Some(Self::Json),
+            _ if json.is_array() => Some(Self::Avro),
+            _ => json.get("$schema").map(|_| Self::Json),
+        }
+    }
+
+    /// Returns its name in messages, and as a value of `--type`.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Avro => ("Avro", "avro"),
+            Self::Json => ("JSON Schema", "json"),
+            Self::Protobuf => ("Protobuf", "protobuf"),
         }
     }
 }
@@ -146,26 +174,43 @@ fn parse_reference(text: &str) -> Result<SchemaReference, String> {
 }
 
 impl SchemaArgs {
-    fn read(self) -> anyhow::Result<SchemaText> {
-        let mut text = String::new();
-        if self.file.as_os_str() == "-" {
-            std::io::stdin().read_to_string(&mut text).context("cannot read stdin")?;
-        } else {
-            text = std::fs::read_to_string(&self.file)
-                .with_context(|| format!("cannot read {}", self.file.display()))?;
-        }
+    /// Reads the schema and sends it. If the registry rejects it, the error names the file, and a type that seems to be wrong.
+    async fn send<T, F: Future<Output = Result<T, AdminError>>>(
+        self,
+        request: impl FnOnce(SchemaText) -> F,
+    ) -> anyhow::Result<T> {
+        let schema = self.read()?;
+        let guessed = SchemaType::guess(&schema.text).filter(|_| self.r#type.is_none());
+        request(schema).await.map_err(|error| {
+            if !matches!(error.code(), Some(ErrorCode::SchemaRefused | ErrorCode::InvalidRequest)) {
+                return error.into();
+            }
+            let (name, assumed) = (input::name(&self.file), SchemaType::of(&self.file));
+            let Some((language, flag)) = guessed.filter(|guessed| *guessed != assumed).map(SchemaType::names)
+            else {
+                let is_file = self.file.as_os_str() != input::STDIN;
+                return if is_file { anyhow::Error::new(error).context(name) } else { error.into() };
+            };
+            let reason = match assumed {
+                SchemaType::Avro => "the default is Avro",
+                SchemaType::Json => ".json means JSON Schema",
+                SchemaType::Protobuf => ".proto means Protobuf",
+            };
+            anyhow::anyhow!("{name}: this looks like {language}, and {reason}: add --type {flag}")
+        })
+    }
+
+    fn read(&self) -> anyhow::Result<SchemaText> {
+        let text = input::read_text(&self.file)?;
         if text.trim().is_empty() {
-            bail!(
-                "there is no schema in {}",
-                if self.file.as_os_str() == "-" { "stdin".into() } else { self.file.display().to_string() }
-            );
+            bail!("there is no schema in {}", input::name(&self.file));
         }
         let language = match self.r#type.unwrap_or_else(|| SchemaType::of(&self.file)) {
             SchemaType::Avro => "AVRO",
             SchemaType::Json => "JSON",
             SchemaType::Protobuf => "PROTOBUF",
         };
-        Ok(SchemaText::default().language(language.to_owned()).text(text).references(self.references))
+        Ok(SchemaText::default().language(language.to_owned()).text(text).references(self.references.clone()))
     }
 }
 
@@ -177,7 +222,7 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
     let admin = common.client().await?.admin();
     let (document, text) = match command {
         SchemaCommand::Register { subject, schema, normalize } => {
-            let found = admin.register_schema(&subject, schema.read()?, normalize).await?;
+            let found = schema.send(|schema| admin.register_schema(&subject, schema, normalize)).await?;
             let (version, id) = (found.version, found.id);
             let text = format!("version {version} of {subject} is schema {id}\n");
             (json!({ "subject": subject, "version": version, "id": id }), text)
@@ -195,7 +240,7 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
             (schema_json(&found), format!("{text}\n"))
         }
         SchemaCommand::Check { subject, schema, version } => {
-            let misfits = admin.check_schema(&subject, schema.read()?, version).await?;
+            let misfits = schema.send(|schema| admin.check_schema(&subject, schema, version)).await?;
             let document = json!({ "compatible": misfits.is_empty(), "reasons": misfits });
             if !misfits.is_empty() {
                 if common.output == OutputFormat::Json {
@@ -298,6 +343,7 @@ async fn describe(admin: &Admin, subject: &str) -> anyhow::Result<(Value, String
         schema.language,
     );
     for SchemaReference { name, subject, version, .. } in &schema.references {
+        let (name, subject) = (printable(name), printable(subject));
         text.push_str(&format!("uses           version {version} of {subject} as {name}\n"));
     }
     text.push_str(&format!("\n{}\n", schema.text.trim_end()));

@@ -33,11 +33,13 @@ pub fn parse_flag(text: &str) -> Result<i64, String> {
     parse(text.strip_prefix('@').unwrap_or(text), crate::clock::wall_ms())
 }
 
+/// As seconds this is the year 5138, and as milliseconds 1973.
+pub(crate) const MILLISECONDS_FROM: i64 = 100_000_000_000;
+
 /// Ten digits are seconds, thirteen are milliseconds.
 fn parse_number(text: &str) -> Option<i64> {
-    const FIRST_MS: i64 = 100_000_000_000;
     let number: i64 = text.parse().ok()?;
-    if number < FIRST_MS { number.checked_mul(1000) } else { Some(number) }
+    if number < MILLISECONDS_FROM { number.checked_mul(1000) } else { Some(number) }
 }
 
 /// Days and months are those of UTC's calendar.

@@ -1,18 +1,24 @@
 //! `raftline trace`: one record's way through its leader, as a picture.
 
 use crate::cli::Common;
-use crate::output::table;
+use crate::output::{OutputFormat, note, table};
+use crate::{input, patience};
+use anyhow::ensure;
 use clap::Subcommand;
 use raftline_client::descriptions::TraceStage;
 use raftline_client::{PartitionIndex, Record};
 use serde_json::{Value, json};
+use std::io::{self, IsTerminal as _};
+use tokio::time::Instant;
 
 const BAR_WIDTH: u64 = 40;
 
 /// What can be followed.
 #[derive(Debug, Subcommand)]
 pub enum TraceCommand {
-    /// Write one record, and show where its time went. Consumers get it as any other; it has the header `raftline-trace`.
+    /// Write one real record and show where its time went. Use a scratch topic.
+    ///
+    /// Consumers read the record like any other, and one that expects a schema fails on it. It has the header `raftline-trace`.
     Produce {
         topic: String,
         /// Where to [default: by the key, or else 0].
@@ -24,6 +30,9 @@ pub enum TraceCommand {
         /// What the record says.
         #[arg(long, default_value = "raftline trace")]
         value: String,
+        /// Do not ask for confirmation on a terminal.
+        #[arg(long, short)]
+        yes: bool,
     },
 }
 
@@ -33,14 +42,20 @@ pub enum TraceCommand {
 /// The record was refused, or nobody answered.
 pub async fn run(
     common: &Common,
-    TraceCommand::Produce { topic, partition, key, value }: TraceCommand,
+    TraceCommand::Produce { topic, partition, key, value, yes }: TraceCommand,
 ) -> anyhow::Result<()> {
+    if !yes {
+        confirm(common, &topic).await?;
+    }
     let record = Record {
         partition: partition.map(PartitionIndex),
         key: key.map(Into::into),
         ..Record::to(&*topic).value(value).header("raftline-trace", "")
     };
-    let (partition, trace) = common.client().await?.admin().trace_produce(&record).await?;
+    // The timeout starts after the confirmation.
+    let common = &Common { began: Instant::now(), ..common.clone() };
+    let tracing = async { Ok(common.client().await?.admin().trace_produce(&record).await?) };
+    let (partition, trace) = patience::bounded(common, tracing).await?;
     let answered = trace.stages.iter().find(|stage| stage.name == "reply").and_then(|stage| stage.up_to_us);
     let whole = trace.stages.iter().map(|stage| stage.up_to_us.unwrap_or(stage.from_us)).max().unwrap_or(0);
     let rows: Vec<_> = trace.stages.iter().map(|stage| row(stage, whole)).collect();
@@ -59,6 +74,26 @@ pub async fn run(
         "topic": topic, "partition": partition.0, "offset": trace.base_offset, "leader": trace.leader_node,
         "trace_id": trace.trace_id, "answered_us": answered, "stages": stages.collect::<Value>(),
     }))
+}
+
+/// Warns that the record is real. Asks only if a person is reading: a script inherits the terminal as stdin, but captures the result.
+async fn confirm(common: &Common, topic: &str) -> anyhow::Result<()> {
+    let warning = format!(
+        "this writes a real record to {topic}, and its consumers will read it. Prefer a scratch topic"
+    );
+    let is_interactive =
+        io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
+    if !is_interactive || common.output == OutputFormat::Json {
+        note(&format!("note: {warning}"));
+        return Ok(());
+    }
+    note(&format!("warning: {warning}.\nWrite the record? [y/N]"));
+    let answer = tokio::task::spawn_blocking(input::read_line).await??;
+    ensure!(
+        ["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()),
+        "no record was written: answer y, or add --yes"
+    );
+    Ok(())
 }
 
 fn row(stage: &TraceStage, whole: u64) -> Vec<String> {

@@ -1,14 +1,18 @@
 //! `raftline user`: those who log in with a password.
 
 use crate::cli::Common;
-use crate::output::table;
+use crate::input;
+use crate::output::{note, table};
 use crate::patience::bounded;
 use anyhow::{Context, ensure};
-use clap::{Args, Subcommand};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Subcommand};
 use raftline_client::Secret;
 use raftline_client::descriptions::UserInfo;
+use raftline_security::files::read_secret;
 use raftline_security::random_bytes;
 use serde_json::{Value, json};
+use std::path::PathBuf;
 use tokio::time::Instant;
 
 /// What can be done with users. Those of certificates and tokens need not be made.
@@ -33,6 +37,9 @@ pub struct PasswordArgs {
     /// Take the first line of stdin for the password, instead of making one up and printing it.
     #[arg(long)]
     password_stdin: bool,
+    /// Read the user's password from this file. Without --username, --password-file does the same.
+    #[arg(long, value_name = "FILE", conflicts_with = "password_stdin")]
+    new_password_file: Option<PathBuf>,
     /// Rounds of PBKDF2.
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(4096..=16_384))]
     iterations: u32,
@@ -42,19 +49,42 @@ pub struct PasswordArgs {
 ///
 /// # Errors
 /// The user exists, or does not; the cluster refuses or does not answer.
-pub async fn run(common: &Common, command: UserCommand) -> anyhow::Result<()> {
+pub async fn run(common: &Common, command: UserCommand, matches: &ArgMatches) -> anyhow::Result<()> {
     let password = match &command {
-        UserCommand::Create(args) | UserCommand::SetPassword(args) if args.password_stdin => {
-            let line = std::io::stdin().lines().next().transpose()?.filter(|line| !line.is_empty());
-            line.context("--password-stdin: there is no password on stdin")?
-        }
-        _ => format!("{:032x}", u128::from_le_bytes(random_bytes())),
+        UserCommand::Create(args) | UserCommand::SetPassword(args) => args.password(common, matches)?,
+        UserCommand::List | UserCommand::Describe { .. } | UserCommand::Delete { .. } => None,
     };
     let common = &Common { began: Instant::now(), ..common.clone() };
-    bounded(common, ask(common, command, &Secret::new(password))).await
+    bounded(common, ask(common, command, password)).await
 }
 
-async fn ask(common: &Common, command: UserCommand, password: &Secret) -> anyhow::Result<()> {
+impl PasswordArgs {
+    /// Returns the password that the command line supplies, or `None` if one must be generated.
+    fn password(&self, common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<Secret>> {
+        if self.password_stdin {
+            let line = input::read_line()?;
+            ensure!(!line.is_empty(), "--password-stdin: there is no password on stdin");
+            return Ok(Some(Secret::new(line)));
+        }
+        // A file from the environment or a context holds the operator's own password.
+        let is_flag = matches.value_source("password_file") == Some(ValueSource::CommandLine);
+        let file = match (&self.new_password_file, &common.login.password_file, &common.login.username) {
+            (Some(file), ..) => file,
+            (None, Some(file), None) if is_flag => file,
+            (None, Some(_), Some(operator)) if is_flag => {
+                note(&format!(
+                    "note: --password-file logs in as {operator}. The password of {} is generated, unless you add --new-password-file",
+                    self.name
+                ));
+                return Ok(None);
+            }
+            _ => return Ok(None),
+        };
+        Ok(Some(read_secret(file)?))
+    }
+}
+
+async fn ask(common: &Common, command: UserCommand, given: Option<Secret>) -> anyhow::Result<()> {
     let admin = common.client().await?.admin();
     let users = admin.users().await?;
     let find = |name: &str| {
@@ -80,8 +110,9 @@ async fn ask(common: &Common, command: UserCommand, password: &Secret) -> anyhow
             (args, "created")
         }
     };
-    admin.set_password(&args.name, password, args.iterations).await?;
-    let made_up = (!args.password_stdin).then(|| password.expose());
+    let generated = Secret::new(format!("{:032x}", u128::from_le_bytes(random_bytes())));
+    admin.set_password(&args.name, given.as_ref().unwrap_or(&generated), args.iterations).await?;
+    let made_up = given.is_none().then(|| generated.expose());
     let line = made_up.map(|password| format!("password, shown only now: {password}\n")).unwrap_or_default();
     common.tell(
         &format!("{done} user {}\n{line}", args.name),

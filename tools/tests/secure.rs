@@ -229,8 +229,17 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
         |user| format!("--ca-cert @/ca.pem --username {user} --password-file {}", file.path().display());
     let (ann, bob) = (&*login("ann"), &*login("bob"));
     let steps = [
+        (ADMIN, "cert dev --out @/other", "wrote"),
         ("--timeout 10", "topic list", "needs TLS"),
         ("--ca-cert @/ca.pem", "topic list", "needs a login"),
+        (bob, "cluster health", "error: "),
+        (ann, "cluster health", "error: User:ann lacks"),
+        ("--ca-cert @/ca.pem --client-cert @/other/admin.pem", "cluster health", "error: "),
+        (
+            "--ca-cert @/ca.pem --client-cert @/other/admin.pem",
+            "topic list",
+            "requires a valid client certificate",
+        ),
         (ann, "consume t --until-end", "User:ann lacks the right `read` on topic:t"),
         (ann, "cluster status", "error: User:ann lacks the right `describe` on cluster"),
         (ADMIN, "cert dev --out @", "there already"),

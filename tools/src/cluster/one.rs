@@ -1,7 +1,7 @@
 //! `raftline cluster health --broker`: one broker, for whoever is about to stop it or waits for it to come back.
 
 use super::health::{Health, HealthReport};
-use crate::cli::Common;
+use crate::cli::{Common, is_access_error};
 
 use crate::patience;
 use raftline_client::AdminError;
@@ -15,6 +15,7 @@ pub(super) async fn health(common: &Common, node: NodeId) -> anyhow::Result<Heal
         // Where it is the only one that is named, nobody else can say that it is away.
         let client = match common.client().await {
             Ok(client) => client,
+            Err(error) if is_access_error(&error) => return Err(error),
             Err(error) => return Ok(Err(format!("{error:#}"))),
         };
         match client.admin().node_health(node).await {

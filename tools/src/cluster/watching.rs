@@ -2,7 +2,7 @@
 
 use super::health::{Health, HealthReport};
 use super::{look, one};
-use crate::cli::Common;
+use crate::cli::{Common, is_access_error};
 use crate::{NOT_HEALTHY, clock, patience, time};
 use clap::Args;
 use raftline_proto::ids::NodeId;
@@ -57,7 +57,7 @@ async fn watch(common: &Common, args: &HealthArgs) -> anyhow::Result<ExitCode> {
     let mut told = None;
     loop {
         let HealthReport { text, mut document, .. } = match ask(&anew(common), args).await {
-            Err(error) if told.is_some() => unreached(error).report(),
+            Err(error) if told.is_some() && !is_access_error(&error) => unreached(error).report(),
             answer => answer?,
         };
         if told.as_ref() != Some(&text) {
@@ -78,12 +78,12 @@ fn anew(common: &Common) -> Common {
 async fn ask(common: &Common, args: &HealthArgs) -> anyhow::Result<HealthReport> {
     match args.broker {
         Some(node) => one::health(common, NodeId(node)).await,
-        None => Ok(of_cluster(common).await.report()),
+        None => Ok(of_cluster(common).await?.report()),
     }
 }
 
-/// A cluster that cannot be reached, or does not answer in time, is not healthy either.
-async fn of_cluster(common: &Common) -> Health {
+/// A cluster that cannot be reached, or does not answer in time, is not healthy either. A rejected login is an error instead.
+async fn of_cluster(common: &Common) -> anyhow::Result<Health> {
     // Time is left to say who has said nothing.
     let until = common.deadline() - common.left() / 6;
     let looked = patience::within(common, async { look(&common.client().await?.admin(), until).await }).await;
@@ -95,7 +95,10 @@ async fn of_cluster(common: &Common) -> Health {
             common.brokers.join(", ")
         ))
     });
-    looked.map_or_else(unreached, |sight| Health::of(&sight))
+    match looked {
+        Err(error) if is_access_error(&error) => Err(error),
+        looked => Ok(looked.map_or_else(unreached, |sight| Health::of(&sight))),
+    }
 }
 
 fn unreached(error: anyhow::Error) -> Health {

@@ -15,7 +15,6 @@ use raftline_client::{
 use raftline_proto::ids::Offset;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Write};
 
 use crate::stops::Stops;
 use std::time::{Duration, Instant};
@@ -178,8 +177,7 @@ impl Notice {
         } else if self.since.get_or_insert_with(clock::monotonic).elapsed() >= self.patience
             && let Some(text) = self.text.take()
         {
-            // If stderr is gone, nobody is to be told.
-            let _ = writeln!(io::stderr(), "{text}");
+            crate::output::note(&text);
         }
     }
 }

@@ -57,7 +57,8 @@ pub(super) async fn explain(
     };
     let (paces, seconds) = (paces(&before, &after), began.elapsed().as_secs_f64());
     let evidence = paces.iter().take(PARTITIONS_SHOWN).filter(|it| it.lag > 0).map(|it| {
-        let (lag, member) = (count(it.lag), it.now.member_id.as_deref().unwrap_or("nobody"));
+        let (lag, member) =
+            (count(it.lag), crate::output::printable(it.now.member_id.as_deref().unwrap_or("nobody")));
         let pace = if is_plain {
             String::new()
         } else {
@@ -142,7 +143,8 @@ fn cause(
         Some((partition, Some(member))) => (
             "stuck",
             format!(
-                "member {member} has {partition}, and has committed nothing there in {seconds:.0} s. It hangs, has paused, or commits less often"
+                "member {member} has {partition}, and has committed nothing there in {seconds:.0} s. It hangs, has paused, or commits less often",
+                member = crate::output::printable(member)
             ),
         ),
         None if read > came => (

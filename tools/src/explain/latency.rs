@@ -57,7 +57,7 @@ pub(super) async fn explain(
         None => (
             "no-traffic",
             format!(
-                "No batch of {topic} was acknowledged in {} s, or it is not among the topics that metrics tell of. `raftline trace produce {topic}` writes one, and times it",
+                "No batch of {topic} was acknowledged in {} s, or it is not among the topics that metrics tell of. `raftline trace produce SCRATCH_TOPIC` times one record. It writes a real record, so use a scratch topic",
                 window.as_secs()
             ),
         ),
@@ -128,7 +128,7 @@ fn cause(
             ),
         )
     } else if sync.max(trip) < took * CAUSE_SHARE_MIN {
-        ("unknown", "neither syncs, the network nor a busy thread account for that. `raftline trace produce` shows where one record waits".to_owned())
+        ("unknown", "neither syncs, the network nor a busy thread account for that. `raftline trace produce SCRATCH_TOPIC` shows where one record waits. It writes a real record, so use a scratch topic".to_owned())
     } else if sync >= trip {
         ("disk", format!("it waits for disks above all; a sync takes {} on {disks}", milliseconds(sync)))
     } else {

@@ -1,9 +1,10 @@
 //! `raftline group reset`, `export` and `import`. All of a change is planned and checked before any of it is committed.
 
+use super::offset_file;
 use crate::cli::Common;
 use crate::output::table;
 use crate::partition::offset_ranges;
-use crate::time;
+use crate::{input, time};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use raftline_client::{Admin, ErrorCode, OffsetReset, StartAt, TopicPartition};
@@ -12,7 +13,6 @@ use raftline_proto::time::Timestamp;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use tokio::io::AsyncReadExt as _;
 
 /// Where a group goes on.
 #[derive(Debug, Args)]
@@ -37,7 +37,7 @@ pub struct ResetArgs {
 pub struct ImportArgs {
     #[command(flatten)]
     change: OffsetChange,
-    /// Lines of TOPIC,PARTITION,OFFSET, or an export in JSON; `-` is stdin.
+    /// CSV with the columns TOPIC,PARTITION,OFFSET and an optional header, or an export in JSON; `-` is stdin.
     file: PathBuf,
 }
 
@@ -114,12 +114,9 @@ pub(super) async fn import(
     admin: &Admin,
     ImportArgs { change, file }: ImportArgs,
 ) -> anyhow::Result<()> {
-    let mut text = String::new();
-    let text = match file.as_os_str() == "-" {
-        true => tokio::io::stdin().read_to_string(&mut text).await.map(|_| text),
-        false => std::fs::read_to_string(&file),
-    };
-    let offsets = parse_offsets(&text.with_context(|| format!("cannot read {}", file.display()))?)?;
+    let name = input::name(&file);
+    let text = tokio::task::spawn_blocking(move || input::read_text(&file)).await??;
+    let offsets = offset_file::parse(&text).with_context(|| format!("cannot import {name}"))?;
     let common = &Common { began: tokio::time::Instant::now(), ..common.clone() };
     crate::patience::bounded(common, set(common, admin, &change, offsets)).await
 }
@@ -197,35 +194,6 @@ async fn shifted(admin: &Admin, resets: Vec<OffsetReset>, count: i64) -> anyhow:
         },
     );
     Ok(shifted.collect())
-}
-
-/// At least one. Kafka's tool puts long names in quotes.
-fn parse_offsets(text: &str) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
-    let exported = serde_json::from_str::<Vec<Value>>(text).map(|all| {
-        all.iter()
-            .map(|it| format!("{},{},{}\n", it["topic"], it["partition"], it["offset"]))
-            .collect::<String>()
-    });
-    let text = exported.as_deref().unwrap_or(text);
-    let parse = |line: &str| {
-        let fields: Vec<_> = line.split(',').map(|field| field.trim().trim_matches('"')).collect();
-        let [topic, partition, offset] = fields[..] else { return None };
-        Some((
-            TopicPartition::new(topic, PartitionIndex(partition.parse().ok()?)),
-            Offset(offset.parse().ok()?),
-        ))
-    };
-    let mut offsets = BTreeMap::new();
-    for (line, number) in text.lines().zip(1..).filter(|(line, _)| !line.trim().is_empty()) {
-        let (partition, offset) =
-            parse(line).with_context(|| format!("line {number} is not TOPIC,PARTITION,OFFSET"))?;
-        ensure!(offsets.insert(partition.clone(), offset).is_none(), "line {number} names {partition} again");
-    }
-    ensure!(
-        !offsets.is_empty(),
-        "there is nothing to import: `raftline group export GROUP` prints the lines that are expected"
-    );
-    Ok(offsets)
 }
 
 fn reset_json(reset: &OffsetReset) -> Value {

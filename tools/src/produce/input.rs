@@ -1,7 +1,9 @@
 //! Where the lines of `raftline produce` come from.
 
 use super::template::{self, Template};
+use super::text_lines::{LineContent, TextLines};
 use crate::format::parse_delimiter;
+use crate::input::{self, STDIN};
 use crate::lines::Lines;
 use anyhow::Context as _;
 use bytes::Bytes;
@@ -19,6 +21,9 @@ pub(super) struct InputArgs {
     /// What ends a line: any text, with \n \r \t \0 \\ and \xHH as in C.
     #[arg(long, short = 'D', value_name = "TEXT", default_value = r"\n", value_parser = parse_delimiter, allow_hyphen_values = true)]
     delimiter: Bytes,
+    /// Treat the input as bytes: keep a byte order mark, and do not check the encoding or the line endings.
+    #[arg(long, conflicts_with_all = ["json", "schema"])]
+    binary: bool,
     #[arg(long, value_name = "TEXT", value_parser = Template::parse, conflicts_with_all = ["files", "delimiter"], help = template::HELP)]
     template: Option<Template>,
     /// How many lines --template makes.
@@ -26,40 +31,76 @@ pub(super) struct InputArgs {
     count: u64,
 }
 
+/// A line of input, or the failure to read it.
+pub(super) struct InputLine {
+    pub(super) bytes: io::Result<Bytes>,
+    pub(super) position: LinePosition,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct LinePosition {
+    /// An index into the file arguments.
+    file: usize,
+    /// Counted from 1 in each file.
+    line: u64,
+}
+
 impl InputArgs {
+    /// Returns `line 3 of FILE`, or `line 3` if there is only stdin.
+    pub(super) fn describe(&self, LinePosition { file, line }: LinePosition) -> String {
+        match &self.files[..] {
+            [only] if only.as_os_str() == STDIN => format!("line {line}"),
+            files => format!("line {line} of {}", input::name(&files[file])),
+        }
+    }
+
+    /// Returns true if a CR at the end of a line comes from a CRLF line ending.
+    pub(super) fn leaves_carriage_returns(&self) -> bool {
+        !self.binary && self.delimiter == "\n"
+    }
+
     /// Whether a person writes the lines, and waits to see what becomes of each.
     pub(super) fn is_typed(&self) -> bool {
         self.template.is_none() && self.files == [PathBuf::from(STDIN)] && io::stdin().is_terminal()
     }
 
     /// Reads on a thread of its own: stdin blocks.
-    pub(super) fn read_in_background(&self) -> anyhow::Result<mpsc::Receiver<io::Result<Bytes>>> {
-        let (mut lines, (sender, receiver)) = (self.lines()?, mpsc::channel(LINES_AHEAD));
+    pub(super) fn read_in_background(
+        &self,
+        content: LineContent,
+    ) -> anyhow::Result<mpsc::Receiver<InputLine>> {
+        let (mut lines, (sender, receiver)) = (self.lines(content)?, mpsc::channel(LINES_AHEAD));
         // Nobody wants more lines after a failure.
         let read = move || lines.try_for_each(|line| sender.blocking_send(line));
         std::thread::Builder::new().name("lines".into()).spawn(read).context("cannot start a thread")?;
         Ok(receiver)
     }
 
-    fn lines(&self) -> anyhow::Result<Box<dyn Iterator<Item = io::Result<Bytes>> + Send>> {
+    fn lines(&self, content: LineContent) -> anyhow::Result<impl Iterator<Item = InputLine> + Send + use<>> {
+        let mut sources: Vec<Box<dyn Iterator<Item = io::Result<Bytes>> + Send>> = Vec::new();
         if let Some(template) = self.template.clone() {
-            return Ok(Box::new((1..=self.count).map(move |count| Ok(template.fill(count).into()))));
+            sources.push(Box::new((1..=self.count).map(move |count| Ok(template.fill(count).into()))));
         }
-        let mut sources = Vec::new();
-        for file in &self.files {
+        for file in self.files.iter().filter(|_| self.template.is_none()) {
             let source: Box<dyn Read + Send> = match file.as_os_str() == STDIN {
                 true => Box::new(io::stdin()),
                 false => {
                     Box::new(File::open(file).with_context(|| format!("cannot read {}", file.display()))?)
                 }
             };
-            sources.push(Lines::ending_in(self.delimiter.clone(), source));
+            let lines = Lines::ending_in(self.delimiter.clone(), source);
+            sources.push(match self.binary {
+                true => Box::new(lines),
+                false => Box::new(TextLines::new(lines, input::name(file), content)),
+            });
         }
-        Ok(Box::new(sources.into_iter().flatten()))
+        Ok(sources.into_iter().enumerate().flat_map(|(file, lines)| {
+            (1..)
+                .zip(lines)
+                .map(move |(line, bytes)| InputLine { bytes, position: LinePosition { file, line } })
+        }))
     }
 }
-
-const STDIN: &str = "-";
 
 /// Lines read ahead of the producer.
 const LINES_AHEAD: usize = 1024;

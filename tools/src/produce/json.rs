@@ -16,6 +16,14 @@ pub(super) struct JsonRecord<'a>(#[serde(borrow)] BTreeMap<String, &'a RawValue>
 
 impl<'a> JsonRecord<'a> {
     pub(super) fn parse(line: &'a [u8]) -> anyhow::Result<Self> {
+        if matches!(line.trim_ascii(), [b'[', ..] | b"{") {
+            bail!(
+                "expected one JSON object per line: `jq -c '.[]'` converts a list, and `jq -c .` indented objects"
+            );
+        }
+        if line.windows(3).any(|bytes| bytes == b"}\r{") {
+            bail!(r"the lines end in CR without LF: add -D '\r'");
+        }
         serde_json::from_slice(line).context(r#"it is no object such as {"key": "k", "value": "v"}"#)
     }
 
@@ -25,7 +33,8 @@ impl<'a> JsonRecord<'a> {
             bail!(r#"it has no value: a tombstone is written "value": null"#);
         }
         (record.key, record.value) = (self.take_bytes("key")?, self.take_bytes("value")?);
-        let partition = self.take("partition").map(str::parse).transpose();
+        let partition =
+            self.take("partition").map(|written| whole(written.trim_matches('"')).parse()).transpose();
         record.partition = partition.context("its partition is no number from 0")?.map(PartitionIndex);
         record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
         if let Some(written) = self.take("headers") {
@@ -73,10 +82,15 @@ fn text(written: &str) -> serde_json::Result<String> {
     if written.starts_with('"') { serde_json::from_str(written) } else { Ok(written.to_owned()) }
 }
 
+/// Removes the `.0` that pandas and other tools add to a whole number.
+fn whole(number: &str) -> &str {
+    number.strip_suffix(".0").unwrap_or(number)
+}
+
 /// A number is milliseconds, however small it is.
 fn timestamp(written: &str) -> anyhow::Result<Timestamp> {
     let text = text(written)?;
-    written.parse().or_else(|_| time::parse_flag(&text)).map(Timestamp).map_err(anyhow::Error::msg)
+    whole(written).parse().or_else(|_| time::parse_flag(&text)).map(Timestamp).map_err(anyhow::Error::msg)
 }
 
 fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
@@ -87,10 +101,10 @@ fn headers(written: &str) -> anyhow::Result<Vec<Header>> {
         return named.into_iter().map(header).collect();
     }
     let header = |mut fields: JsonRecord<'_>| {
-        let header = Header {
-            name: text(fields.take("name").context("one has no name")?)?,
-            value: fields.take_bytes("value")?,
-        };
+        // Kafka calls the name of a header its key.
+        let name = fields.take("name").or_else(|| fields.take("key"));
+        let header =
+            Header { name: text(name.context("one has no name")?)?, value: fields.take_bytes("value")? };
         fields.finish("name and value").map(|()| header)
     };
     serde_json::from_str::<Vec<_>>(written)?.into_iter().map(header).collect()

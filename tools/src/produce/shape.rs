@@ -1,5 +1,6 @@
 //! What record a line is. Flags say what a line does not say itself.
 
+use super::input::InputArgs;
 use super::json::JsonRecord;
 use crate::schema::codec::Codec;
 use crate::time;
@@ -26,7 +27,7 @@ pub(super) struct ShapeArgs {
     /// Each line is an object with `value` (null: a tombstone) and any of `key`, `headers`, `timestamp` and `partition`, as
     /// `consume -o json` prints them. Headers may be an object, too; a key or value that is no string is sent as its JSON.
     #[arg(long, conflicts_with = "key_separator")]
-    json: bool,
+    pub(super) json: bool,
     /// With --json: choose partitions by the keys, whatever the lines say.
     #[arg(long, requires = "json")]
     repartition: bool,
@@ -42,14 +43,38 @@ pub(super) struct ShapeArgs {
 }
 
 impl ShapeArgs {
-    pub(super) fn skips(&self, line: &[u8]) -> bool {
-        self.json && line.trim_ascii().is_empty()
+    /// Returns true for a blank line where JSON is expected, unless `--tombstone` gives it a meaning.
+    pub(super) fn skips(&self, line: &[u8], codec: Option<&Codec>) -> bool {
+        let is_tombstone = self.tombstone && self.key_separator.is_none();
+        (self.json || (codec.is_some() && !is_tombstone)) && line.trim_ascii().is_empty()
+    }
+
+    /// Returns true for a blank line among `KEY:VALUE` lines, which is probably not meant as a record.
+    pub(super) fn is_stray_blank(&self, line: &[u8]) -> bool {
+        let is_blank = line.trim_ascii().is_empty();
+        is_blank && self.key_separator.as_ref().is_some_and(|it| memchr::memmem::find(line, it).is_none())
+    }
+
+    /// Explains a timestamp from `--json` that was probably written in the wrong unit.
+    ///
+    /// A bare number stays milliseconds however small it is, so that the output of `consume -o json` is copied exactly.
+    pub(super) fn doubt_about_time(&self, record: &Record) -> Option<String> {
+        let ms = record.timestamp.map(Timestamp::get).filter(|ms| Some(*ms) != self.timestamp)?;
+        let advice = match ms {
+            1..time::MILLISECONDS_FROM => {
+                "so retention may delete the record at once. If it is in seconds, put it in quotes or multiply it by 1000"
+            }
+            MICROSECONDS_FROM.. => "far in the future. If it is in microseconds or nanoseconds, convert it",
+            _ => return None,
+        };
+        Some(format!("the timestamp {ms} is read as milliseconds ({}), {advice}", time::shown(ms)))
     }
 
     pub(super) fn record(
         &self,
         topic: &Arc<str>,
         line: Bytes,
+        input: &InputArgs,
         codec: Option<&Codec>,
     ) -> anyhow::Result<Record> {
         let blank = self
@@ -65,7 +90,8 @@ impl ShapeArgs {
             self.partition.map(PartitionIndex).or(record.partition.filter(|_| !self.repartition));
         record.key = record.key.or_else(|| self.key.clone().map(Bytes::from));
         record.timestamp = record.timestamp.or(self.timestamp.map(Timestamp));
-        record.value.take_if(|value| self.tombstone && value.is_empty());
+        let is_only_cr = |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
+        record.value.take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
         if let (Some(codec), Some(value)) = (codec, &mut record.value) {
             *value = codec.encode(value).context("it does not fit the schema")?.into();
         }
@@ -81,3 +107,6 @@ impl ShapeArgs {
         record.value(line)
     }
 }
+
+/// As milliseconds this is the year 5138, and as microseconds 1973.
+const MICROSECONDS_FROM: i64 = time::MILLISECONDS_FROM * 1000;

@@ -165,7 +165,7 @@ impl SchemaReader {
                         "stopped: --skip-unreadable goes on after such records, and without --schema they are printed as they are",
                     ));
                 }
-                eprintln!("left out: {told:#}");
+                crate::output::note(&format!("left out: {told:#}"));
                 return Ok(None);
             }
         }

@@ -1,0 +1,58 @@
+//! Escapes the characters that a terminal would interpret. Clients choose group names, member ids, schemas and records, so that text
+//! could otherwise clear the operator's screen, hide lines or set the clipboard.
+
+use std::borrow::Cow;
+use std::io::Write as _;
+
+/// Returns true for control characters, and for the Unicode controls that reorder the text after them.
+pub(crate) fn is_unsafe(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Writes unsafe characters as `\u001b`, which keeps its meaning inside a JSON or Protobuf string. Tabs and line endings stay.
+pub(crate) fn text(text: &str) -> Cow<'_, str> {
+    let needs_escape = |position: usize, character: char| {
+        is_unsafe(character) && !matches!(character, '\n' | '\t') && !text[position..].starts_with("\r\n")
+    };
+    if !text.char_indices().any(|(position, character)| needs_escape(position, character)) {
+        return Cow::Borrowed(text);
+    }
+    let mut escaped = String::new();
+    for (position, character) in text.char_indices() {
+        match needs_escape(position, character) {
+            true => escaped.push_str(&format!("\\u{:04x}", u32::from(character))),
+            false => escaped.push(character),
+        }
+    }
+    Cow::Owned(escaped)
+}
+
+/// Appends bytes as [`text`] does, and writes invalid UTF-8 as `\x9b`.
+pub(crate) fn append_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    for chunk in bytes.utf8_chunks() {
+        out.extend_from_slice(text(chunk.valid()).as_bytes());
+        _ = write!(out, "{}", chunk.invalid().escape_ascii());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_a_terminal_interprets_is_escaped() {
+        assert_eq!(text("Köln\t😀\r\n\\"), "Köln\t😀\r\n\\");
+        assert_eq!(text("\x1b[2J\u{9b}a\rb\x07\u{202e}"), r"\u001b[2J\u009ba\u000db\u0007\u202e");
+        let mut out = Vec::new();
+        append_bytes(b"a\x9b\x1b\xc3\xb6", &mut out);
+        assert_eq!(out, r"a\x9b\u001bö".as_bytes());
+    }
+
+    #[test]
+    fn json_keeps_its_value() {
+        let document = serde_json::json!({ "name": "\\\u{9b}\x7f\x1b\u{202e}" });
+        let escaped = text(&document.to_string()).into_owned();
+        assert!(escaped.is_ascii() && !escaped.contains(is_unsafe), "{escaped}");
+        assert_eq!(escaped.parse::<serde_json::Value>().unwrap(), document);
+    }
+}
