@@ -102,8 +102,14 @@ pub const COORDINATOR_VOTERS: usize = 3;
 /// Versions of one subject, those that are marked as deleted among them.
 pub const SUBJECT_VERSIONS_MAX: usize = 10_000;
 
-/// The texts of all schemas together: every broker has them in memory, and a start reads them.
+/// Memory that the registry may use on each broker: texts, metadata, rules, references, names, settings and their indexes.
 pub const SCHEMAS_BYTES_MAX: u64 = 256 << 20;
+
+/// Subjects in all contexts, including those that have settings but no version.
+pub const SUBJECTS_MAX: usize = 100_000;
+
+/// Named schema contexts. A context is never deleted, because it must not reuse its ids.
+pub const SCHEMA_CONTEXTS_MAX: usize = 1_000;
 
 /// After so many changes of the metadata, partitions counted, the leader writes a snapshot, or after as many as there are topics and
 /// partitions, if that is more: a start reads no more than a few times what there is.

@@ -11,7 +11,9 @@ use raftline_shard::coordinator::plan::{Situation, plan};
 use raftline_shard::coordinator::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::image::schemas::{SubjectImage, context_of, qualified};
-use raftline_shard::limits::SCHEMAS_LEVEL;
+use raftline_shard::limits::{
+    SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SCHEMAS_LEVEL, SNAPSHOT_PART_BYTES, SUBJECTS_MAX,
+};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, SchemaChange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -206,6 +208,93 @@ fn names_say_their_context() {
     assert_eq!(qualified(":.c:", "a"), ":.c:a");
     assert_eq!(qualified(":.c:", ":.:a"), "a");
     assert_eq!(qualified(":.c:", ":.d:a"), ":.d:a");
+}
+
+impl World {
+    /// Applies a registration without the controller's checks, as a replica does with the log of an earlier release.
+    fn load(&mut self, subject: &str, schema: &Arc<Schema>) {
+        let context = context_of(subject);
+        let id = self.image.schemas.next_id(context);
+        let records = [
+            MetadataRecord::Schema { context: context.into(), id, schema: schema.clone() },
+            MetadataRecord::SubjectVersion { subject: subject.into(), version: 1, id, is_deleted: false },
+        ];
+        for record in &records {
+            apply(&mut self.image, record).unwrap();
+        }
+    }
+
+    fn configure(&mut self, subject: &str, settings: &[(&str, &str)]) -> Decided {
+        let configs = settings.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
+        self.change(SchemaChange::Configure { subject: subject.into(), configs })
+    }
+}
+
+fn exceeded_limit(decided: Decided) -> u64 {
+    match decided {
+        Err(CoordinatorError::LimitExceeded { max, .. }) => max,
+        other => panic!("no limit was exceeded: {other:?}"),
+    }
+}
+
+#[test]
+fn metadata_counts_toward_the_memory_limit_and_a_full_registry_can_shrink() {
+    let mut world = World::new(SCHEMAS_LEVEL);
+    let large = Arc::new(Schema { details: "x".repeat(63_000), ..(*schema(1, &[])).clone() });
+    for nth in 0..5_200 {
+        world.load(&format!("s{nth}"), &large);
+    }
+    assert_eq!(exceeded_limit(world.register("new", &schema(2, &[]))), SCHEMAS_BYTES_MAX);
+    assert_eq!(exceeded_limit(world.register("new", &large)), SCHEMAS_BYTES_MAX, "a known schema");
+    assert_eq!(exceeded_limit(world.configure("new", &[("normalize", "true")])), SCHEMAS_BYTES_MAX);
+    assert_eq!(exceeded_limit(world.configure("s0", &[("normalize", "true")])), SCHEMAS_BYTES_MAX);
+    world.configure("", &[("compatibility", "NONE")]).unwrap();
+    world.configure("s0", &[("mode", "READWRITE")]).unwrap();
+    let before = world.image.schemas.bytes();
+    world.change(delete("s0", &[1])).unwrap();
+    world.change(remove("s0", &[1])).unwrap();
+    assert!(world.image.schemas.bytes() < before - 63_000);
+}
+
+#[test]
+fn names_and_references_count_toward_memory_and_snapshot_parts() {
+    let mut world = World::new(SCHEMAS_LEVEL);
+    let long = "n".repeat(1_000);
+    let referring = schema(1, &[(long.as_str(), 1); 250]);
+    for nth in 0..40 {
+        world.load(&format!("s{nth}"), &referring);
+    }
+    for nth in 0..5_000 {
+        world.load(&format!("{long}{nth}"), &schema(2, &[]));
+    }
+    let stored_bytes = 40 * 250 * 2_000 + 5_000 * 1_000;
+    assert!(world.image.schemas.bytes() > stored_bytes as u64);
+    assert!(parts(&world.image).len() > stored_bytes / SNAPSHOT_PART_BYTES);
+}
+
+#[test]
+fn the_number_of_contexts_is_limited() {
+    let mut world = World::new(SCHEMAS_LEVEL);
+    for nth in 1..SCHEMA_CONTEXTS_MAX {
+        world.load(&format!(":.c{nth}:s"), &schema(1, &[]));
+    }
+    world.register(":.last:s", &schema(1, &[])).unwrap();
+    assert_eq!(exceeded_limit(world.register(":.extra:s", &schema(1, &[]))), SCHEMA_CONTEXTS_MAX as u64);
+    world.register(":.last:other", &schema(1, &[])).unwrap();
+    world.register("default", &schema(1, &[])).unwrap();
+}
+
+#[test]
+fn the_number_of_subjects_is_limited() {
+    let mut world = World::new(SCHEMAS_LEVEL);
+    let configs = BTreeMap::from([("normalize".to_owned(), "true".to_owned())]);
+    for nth in 0..SUBJECTS_MAX {
+        let record =
+            MetadataRecord::SubjectConfigured { subject: format!("s{nth}"), configs: configs.clone() };
+        apply(&mut world.image, &record).unwrap();
+    }
+    assert_eq!(exceeded_limit(world.register("extra", &schema(1, &[]))), SUBJECTS_MAX as u64);
+    assert_eq!(exceeded_limit(world.configure("extra", &[("mode", "IMPORT")])), SUBJECTS_MAX as u64);
 }
 
 #[derive(Clone, Debug)]

@@ -4,8 +4,12 @@
 use super::levels;
 use super::plan::{Plan, at_most};
 use crate::image::MetadataImage;
-use crate::image::schemas::{Schemas, SubjectImage, context_of, qualified};
-use crate::limits::{SCHEMAS_BYTES_MAX, SCHEMAS_LEVEL, SUBJECT_VERSIONS_MAX};
+use crate::image::schemas::{
+    Schemas, SubjectImage, VERSION_BYTES, context_of, qualified, schema_bytes, subject_bytes,
+};
+use crate::limits::{
+    SCHEMA_CONTEXTS_MAX, SCHEMAS_BYTES_MAX, SCHEMAS_LEVEL, SUBJECT_VERSIONS_MAX, SUBJECTS_MAX,
+};
 use crate::types::{CoordinatorError, CoordinatorReply, SchemaChange};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -63,6 +67,7 @@ pub(super) fn plan(
         }
         SchemaChange::Configure { subject, configs } => {
             check_name(subject)?;
+            check_settings(schemas, subject, configs)?;
             let record =
                 MetadataRecord::SubjectConfigured { subject: subject.clone(), configs: configs.clone() };
             Ok((Vec::from([record]), CoordinatorReply::Done))
@@ -90,13 +95,20 @@ fn register(
     if taken.is_some_and(|taken| taken.digest != schema.digest) {
         return Err(CoordinatorError::SchemaIdTaken { id });
     }
+    if !context.is_empty() && !schemas.has_context(context) {
+        at_most("schema contexts", schemas.named_context_count() + 1, SCHEMA_CONTEXTS_MAX)?;
+    }
+    let mut added_bytes = VERSION_BYTES;
+    if schemas.subject(subject).is_none() {
+        check_subject_count(schemas)?;
+        added_bytes += subject_bytes(subject, &BTreeMap::new());
+    }
+    if taken.is_none() {
+        added_bytes += schema_bytes(context, schema);
+    }
+    check_memory(schemas, added_bytes)?;
     let mut records = Vec::new();
     if taken.is_none() {
-        let bytes = schemas.bytes() + schema.text.len() as u64;
-        if bytes > SCHEMAS_BYTES_MAX {
-            let what = "bytes of all schemas";
-            return Err(CoordinatorError::LimitExceeded { what, asked: bytes, max: SCHEMAS_BYTES_MAX });
-        }
         let (context, schema) = (context.to_owned(), Arc::clone(schema));
         records.push(MetadataRecord::Schema { context, id, schema });
     }
@@ -120,6 +132,48 @@ fn register(
     });
     records.extend(replaced.map(|(number, _)| removed(subject, *number)));
     Ok((records, CoordinatorReply::SchemaRegistered(id)))
+}
+
+/// Rejects settings that would take the registry past a limit. The global settings and the mode of an existing subject can
+/// always change, so that an operator can make a full registry writable and delete from it.
+fn check_settings(
+    schemas: &Schemas,
+    subject: &str,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), CoordinatorError> {
+    at_most(
+        "bytes of a subject's setting",
+        configs.values().map(String::len).max().unwrap_or(0),
+        TEXT_BYTES_MAX,
+    )?;
+    if subject.is_empty() || configs.is_empty() {
+        return Ok(());
+    }
+    let Some(before) = schemas.subject(subject) else {
+        check_subject_count(schemas)?;
+        return check_memory(schemas, subject_bytes(subject, configs));
+    };
+    let counted = |configs: &BTreeMap<String, String>| {
+        let mut configs = configs.clone();
+        configs.remove("mode");
+        subject_bytes(subject, &configs)
+    };
+    check_memory(schemas, counted(configs).saturating_sub(counted(&before.configs)))
+}
+
+fn check_subject_count(schemas: &Schemas) -> Result<(), CoordinatorError> {
+    at_most("subjects", schemas.subject_count() + 1, SUBJECTS_MAX)
+}
+
+/// Only the controller checks the limits, and only for growth. Replicas apply every committed record, so a registry that is
+/// already past a limit still loads.
+fn check_memory(schemas: &Schemas, added_bytes: u64) -> Result<(), CoordinatorError> {
+    let asked = schemas.bytes() + added_bytes;
+    if added_bytes > 0 && asked > SCHEMAS_BYTES_MAX {
+        let what = "bytes of all schemas, subjects and their metadata";
+        return Err(CoordinatorError::LimitExceeded { what, asked, max: SCHEMAS_BYTES_MAX });
+    }
+    Ok(())
 }
 
 fn removed(subject: &str, version: u32) -> MetadataRecord {

@@ -163,7 +163,7 @@ fn weight(record: &MetadataRecord) -> usize {
         | MetadataRecord::SubjectConfigured { .. }
         | MetadataRecord::Access(_)
         | MetadataRecord::SchemaIds { .. } => 1,
-        MetadataRecord::Schema { schema, .. } => 1 + schema.text.len() / SCHEMA_BYTES_PER_WEIGHT,
+        MetadataRecord::Schema { .. } => 1 + record_bytes(record) / SCHEMA_BYTES_PER_WEIGHT,
     }
 }
 
@@ -282,8 +282,18 @@ fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '
 
 /// How long a record is, about. Those that are neither many nor long count as nothing.
 fn record_bytes(record: &MetadataRecord) -> usize {
-    if let MetadataRecord::Schema { schema, .. } = record {
-        return 64 + schema.text.len() + schema.details.len();
+    if let MetadataRecord::Schema { context, schema, .. } = record {
+        let references = schema.references.iter().map(|one| 8 + one.name.len() + one.subject.len());
+        return 64 + context.len() + schema.text.len() + schema.details.len() + references.sum::<usize>();
+    }
+    if let MetadataRecord::SubjectVersion { subject: name, .. }
+    | MetadataRecord::SchemaIds { context: name, .. } = record
+    {
+        return 16 + name.len();
+    }
+    if let MetadataRecord::SubjectConfigured { subject, configs } = record {
+        let configs = configs.iter().map(|(name, value)| 4 + name.len() + value.len());
+        return 16 + subject.len() + configs.sum::<usize>();
     }
     if let MetadataRecord::Access(_) = record {
         // At most two long names, and what is short.

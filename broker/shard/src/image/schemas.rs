@@ -17,7 +17,30 @@ pub struct Schemas {
     /// Which versions of subjects are named by which schemas, each by its context and id.
     referrers: RedBlackTreeSetSync<(Arc<str>, u32, Arc<str>, SchemaId)>,
     schema_count: usize,
+    /// Estimated memory of the schemas, versions and subjects.
     bytes: u64,
+}
+
+/// Estimated memory of one entry in a tree, beyond the strings that it holds.
+const ENTRY_BYTES: u64 = 128;
+
+/// Estimated memory of a version: one entry in its subject and one in the index by id.
+pub(crate) const VERSION_BYTES: u64 = 2 * ENTRY_BYTES;
+
+/// Estimates the memory of a stored schema and its index entries.
+pub(crate) fn schema_bytes(context: &str, schema: &Schema) -> u64 {
+    // The index of referrers holds a second, qualified copy of the subject's name.
+    let references = schema.references.iter().map(|reference| {
+        2 * ENTRY_BYTES + (reference.name.len() + 2 * reference.subject.len() + context.len()) as u64
+    });
+    let strings = schema.language.len() + schema.text.len() + schema.details.len();
+    3 * ENTRY_BYTES + strings as u64 + references.sum::<u64>()
+}
+
+/// Estimates the memory of a subject without its versions.
+pub(crate) fn subject_bytes(name: &str, configs: &BTreeMap<String, String>) -> u64 {
+    let configs = configs.iter().map(|(key, value)| 4 * ENTRY_BYTES + (key.len() + value.len()) as u64);
+    3 * ENTRY_BYTES + name.len() as u64 + configs.sum::<u64>()
 }
 
 /// A subject, or what is set for all of a context.
@@ -84,10 +107,28 @@ impl Schemas {
         self.schema_count == 0
     }
 
-    /// How many bytes the texts of all schemas have together.
+    /// Estimates the memory of all schemas, versions and subjects, in bytes. Contexts are bounded by their number instead.
     #[must_use]
     pub const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// Counts the subjects, including those that have only settings.
+    #[must_use]
+    pub fn subject_count(&self) -> usize {
+        self.subjects.size()
+    }
+
+    /// Counts the contexts other than the default one.
+    #[must_use]
+    pub fn named_context_count(&self) -> usize {
+        self.contexts.size() - usize::from(self.has_context(""))
+    }
+
+    /// Returns true if a schema was ever registered in the context.
+    #[must_use]
+    pub fn has_context(&self, context: &str) -> bool {
+        self.contexts.contains_key(context)
     }
 
     /// The subject of this name. For a context it is what its subjects' names begin with, for all of them the empty name.
@@ -117,7 +158,7 @@ impl Schemas {
     }
 
     /// All schemas of a context, by their ids.
-    pub fn schemas(&self, context: &str) -> impl Iterator<Item = (SchemaId, &Arc<Schema>)> {
+    pub fn schemas(&self, context: &str) -> impl DoubleEndedIterator<Item = (SchemaId, &Arc<Schema>)> {
         let context = self.contexts.get(context);
         context.into_iter().flat_map(|context| context.schemas.iter().map(|(id, schema)| (*id, schema)))
     }
@@ -182,7 +223,7 @@ impl Schemas {
             self.referrers.insert_mut((subject, reference.version, Arc::clone(&name), id));
         }
         self.schema_count += 1;
-        self.bytes += schema.text.len() as u64;
+        self.bytes += schema_bytes(context, schema);
         changed.schemas.insert_mut(id, Arc::clone(schema));
         changed.ids.insert_mut((schema.digest, id));
         changed.next = changed.next.max(SchemaId(id.0.saturating_add(1)));
@@ -210,7 +251,7 @@ impl Schemas {
         }
         Arc::make_mut(&mut image).versions.insert(number, version);
         changed.versions.insert_mut((version.id, Arc::clone(&name), number));
-        self.subjects.insert_mut(name, image);
+        self.put(name, image);
         self.contexts.insert_mut(context, changed);
         Ok(())
     }
@@ -264,7 +305,7 @@ impl Schemas {
             self.referrers.remove_mut(&(subject, reference.version, Arc::clone(&name), id));
         }
         self.schema_count -= 1;
-        self.bytes -= schema.text.len() as u64;
+        self.bytes -= schema_bytes(context, &schema);
         self.contexts.insert_mut(name, changed);
     }
 
@@ -284,9 +325,14 @@ impl Schemas {
 
     /// Puts a subject back. One of which nothing is known is none.
     fn put(&mut self, name: Arc<str>, image: Arc<SubjectImage>) {
+        let bytes = |image: &SubjectImage| {
+            subject_bytes(&name, &image.configs) + VERSION_BYTES * image.versions.len() as u64
+        };
+        self.bytes -= self.subjects.get(&name).map_or(0, |before| bytes(before));
         if *image == SubjectImage::default() {
             self.subjects.remove_mut(&name);
         } else {
+            self.bytes += bytes(&image);
             self.subjects.insert_mut(name, image);
         }
     }
