@@ -1,4 +1,7 @@
 //! What can be set, with defaults that are safe first and fast second.
+//!
+//! Build a config with its setters or with `Config { field, ..Default::default() }`. The struct syntax needs every field to be
+//! public, so the hook fields are public but hidden. Releases may add fields: always end a literal with `..Default::default()`.
 
 use crate::consumer::StartAt;
 use crate::hooks::{
@@ -13,7 +16,6 @@ pub use crate::wire::{Compression, Durability};
 
 /// How a [`crate::Client`] reaches its brokers.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ClientConfig {
     /// How long finding the cluster may take, and dialling one broker. One that has just been started alone answers after 3 s.
     pub connect_timeout: Duration,
@@ -89,7 +91,6 @@ pub enum MissingTopic {
 
 /// How a [`crate::Producer`] batches, bounds and retries.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ProducerConfig {
     /// When a record counts as delivered; a record may ask for another level.
     pub durability: Durability,
@@ -116,8 +117,10 @@ pub struct ProducerConfig {
     pub idempotence: Idempotence,
     /// What happens to a topic that does not exist.
     pub missing_topic: MissingTopic,
-    pub(crate) partitioner: Option<Hook<dyn Partitioner>>,
-    pub(crate) interceptors: Vec<Hook<dyn ProducerInterceptor>>,
+    #[doc(hidden)]
+    pub partitioner: Option<Hook<dyn Partitioner>>,
+    #[doc(hidden)]
+    pub interceptors: Vec<Hook<dyn ProducerInterceptor>>,
 }
 
 impl Default for ProducerConfig {
@@ -181,7 +184,6 @@ pub enum OutOfRange {
 
 /// How a [`crate::Consumer`] reads ahead.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ConsumerConfig {
     /// Bytes received and not yet handed out, over all partitions. One message of each partition may come on top,
     /// and what the broker has pushed into the connections' windows (8 MiB for each 200 partitions of a broker).
@@ -190,7 +192,8 @@ pub struct ConsumerConfig {
     pub out_of_range: OutOfRange,
     /// How long a partition may be unknown to all brokers before [`crate::ConsumeError::UnknownPartition`].
     pub unknown_timeout: Duration,
-    pub(crate) interceptors: Vec<Hook<dyn ConsumerInterceptor>>,
+    #[doc(hidden)]
+    pub interceptors: Vec<Hook<dyn ConsumerInterceptor>>,
 }
 
 impl Default for ConsumerConfig {
@@ -251,7 +254,6 @@ pub enum Assignor {
 
 /// How a [`crate::GroupConsumer`] lives in its group.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct GroupConsumerConfig {
     /// How it reads its partitions.
     pub consumer: ConsumerConfig,
@@ -271,7 +273,8 @@ pub struct GroupConsumerConfig {
     /// Makes it a static member (KIP-345): after it has closed, its partitions wait for one of the same id until its session is over.
     /// A second one is refused meanwhile, and so is the heir of one that died without closing, for that long.
     pub instance_id: Option<String>,
-    pub(crate) on_rebalance: Option<Hook<RebalanceListener>>,
+    #[doc(hidden)]
+    pub on_rebalance: Option<Hook<RebalanceListener>>,
     /// The longest time between two calls of [`crate::GroupConsumer::next`] while partitions move between members:
     /// one that does not give up in time what it has to is put out of the group.
     pub rebalance_timeout: Duration,

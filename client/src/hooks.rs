@@ -82,11 +82,11 @@ pub enum RebalanceKind {
     Lost,
 }
 
-pub(crate) type RebalanceListener =
-    dyn Fn(Rebalance) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync;
+/// The callback that [`crate::GroupConsumerConfig::on_rebalance`] stores.
+pub type RebalanceListener = dyn Fn(Rebalance) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync;
 
 /// A program's code in a config, which can be cloned and printed.
-pub(crate) struct Hook<T: ?Sized>(pub(crate) Arc<T>);
+pub struct Hook<T: ?Sized>(pub(crate) Arc<T>);
 
 impl<T: ?Sized> Clone for Hook<T> {
     fn clone(&self) -> Self {

@@ -101,3 +101,9 @@ pub use raftline_proto::access::{self, ScramMechanism};
 pub use raftline_proto::ids::{NodeId, Offset, PartitionIndex, SchemaId, Term};
 pub use raftline_proto::time::Timestamp;
 pub use wire::Pinning;
+
+/// The paths under which the first release exported ids and times.
+#[deprecated(note = "import these types from the crate root, for example `raftline_client::PartitionIndex`")]
+pub mod proto {
+    pub use raftline_proto::{ids, time};
+}

@@ -11,7 +11,6 @@ use raftline_proto::ids::{NodeId, PartitionIndex};
 
 /// What else there is to say of a move.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct MoveOptions {
     /// One more broker, which votes, keeps no records, and never leads.
     pub witness: Option<NodeId>,

@@ -13,7 +13,6 @@ use std::collections::BTreeMap;
 
 /// A topic to make. Zero partitions or replicas mean the cluster's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NewTopic {
     /// Letters, digits, `.`, `_` and `-`; at most 249.
     pub name: String,
