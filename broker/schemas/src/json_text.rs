@@ -1,7 +1,7 @@
 //! JSON as schemas are written in it.
 
-use crate::SchemaError;
 use crate::limits::SCHEMA_BYTES_MAX;
+use crate::{SchemaError, without_byte_order_mark};
 use serde_json::Value;
 
 /// Reads a text; at most 128 levels deep, which the library sees to.
@@ -9,10 +9,43 @@ pub(crate) fn read(text: &str) -> Result<Value, SchemaError> {
     if text.len() > SCHEMA_BYTES_MAX {
         return Err(SchemaError::TooLong { bytes: text.len() });
     }
-    serde_json::from_str(text).map_err(SchemaError::NotJson)
+    serde_json::from_str(&without_comments(text)).map_err(SchemaError::NotJson)
 }
 
-/// The same text without white space between its tokens: members stay in their order, and numbers as they were written.
+/// Replaces `/* */` and `//` comments, which Avro's Java parser allows, with spaces. Errors keep their lines and columns.
+fn without_comments(text: &str) -> String {
+    let (mut rest, mut plain) = (without_byte_order_mark(text), String::with_capacity(text.len()));
+    while let Some(start) = rest.find(['"', '/']) {
+        plain.push_str(&rest[..start]);
+        rest = &rest[start..];
+        let comment_bytes = match rest.get(..2) {
+            Some("//") => Some(rest.find(['\n', '\r']).unwrap_or(rest.len())),
+            Some("/*") => rest[2..].find("*/").map(|end| end + 4),
+            _ => None,
+        };
+        // Anything else is a string, or an error that the parser reports.
+        let (token, after) = rest.split_at(comment_bytes.unwrap_or_else(|| string_bytes(rest)));
+        match comment_bytes {
+            Some(_) => plain.extend(token.bytes().map(|byte| if byte == b'\n' { '\n' } else { ' ' })),
+            None => plain.push_str(token),
+        }
+        rest = after;
+    }
+    plain + rest
+}
+
+/// Returns the length of the string that `text` begins with, including its quotes.
+fn string_bytes(text: &str) -> usize {
+    let mut is_escaped = false;
+    let ends = |byte: u8| {
+        let is_end = byte == b'"' && !is_escaped;
+        is_escaped = byte == b'\\' && !is_escaped;
+        is_end
+    };
+    text.bytes().skip(1).position(ends).map_or(text.len(), |end| end + 2)
+}
+
+/// The same text without comments and without white space between its tokens: members stay in their order, and numbers as they were written.
 pub(crate) fn compact(text: &str) -> String {
     let (mut is_text, mut is_escaped) = (false, false);
     let stays = |one: &char| {
@@ -25,7 +58,7 @@ pub(crate) fn compact(text: &str) -> String {
         }
         was_text || !one.is_ascii_whitespace()
     };
-    text.chars().filter(stays).collect()
+    without_comments(text).chars().filter(stays).collect()
 }
 
 /// Without white space, and the members of each object in the order of their names, whatever order the library keeps them in.

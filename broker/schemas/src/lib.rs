@@ -74,12 +74,26 @@ pub enum SchemaError {
     Unknown(String),
 }
 
-/// A schema that is sound.
+/// How much of a schema is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Validation {
+    /// The checks for a new schema.
+    Strict,
+    /// Only the checks that every registry applies. Used for schemas that are imported or already stored.
+    Lenient,
+}
+
+/// A schema that passed its checks.
 #[derive(Clone, Debug)]
 pub enum ParsedSchema {
     Avro(AvroSchema),
     Json(JsonSchema),
     Protobuf(ProtobufSchema),
+    /// The syntax is valid but the types cannot be resolved, so the schema cannot be compared. Only a lenient parse returns this.
+    Unresolved {
+        language: Language,
+        normal_form: String,
+    },
 }
 
 /// Reads a schema, with all that it refers to, and what those refer to: each before those that name it.
@@ -91,14 +105,50 @@ pub fn parse(
     text: &str,
     references: &[Reference<'_>],
 ) -> Result<ParsedSchema, SchemaError> {
+    parse_with(language, text, references, Validation::Strict)
+}
+
+/// Parses like [`parse`], with a choice of checks. References are always read leniently.
+///
+/// # Errors
+/// The schema fails a check.
+pub fn parse_with(
+    language: Language,
+    text: &str,
+    references: &[Reference<'_>],
+    validation: Validation,
+) -> Result<ParsedSchema, SchemaError> {
     if references.len() > REFERENCES_MAX {
         return Err(SchemaError::TooManyReferences { count: references.len() });
     }
     Ok(match language {
-        Language::Avro => ParsedSchema::Avro(avro::parse(text, references)?),
-        Language::Json => ParsedSchema::Json(json::parse(text, references)?),
-        Language::Protobuf => ParsedSchema::Protobuf(protobuf::parse(text, references)?),
+        Language::Avro => ParsedSchema::Avro(avro::parse(text, references, validation)?),
+        Language::Json => json::parse(text, references, validation)?,
+        Language::Protobuf => protobuf::parse(text, references, validation)?,
     })
+}
+
+/// Returns a text that is equal for two schemas that mean the same, however their authors or serialisers spell them.
+///
+/// It is for comparing in memory and may change between releases. Stored digests use [`ParsedSchema::normal_form`], which must not.
+/// An Avro schema's form includes the types that it uses from its references.
+///
+/// # Errors
+/// The schema cannot be parsed or resolved.
+pub fn canonical_form(
+    language: Language,
+    text: &str,
+    references: &[Reference<'_>],
+) -> Result<String, SchemaError> {
+    match language {
+        Language::Avro => avro::written_out(text, references),
+        Language::Json => Ok(json_text::sorted(&json_text::read(text)?)),
+        Language::Protobuf => protobuf::canonical_form(text, references),
+    }
+}
+
+fn without_byte_order_mark(text: &str) -> &str {
+    text.strip_prefix('\u{feff}').unwrap_or(text)
 }
 
 /// The text of a sound schema as it is kept and told: the writer's own, without what says nothing.
@@ -117,6 +167,16 @@ impl ParsedSchema {
             Self::Avro(_) => Language::Avro,
             Self::Json(_) => Language::Json,
             Self::Protobuf(_) => Language::Protobuf,
+            Self::Unresolved { language, .. } => *language,
+        }
+    }
+
+    /// Returns the `.proto` text, with its custom options, of a schema that was sent as a descriptor.
+    #[must_use]
+    pub fn printed(&self) -> Option<&str> {
+        match self {
+            Self::Protobuf(schema) => schema.printed.as_deref(),
+            Self::Avro(_) | Self::Json(_) | Self::Unresolved { .. } => None,
         }
     }
 
@@ -127,6 +187,7 @@ impl ParsedSchema {
             Self::Avro(schema) => &schema.normal_form,
             Self::Json(schema) => &schema.normal_form,
             Self::Protobuf(schema) => &schema.normal_form,
+            Self::Unresolved { normal_form, .. } => normal_form,
         }
     }
 
@@ -139,6 +200,10 @@ impl ParsedSchema {
             (Self::Avro(reader), Self::Avro(writer)) => avro::misfits(reader, writer),
             (Self::Json(reader), Self::Json(writer)) => json::misfits(reader, writer),
             (Self::Protobuf(reader), Self::Protobuf(writer)) => protobuf::misfits(reader, writer),
+            _ if self.language() == writer.language() => {
+                let about = "one of the schemas was stored without validation and cannot be compared; set the subject's compatibility to NONE to register this version";
+                Ok(vec![Misfit { code: "UNRESOLVED_SCHEMA", path: "/".to_owned(), about: about.to_owned() }])
+            }
             _ => {
                 let about =
                     format!("{} is written, {} is read", writer.language().name(), self.language().name());

@@ -4,6 +4,7 @@
 //! In reading order: [`graph`] (a schema, its names followed), `reading` (how a text becomes one), `resolution` (whether one reads what
 //! another wrote), `normal_form` (when two texts are one schema), `written_out` (when they are but for their references).
 
+mod canonical;
 pub mod graph;
 mod normal_form;
 mod reading;
@@ -13,7 +14,7 @@ mod written_out;
 pub(crate) use resolution::misfits;
 pub use written_out::written_out;
 
-use crate::{Reference, SchemaError, json_text};
+use crate::{Reference, SchemaError, Validation, json_text};
 use graph::AvroGraph;
 
 /// A schema that is sound.
@@ -25,13 +26,17 @@ pub struct AvroSchema {
 }
 
 /// Reads a schema, with those that define types which it names.
-pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<AvroSchema, SchemaError> {
-    let mut reader = reading::AvroReader::default();
+pub(crate) fn parse(
+    text: &str,
+    references: &[Reference<'_>],
+    validation: Validation,
+) -> Result<AvroSchema, SchemaError> {
+    let mut reader = reading::AvroReader::new();
     for reference in references {
-        reader.read(&json_text::read(reference.text)?)?;
+        reader.read(&json_text::read(reference.text)?, Validation::Lenient)?;
     }
     let value = json_text::read(text)?;
-    let root = reader.read(&value)?;
+    let root = reader.read(&value, validation)?;
     Ok(AvroSchema { normal_form: normal_form::normal_form(&value), graph: reader.finish(root)? })
 }
 

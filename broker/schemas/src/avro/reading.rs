@@ -2,14 +2,15 @@
 
 use super::graph::{AvroGraph, RecordField, Type, TypeId, TypeName};
 use super::{PRIMITIVES, full_name, namespace_of};
-use crate::SchemaError;
 use crate::limits::NAME_BYTES_MAX;
+use crate::{SchemaError, Validation};
 use serde_json::{Map, Value};
 use std::collections::{HashMap, HashSet};
 
 /// Reads schemas that may name each other's types.
-#[derive(Default)]
 pub(super) struct AvroReader {
+    /// Applies to the schema that is being read.
+    validation: Validation,
     /// `None`: named, and not defined so far.
     types: Vec<Option<Type>>,
     /// By full name.
@@ -21,8 +22,18 @@ pub(super) struct AvroReader {
 type Attributes = Map<String, Value>;
 
 impl AvroReader {
-    /// Reads one schema.
-    pub(super) fn read(&mut self, schema: &Value) -> Result<TypeId, SchemaError> {
+    pub(super) fn new() -> Self {
+        Self {
+            validation: Validation::Strict,
+            types: Vec::new(),
+            named: HashMap::new(),
+            defaults: Vec::new(),
+        }
+    }
+
+    /// Reads one schema. A lenient read checks neither names nor defaults, like Java's parser with validation turned off.
+    pub(super) fn read(&mut self, schema: &Value, validation: Validation) -> Result<TypeId, SchemaError> {
+        self.validation = validation;
         self.schema(schema, "")
     }
 
@@ -60,7 +71,12 @@ impl AvroReader {
             "double" => Type::Double,
             "bytes" => Type::Bytes,
             "string" => Type::String,
-            _ => return self.place_of(&full_name(name, within)),
+            _ => {
+                let full = full_name(name, within);
+                // As in Java, a name falls back to a type without a namespace.
+                let is_fallback = !self.named.contains_key(&full) && self.named.contains_key(name);
+                return self.place_of(if is_fallback { name } else { &full });
+            }
         };
         let id = self.place_of(name)?;
         self.types[id.0] = Some(primitive);
@@ -114,20 +130,18 @@ impl AvroReader {
         let name =
             text(attributes, "name").ok_or_else(|| invalid(format!("the schema of a {of} has no `name`")))?;
         let full = full_name(name, text(attributes, "namespace").unwrap_or(within));
-        check_name(&full)?;
+        check_name(&full, self.validation)?;
         if PRIMITIVES.contains(&full.as_str()) {
             return Err(invalid(format!("`{full}` is a type of Avro's own, and cannot be defined")));
         }
         let id = self.place_of(&full)?;
-        if self.types[id.0].is_some() {
-            return Err(invalid(format!("the type `{full}` is defined twice")));
-        }
+        let earlier = self.types[id.0].take();
         let inner = namespace_of(&full).to_owned();
         let aliases = texts(attributes, "aliases", &full)?;
         let aliases = aliases.iter().map(|alias| full_name(alias, &inner)).collect();
-        let name = TypeName { full, aliases };
+        let name = TypeName { full: full.clone(), aliases };
         let found = match of {
-            "enum" => enumeration(name, attributes)?,
+            "enum" => enumeration(name, attributes, self.validation)?,
             "fixed" => {
                 let size = attributes.get("size").and_then(Value::as_u64);
                 let size = size.ok_or_else(|| {
@@ -142,8 +156,37 @@ impl AvroReader {
                 Type::Record { name, fields }
             }
         };
+        // Java's parser allows a definition to be repeated.
+        if earlier.is_some_and(|earlier| !self.is_same_definition(&earlier, &found)) {
+            return Err(invalid(format!("the type `{full}` is defined twice, in different ways")));
+        }
         self.types[id.0] = Some(found);
         Ok(id)
+    }
+
+    fn is_same_definition(&self, one: &Type, other: &Type) -> bool {
+        match (one, other) {
+            (Type::Record { fields: one, .. }, Type::Record { fields: other, .. }) => {
+                let is_same = |(one, other): (&RecordField, &RecordField)| {
+                    one.name == other.name && self.is_same_type(one.of, other.of)
+                };
+                one.len() == other.len() && one.iter().zip(other).all(is_same)
+            }
+            _ => one == other,
+        }
+    }
+
+    /// Named and primitive types have one id each; only arrays, maps and unions need a closer look.
+    fn is_same_type(&self, one: TypeId, other: TypeId) -> bool {
+        match (&self.types[one.0], &self.types[other.0]) {
+            (Some(Type::Array(one)), Some(Type::Array(other)))
+            | (Some(Type::Map(one)), Some(Type::Map(other))) => self.is_same_type(*one, *other),
+            (Some(Type::Union(one)), Some(Type::Union(other))) => {
+                one.len() == other.len()
+                    && one.iter().zip(other).all(|(one, other)| self.is_same_type(*one, *other))
+            }
+            _ => one == other,
+        }
     }
 
     fn fields(
@@ -162,13 +205,15 @@ impl AvroReader {
             let field = field.ok_or_else(|| invalid(format!("a field of `{record}` is no object")))?;
             let name =
                 text(field, "name").ok_or_else(|| invalid(format!("a field of `{record}` has no `name`")))?;
-            check_name(name)?;
-            if name.contains('.') || !names.insert(name) {
+            check_name(name, self.validation)?;
+            let is_strict = self.validation == Validation::Strict;
+            if (is_strict && name.contains('.')) || !names.insert(name) {
                 return Err(invalid(format!(
                     "the field `{name}` of `{record}` is there twice, or has a dot in its name"
                 )));
             }
-            if !matches!(text(field, "order"), None | Some("ascending" | "descending" | "ignore")) {
+            let order = text(field, "order").map(str::to_ascii_lowercase).filter(|_| is_strict);
+            if !matches!(order.as_deref(), None | Some("ascending" | "descending" | "ignore")) {
                 return Err(invalid(format!(
                     "the `order` of the field `{name}` of `{record}` is none of ascending, descending and ignore"
                 )));
@@ -177,7 +222,11 @@ impl AvroReader {
             let of = of.ok_or_else(|| invalid(format!("the field `{name}` of `{record}` has no `type`")))?;
             let of = self.schema(of, within)?;
             let default = field.get("default");
-            self.defaults.extend(default.map(|value| (format!("`{name}` of `{record}`"), of, value.clone())));
+            self.defaults.extend(
+                default
+                    .filter(|_| is_strict)
+                    .map(|value| (format!("`{name}` of `{record}`"), of, value.clone())),
+            );
             read.push(RecordField {
                 name: name.to_owned(),
                 aliases: texts(field, "aliases", name)?.into_iter().map(str::to_owned).collect(),
@@ -193,7 +242,8 @@ impl AvroReader {
         if let Some(id) = self.named.get(full) {
             return Ok(*id);
         }
-        check_name(full)?;
+        // The definition checks the characters of the name.
+        check_name(full, Validation::Lenient)?;
         let id = TypeId(self.types.len());
         self.types.push(None);
         self.named.insert(full.to_owned(), id);
@@ -219,7 +269,10 @@ fn is_of(graph: &AvroGraph, of: TypeId, value: &Value, steps: &mut u32) -> bool 
         Type::Boolean => value.is_boolean(),
         Type::Int => value.as_i64().is_some_and(|number| i32::try_from(number).is_ok()),
         Type::Long => value.is_i64(),
-        Type::Float | Type::Double => value.is_number(),
+        // JSON has no NaN or Infinity, so Java's parser takes a number in a string, too.
+        Type::Float | Type::Double => {
+            value.is_number() || value.as_str().is_some_and(|text| text.parse::<f64>().is_ok())
+        }
         Type::Bytes | Type::String | Type::Fixed { .. } | Type::Enum { .. } => value.is_string(),
         Type::Array(items) => {
             value.as_array().is_some_and(|list| list.iter().all(|item| is_of(graph, *items, item, steps)))
@@ -237,12 +290,12 @@ fn is_of(graph: &AvroGraph, of: TypeId, value: &Value, steps: &mut u32) -> bool 
     }
 }
 
-fn enumeration(name: TypeName, attributes: &Attributes) -> Result<Type, SchemaError> {
+fn enumeration(name: TypeName, attributes: &Attributes, validation: Validation) -> Result<Type, SchemaError> {
     let symbols = texts(attributes, "symbols", &name.full)?;
     let mut seen = HashSet::new();
     for symbol in &symbols {
-        check_name(symbol)?;
-        if symbol.contains('.') || !seen.insert(*symbol) {
+        check_name(symbol, validation)?;
+        if (validation == Validation::Strict && symbol.contains('.')) || !seen.insert(*symbol) {
             return Err(invalid(format!(
                 "the symbol `{symbol}` of `{}` is there twice, or has a dot in it",
                 name.full
@@ -250,7 +303,9 @@ fn enumeration(name: TypeName, attributes: &Attributes) -> Result<Type, SchemaEr
         }
     }
     let default = text(attributes, "default");
-    if let Some(default) = default.filter(|default| !seen.contains(default)) {
+    if let Some(default) =
+        default.filter(|default| validation == Validation::Strict && !seen.contains(default))
+    {
         return Err(invalid(format!("the default `{default}` of `{}` is none of its symbols", name.full)));
     }
     let symbols = symbols.into_iter().map(str::to_owned).collect();
@@ -272,17 +327,17 @@ fn texts<'a>(attributes: &'a Attributes, name: &str, of: &str) -> Result<Vec<&'a
 }
 
 /// "A portion of a name": letters, digits and underscores, no digit first.
-fn check_name(full: &str) -> Result<(), SchemaError> {
+fn check_name(full: &str, validation: Validation) -> Result<(), SchemaError> {
     if full.len() > NAME_BYTES_MAX {
         return Err(invalid(format!(
             "the name that begins with `{full:.40}` has more than {NAME_BYTES_MAX} bytes"
         )));
     }
     let is_sound = |part: &str| {
-        part.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
-            && part.chars().all(|one| one.is_ascii_alphanumeric() || one == '_')
+        part.starts_with(|first: char| first.is_alphabetic() || first == '_')
+            && part.chars().all(|one| one.is_alphanumeric() || one == '_')
     };
-    if full.split('.').all(is_sound) {
+    if validation == Validation::Lenient || full.split('.').all(is_sound) {
         return Ok(());
     }
     Err(invalid(format!(

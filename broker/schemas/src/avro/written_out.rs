@@ -1,10 +1,12 @@
 //! A schema with the definitions in it of all that it names of others: so programs send it that know nothing of references.
 
 use super::PRIMITIVES;
+use super::canonical::canonicalize;
 use super::normal_form::normal;
+use crate::limits::STACK_BYTES;
 use crate::{Reference, SchemaError, json_text};
 use serde_json::{Map, Value};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 /// A text that is the same for a schema that names others and for one with their definitions where they are named first. Both have to be
 /// sound.
@@ -12,13 +14,20 @@ use std::collections::{BTreeMap, BTreeSet};
 /// # Errors
 /// One of them is no JSON.
 pub fn written_out(text: &str, references: &[Reference<'_>]) -> Result<String, SchemaError> {
-    let mut known = BTreeMap::new();
+    let (mut known, mut names) = (BTreeMap::new(), HashSet::new());
+    let mut read = |text: &str| {
+        let mut schema = normal(&json_text::read(text)?, "");
+        canonicalize(&mut schema, &mut names);
+        Ok::<_, SchemaError>(schema)
+    };
     for reference in references {
-        collect(&normal(&json_text::read(reference.text)?, ""), &mut known);
+        collect(&read(reference.text)?, &mut known);
     }
+    let schema = read(text)?;
+    // A type that is used before its definition moves to its first use.
+    collect(&schema, &mut known);
     let mut writer = Writer { known, defined: BTreeSet::new() };
-    let schema = writer.write(normal(&json_text::read(text)?, ""), 0);
-    Ok(json_text::sorted(&schema))
+    Ok(stacker::grow(STACK_BYTES, || json_text::sorted(&writer.write(schema, 0))))
 }
 
 /// References that name references go this deep; further ones stay names.
@@ -88,7 +97,9 @@ impl Writer {
             // Which namespace it stands in is said by its full name.
             attributes.remove("namespace");
             attributes.insert("name".to_owned(), Value::from(name.as_str()));
-            self.defined.insert(name);
+            if let Some(repeated) = self.defined.replace(name) {
+                return repeated.into();
+            }
         } else if let Some(of) = attributes.get_mut("type") {
             *of = self.write(of.take(), depth);
         }

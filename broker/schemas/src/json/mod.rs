@@ -8,14 +8,15 @@ mod difference;
 pub mod graph;
 mod objects;
 mod reading;
+mod repair;
 
 pub(crate) use difference::misfits;
 
 use crate::limits::BASE_URI_BYTES_MAX;
-use crate::{Reference, SchemaError, json_text};
+use crate::{Language, ParsedSchema, Reference, SchemaError, Validation, json_text};
 use graph::JsonGraph;
 pub use jsonschema::Validator;
-use referencing::{Draft, Registry, uri};
+use referencing::{Draft, Registry, Retrieve, Uri, uri};
 use serde_json::Value;
 
 /// A schema that is sound.
@@ -26,35 +27,86 @@ pub struct JsonSchema {
     pub graph: JsonGraph,
 }
 
-/// Reads a schema, with those that it names by their URIs. Nothing is fetched.
-pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<JsonSchema, SchemaError> {
-    let schema = json_text::read(text)?;
-    let draft = draft_of(&schema);
-    check(&schema, draft)?;
-    // What another schema's name is relative to: what this one says that it is, if it does.
-    let own = draft.create_resource_ref(&schema).id().unwrap_or_default().to_owned();
-    let base = uri::from_str(&own).map_err(|error| SchemaError::Invalid(error.to_string()))?;
-    let others = references.iter().map(|reference| Ok((reference.name, json_text::read(reference.text)?)));
-    let others = others.collect::<Result<Vec<(&str, Value)>, SchemaError>>()?;
-    if base_uri_bytes(&schema) > BASE_URI_BYTES_MAX {
+/// Parses a schema, with the references that it names by their URIs. Nothing is fetched.
+pub(crate) fn parse(
+    text: &str,
+    references: &[Reference<'_>],
+    validation: Validation,
+) -> Result<ParsedSchema, SchemaError> {
+    let written = json_text::read(text)?;
+    let (draft, normal_form) = (draft_of(&written), json_text::sorted(&written));
+    if base_uri_bytes(&written) > BASE_URI_BYTES_MAX {
         return Err(SchemaError::Invalid(format!(
             "an `$id` has more than {BASE_URI_BYTES_MAX} bytes, with those around it"
         )));
     }
-    let graph = || -> Result<JsonGraph, referencing::Error> {
+    let mut schema = written.clone();
+    let is_faulty = repair::repair(&mut schema, draft);
+    if is_faulty && (validation == Validation::Strict || !written.is_object()) {
+        // The meta-schema names the place and the cause.
+        check(&written, draft)?;
+    }
+    match graph_of(&schema, references, draft) {
+        Ok(graph) => Ok(ParsedSchema::Json(JsonSchema { normal_form, graph })),
+        // Another registry may have fetched a reference from its URL, or never followed it.
+        Err(_) if validation == Validation::Lenient => {
+            Ok(ParsedSchema::Unresolved { language: Language::Json, normal_form })
+        }
+        Err(error) => Err(error),
+    }
+}
+
+fn graph_of(schema: &Value, references: &[Reference<'_>], draft: Draft) -> Result<JsonGraph, SchemaError> {
+    let (base, others) = resources(schema, references, draft)?;
+    let read = |tolerates_missing: bool| {
         let mut registry = Registry::new().draft(draft);
-        for (name, other) in &others {
-            let at = uri::resolve_against(&base.borrow(), name)?;
+        if tolerates_missing {
+            registry = registry.retriever(MissingResources);
+        }
+        for (at, other) in &others {
             registry = registry.add(at.as_str(), draft_of(other).create_resource_ref(other))?;
         }
-        let registry = registry.add(base.as_str(), draft.create_resource_ref(&schema))?.prepare()?;
-        reading::read(&schema, registry.resolver(base.clone()), draft)
+        let registry = registry.add(base.as_str(), draft.create_resource_ref(schema))?.prepare()?;
+        reading::read(schema, registry.resolver(base.clone()), draft)
     };
-    let graph = graph().map_err(|error| match error {
-        referencing::Error::Unretrievable { uri, .. } => SchemaError::Unknown(uri),
-        other => SchemaError::Invalid(other.to_string()),
-    })?;
-    Ok(JsonSchema { normal_form: json_text::sorted(&schema), graph })
+    // A missing resource matters only if the schema leads to it.
+    Ok(read(false).or_else(|error| read(true).map_err(|_| error))?)
+}
+
+/// Stands in for every missing resource with a schema that fails when it is followed.
+struct MissingResources;
+
+impl Retrieve for MissingResources {
+    fn retrieve(&self, _: &Uri<String>) -> Result<Value, Box<dyn std::error::Error + Send + Sync>> {
+        Ok(serde_json::json!({ "$ref": "#/missing" }))
+    }
+}
+
+/// Returns the schema's base URI, and each repaired reference with its absolute URI.
+fn resources(
+    schema: &Value,
+    references: &[Reference<'_>],
+    draft: Draft,
+) -> Result<(Uri<String>, Vec<(String, Value)>), SchemaError> {
+    let base = uri::from_str(draft.create_resource_ref(schema).id().unwrap_or_default())?;
+    let mut others = Vec::with_capacity(references.len());
+    for reference in references {
+        let mut other = json_text::read(reference.text)?;
+        let other_draft = draft_of(&other);
+        repair::repair(&mut other, other_draft);
+        let at = uri::resolve_against(&base.borrow(), &repair::encoded_uri(reference.name))?;
+        others.push((at.as_str().to_owned(), other));
+    }
+    Ok((base, others))
+}
+
+impl From<referencing::Error> for SchemaError {
+    fn from(error: referencing::Error) -> Self {
+        match error {
+            referencing::Error::Unretrievable { uri, .. } => Self::Unknown(uri),
+            other => Self::Invalid(other.to_string()),
+        }
+    }
 }
 
 /// The most that ids within each other add up to: a relative one lengthens the one around it.
@@ -75,19 +127,14 @@ fn base_uri_bytes(value: &Value) -> usize {
 /// # Errors
 /// Says what of it is no schema.
 pub fn validator(text: &str, references: &[Reference<'_>]) -> Result<Validator, SchemaError> {
-    let schema = json_text::read(text)?;
+    let mut schema = json_text::read(text)?;
     let draft = draft_of(&schema);
-    check(&schema, draft)?;
-    let invalid = |error: referencing::Error| SchemaError::Invalid(error.to_string());
-    let own = draft.create_resource_ref(&schema).id().unwrap_or_default().to_owned();
-    let base = uri::from_str(&own).map_err(invalid)?;
+    repair::repair(&mut schema, draft);
     let mut registry = Registry::new().draft(draft);
-    for reference in references {
-        let (at, other) =
-            (uri::resolve_against(&base.borrow(), reference.name), json_text::read(reference.text)?);
-        registry = registry.add(at.map_err(invalid)?.as_str(), other).map_err(invalid)?;
+    for (at, other) in resources(&schema, references, draft)?.1 {
+        registry = registry.add(at.as_str(), other)?;
     }
-    let registry = registry.prepare().map_err(invalid)?;
+    let registry = registry.prepare()?;
     let built = jsonschema::options().with_draft(draft).with_registry(&registry).build(&schema);
     built.map_err(|error| SchemaError::Invalid(error.to_string()))
 }
@@ -102,6 +149,10 @@ fn draft_of(schema: &Value) -> Draft {
 
 /// Compares a schema with the schema of its draft.
 fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
+    if matches!(schema["type"].as_str(), Some("record" | "enum" | "fixed")) && schema["name"].is_string() {
+        let cause = "this looks like Avro, not JSON Schema: set the schema type to AVRO (--type avro)";
+        return Err(SchemaError::Invalid(cause.to_owned()));
+    }
     let checked = match draft {
         Draft::Draft4 => jsonschema::draft4::meta::validate(schema),
         Draft::Draft6 => jsonschema::draft6::meta::validate(schema),
@@ -112,7 +163,7 @@ fn check(schema: &Value, draft: Draft) -> Result<(), SchemaError> {
     checked.map_err(|error| {
         let text = error.to_string();
         let shown: String = text.chars().take(ERROR_CHARACTERS_MAX).collect();
-        SchemaError::Invalid(format!("not sound at `{}`: {shown}", error.instance_path()))
+        SchemaError::Invalid(format!("invalid JSON Schema at `{}`: {shown}", error.instance_path()))
     })
 }
 

@@ -1,18 +1,30 @@
 //! Files that schemas import without bringing them along: Confluent's registry has them, so its serialisers do not register them. Those of
 //! `google/protobuf` come with the compiler. Only what is written and read by them is here.
 
+use prost_reflect::DescriptorPool;
+
+/// The file that defines `confluent.field_meta` and its like.
+pub(super) const CONFLUENT_OPTIONS: &str = "confluent/meta.proto";
+
+/// Returns the names of all built-in files.
+pub(super) fn names() -> impl Iterator<Item = String> {
+    let google: Vec<String> = DescriptorPool::global().files().map(|file| file.name().to_owned()).collect();
+    google.into_iter().chain(FILES.iter().map(|(name, ..)| (*name).to_owned()))
+}
+
 /// The source of a file of this name.
 pub(super) fn source(name: &str) -> Option<String> {
     let (_, package, body) = FILES.iter().find(|(known, ..)| *known == name)?;
     Some(format!("syntax = \"proto3\"; package {package}; {body}"))
 }
 
-const FILES: [(&str, &str, &str); 18] = [
+const FILES: [(&str, &str, &str); 22] = [
     (
-        "confluent/meta.proto",
+        CONFLUENT_OPTIONS,
         "confluent",
         r#"import "google/protobuf/descriptor.proto";
-        message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; }
+        message Meta { string doc = 1; map<string, string> params = 2; repeated string tags = 3; repeated Rule rules = 4; }
+        message Rule { string name = 1; string doc = 2; string expr = 3; string sql = 4; }
         extend google.protobuf.FileOptions { Meta file_meta = 1088; }
         extend google.protobuf.MessageOptions { Meta message_meta = 1088; }
         extend google.protobuf.FieldOptions { Meta field_meta = 1088; }
@@ -24,6 +36,15 @@ const FILES: [(&str, &str, &str); 18] = [
         "confluent.type",
         "message Decimal { bytes value = 1; uint32 precision = 2; int32 scale = 3; }",
     ),
+    (
+        "confluent/type/variant.proto",
+        "confluent.type",
+        "message Variant { bytes metadata = 1; bytes value = 2; }",
+    ),
+    // These define only options for code generators, which the registry ignores.
+    ("google/protobuf/cpp_features.proto", "pb", ""),
+    ("google/protobuf/go_features.proto", "pb", ""),
+    ("google/protobuf/java_features.proto", "pb", ""),
     (
         "google/type/calendar_period.proto",
         "google.type",

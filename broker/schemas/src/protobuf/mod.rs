@@ -1,65 +1,111 @@
-//! Protobuf's schemas: one `.proto` file each, with those that it imports.
+//! Protobuf schemas: one `.proto` file each, with the files that it imports.
 //!
-//! In reading order: [`graph`] (the messages of a file), `reading` (how a text becomes one), `bounds` (what is too much), `difference` (what a reader of one cannot read
-//! that another wrote), `order` and `tokens` (when two texts are one schema), `printing` (a file whose text is not there).
+//! A file is parsed (`source`, `dialects`, `bounds`), its names are resolved (`structure`, `reading`, `known`) and its options are
+//! interpreted (`description`, `options`). [`graph`] and `difference` check compatibility. `order` and `canonical` decide when two
+//! texts are one schema. `printing` writes the text of a file that was sent as a descriptor.
 
 mod bounds;
+mod canonical;
+mod description;
+mod dialects;
 mod difference;
+mod elements;
 pub mod graph;
 mod known;
+mod options;
 mod order;
 mod outline;
 mod printing;
 mod reading;
+mod source;
+mod structure;
 mod tokens;
 
 pub use outline::outline;
 
 pub(crate) use difference::misfits;
 
-use crate::{Reference, SchemaError, framing};
+use crate::limits::STACK_BYTES;
+use crate::{Language, ParsedSchema, Reference, SchemaError, Validation, framing, without_byte_order_mark};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use description::Description;
 use graph::ProtobufGraph;
 use prost_reflect::FileDescriptor;
+use prost_reflect::prost::Message;
+use prost_reflect::prost_types::FileDescriptorProto;
+use source::{SourceFile, described};
 
-/// A schema that is sound.
+/// A valid Protobuf schema.
 #[derive(Clone, Debug)]
 pub struct ProtobufSchema {
-    /// The same for all texts that differ only in white space, comments, and the order of what has none: imports, options, fields.
+    /// The same for all texts that differ only in white space, comments, and the order of imports, options and fields.
     pub normal_form: String,
     pub graph: ProtobufGraph,
     /// As protoc describes it: an encoded `google.protobuf.FileDescriptorProto`.
     pub descriptor: Vec<u8>,
+    /// The file's text, if it was sent as a descriptor.
+    pub(crate) printed: Option<String>,
 }
 
 impl ProtobufSchema {
-    /// The descriptor in base64, as some clients send and expect it.
+    /// Returns the descriptor in base64, as some clients send and expect it.
     #[must_use]
     pub fn described(&self) -> String {
         STANDARD.encode(&self.descriptor)
     }
 }
 
-/// Reads a schema: a text, or a file descriptor in base64, which some clients send in its place.
-pub(crate) fn parse(text: &str, references: &[Reference<'_>]) -> Result<ProtobufSchema, SchemaError> {
-    let file = reading::read(text, references)?;
-    let normal_form = match reading::described(text) {
-        Some(_) => order::ordered(&printing::text(file.file_descriptor_proto())),
-        None => order::ordered(text),
-    };
-    Ok(ProtobufSchema { normal_form, graph: ProtobufGraph::new(&file), descriptor: file.encode_to_vec() })
+/// Parses a text, or a file descriptor in base64, which some clients send in its place.
+pub(crate) fn parse(
+    text: &str,
+    references: &[Reference<'_>],
+    validation: Validation,
+) -> Result<ParsedSchema, SchemaError> {
+    stacker::grow(STACK_BYTES, || {
+        let source = SourceFile::parse(&reading::own_name(references), text)?;
+        let is_descriptor = described(text).is_some();
+        let file = match reading::resolve(&source, references, validation) {
+            Ok(file) => file,
+            // Other registries check only the syntax of a file, unless they normalise it.
+            Err(_) if validation == Validation::Lenient && !is_descriptor => {
+                let normal_form = order::ordered(without_byte_order_mark(text));
+                return Ok(ParsedSchema::Unresolved { language: Language::Protobuf, normal_form });
+            }
+            Err(error) => return Err(error),
+        };
+        let Description { encoded, printable } = Description::new(&source, &file)?;
+        // The blank line tells this text from one that was printed without custom options: see `is_printed_without_options`.
+        let printed =
+            is_descriptor.then(|| printing::text(&printable, source.edition()).replacen('\n', "\n\n", 1));
+        let normal_form = order::ordered(printed.as_deref().unwrap_or(without_byte_order_mark(text)));
+        let graph = ProtobufGraph::new(&file);
+        Ok(ParsedSchema::Protobuf(ProtobufSchema { normal_form, graph, descriptor: encoded, printed }))
+    })
 }
 
-/// Reads a schema, for whoever writes and reads messages by it.
+pub(crate) fn canonical_form(text: &str, references: &[Reference<'_>]) -> Result<String, SchemaError> {
+    stacker::grow(STACK_BYTES, || {
+        let source = SourceFile::parse(&reading::own_name(references), text)?;
+        let file = reading::resolve(&source, references, Validation::Lenient)?;
+        Ok(canonical::canonical_form(Description::new(&source, &file)?.printable, source.edition()))
+    })
+}
+
+/// Resolves a stored schema for encoding and decoding records. The result has only the options that affect the encoding.
 ///
 /// # Errors
-/// Says what of it is no schema.
+/// The schema is invalid or an import is missing.
 pub fn file(text: &str, references: &[Reference<'_>]) -> Result<FileDescriptor, SchemaError> {
-    reading::read(text, references)
+    stacker::grow(STACK_BYTES, || {
+        let source = SourceFile::parse(&reading::own_name(references), text)?;
+        // A lenient read drops default values, so it comes second.
+        reading::resolve(&source, references, Validation::Strict)
+            .or_else(|_| reading::resolve(&source, references, Validation::Lenient))
+    })
 }
 
-/// The full name of a message, by its place in the file, then in that message, and so on; nothing for a place: the first one.
+/// Returns the full name of a message by its index in the file, then in that message, and so on. No index means the first message.
 pub(crate) fn message_name(
     text: &str,
     references: &[Reference<'_>],
@@ -68,12 +114,22 @@ pub(crate) fn message_name(
     Ok(framing::message_at(&file(text, references)?, place).map(|found| found.full_name().to_owned()))
 }
 
-/// The text of a schema, whichever way it was sent.
+/// Returns the text of a schema. A descriptor is printed without its custom options, which need the imports to be interpreted.
 #[must_use]
 pub fn text(schema: &str) -> String {
-    use prost_reflect::prost::Message;
-    let described = reading::described(schema);
-    let described = described
-        .and_then(|bytes| prost_reflect::prost_types::FileDescriptorProto::decode(bytes.as_slice()).ok());
-    described.map_or_else(|| schema.to_owned(), |file| printing::text(&file))
+    printed_without_options(schema).unwrap_or_else(|| without_byte_order_mark(schema).to_owned())
+}
+
+/// Returns a test for the texts that release 0.1 stored for the descriptor `sent`, or `None` if `sent` is no descriptor.
+///
+/// That release dropped custom options. The serialiser that registered such a schema must still find it.
+pub fn is_printed_without_options(sent: &str) -> Option<impl Fn(&str) -> bool + use<>> {
+    let printed = printed_without_options(sent)?;
+    let normal_form = order::ordered(&printed);
+    Some(move |stored: &str| stored == printed || stored == normal_form)
+}
+
+fn printed_without_options(schema: &str) -> Option<String> {
+    let file = FileDescriptorProto::decode(described(schema)?.as_slice()).ok()?;
+    Some(printing::text(&file, None))
 }

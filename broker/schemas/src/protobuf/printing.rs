@@ -1,5 +1,6 @@
-//! A `.proto` text from a file descriptor: of a schema that was sent as one. Options that somebody has defined himself are not in it,
-//! nor are comments.
+//! Prints a file descriptor as a `.proto` text, without comments.
+//!
+//! The digests of stored schemas depend on this output: the tokens for a file without custom options must not change.
 
 use prost_reflect::prost_types::descriptor_proto::{ExtensionRange, ReservedRange};
 use prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
@@ -9,10 +10,41 @@ use prost_reflect::prost_types::{
 };
 use std::fmt::Write as _;
 
-/// The text of a file.
-pub(super) fn text(file: &FileDescriptorProto) -> String {
-    let mut text = Text { is_proto3: file.syntax() == "proto3", ..Text::default() };
-    text.line(&format!("syntax = \"{}\";", if text.is_proto3 { "proto3" } else { "proto2" }));
+/// The options of an element that its generated type has no field for, each as `name = value`.
+macro_rules! assignments {
+    ($element:expr) => {
+        $element
+            .options
+            .iter()
+            .flat_map(|options| &options.uninterpreted_option)
+            .map(|option| option.identifier_value())
+    };
+}
+
+/// Returns true for the options that the printer takes from the fields of the generated type `of`.
+pub(super) fn is_printed(of: &str, option: &str) -> bool {
+    let printed = match of {
+        "FileOptions" => {
+            "java_package java_outer_classname go_package objc_class_prefix csharp_namespace swift_prefix php_class_prefix \
+             php_namespace php_metadata_namespace ruby_package java_multiple_files java_string_check_utf8 cc_enable_arenas \
+             deprecated optimize_for"
+        }
+        "MessageOptions" => "deprecated message_set_wire_format map_entry",
+        "FieldOptions" => "packed deprecated lazy jstype ctype",
+        "EnumOptions" => "allow_alias deprecated",
+        "EnumValueOptions" => "deprecated",
+        _ => "",
+    };
+    printed.split(' ').any(|name| name == option)
+}
+
+pub(super) fn text(file: &FileDescriptorProto, edition: Option<&str>) -> String {
+    let mut text =
+        Text { is_proto3: file.syntax() == "proto3", is_edition: edition.is_some(), ..Text::default() };
+    match edition {
+        Some(year) => text.line(&format!("edition = \"{year}\";")),
+        None => text.line(&format!("syntax = \"{}\";", if text.is_proto3 { "proto3" } else { "proto2" })),
+    }
     if !file.package().is_empty() {
         text.line(&format!("package {};", file.package()));
     }
@@ -29,6 +61,7 @@ pub(super) fn text(file: &FileDescriptorProto) -> String {
     if let Some(options) = &file.options {
         text.file_options(options);
     }
+    text.options(assignments!(file));
     text.extensions(&file.extension, &[]);
     file.message_type.iter().for_each(|message| text.message(message));
     file.enum_type.iter().for_each(|one| text.enumeration(one));
@@ -41,6 +74,7 @@ struct Text {
     written: String,
     depth: usize,
     is_proto3: bool,
+    is_edition: bool,
 }
 
 impl Text {
@@ -58,6 +92,10 @@ impl Text {
         body(self);
         self.depth -= 1;
         self.line("}");
+    }
+
+    fn options<'o>(&mut self, assignments: impl Iterator<Item = &'o str>) {
+        assignments.for_each(|assignment| self.line(&format!("option {assignment};")));
     }
 
     fn file_options(&mut self, options: &FileOptions) {
@@ -106,12 +144,13 @@ impl Text {
         if let Some(is_set) = options.and_then(|options| options.message_set_wire_format) {
             self.line(&format!("option message_set_wire_format = {is_set};"));
         }
+        self.options(assignments!(message));
         self.reserved(message.reserved_range.iter().map(message_range), &message.reserved_name);
         for range in &message.extension_range {
             let ExtensionRange { start, end, .. } = range;
             self.line(&format!(
                 "extensions {};",
-                span((start.unwrap_or(1), end.unwrap_or(2) - 1), FIELD_NUMBER_MAX)
+                span((start.unwrap_or(1), end.unwrap_or(2).saturating_sub(1)), FIELD_NUMBER_MAX)
             ));
         }
         let one_of = |field: &&FieldDescriptorProto| field.oneof_index.filter(|_| !field.proto3_optional());
@@ -123,6 +162,7 @@ impl Text {
             // One that stands for `optional` has none.
             if !members.is_empty() {
                 self.block(&format!("oneof {}", declared.name()), |text| {
+                    text.options(assignments!(declared));
                     members.into_iter().for_each(|field| text.field(field, &message.nested_type));
                 });
             }
@@ -149,6 +189,7 @@ impl Text {
             _ if entry.is_some() || (field.oneof_index.is_some() && !field.proto3_optional()) => "",
             Label::Repeated => "repeated ",
             Label::Required => "required ",
+            Label::Optional if self.is_edition => "",
             Label::Optional if self.is_proto3 && !field.proto3_optional() => "",
             Label::Optional => "optional ",
         };
@@ -157,7 +198,12 @@ impl Text {
             _ => type_name(field),
         };
         if let (Type::Group, Some(group)) = (field.r#type(), inner) {
-            let head = format!("{label}group {} = {}", group.name(), field.number());
+            let head = format!(
+                "{label}group {} = {}{}",
+                group.name(),
+                field.number(),
+                brackets(assignments!(field))
+            );
             self.block(&head, |text| text.members(group));
             return;
         }
@@ -179,11 +225,14 @@ impl Text {
             if let Some(deprecated) = one.options.as_ref().and_then(|options| options.deprecated) {
                 text.line(&format!("option deprecated = {deprecated};"));
             }
+            text.options(assignments!(one));
             let ranges = one.reserved_range.iter().map(|range| span((range.start(), range.end()), i32::MAX));
             text.reserved(ranges, &one.reserved_name);
             for value in &one.value {
                 let is_deprecated = value.options.as_ref().is_some_and(|options| options.deprecated());
-                let options = if is_deprecated { " [deprecated = true]" } else { "" };
+                let options = brackets(
+                    is_deprecated.then_some("deprecated = true").into_iter().chain(assignments!(value)),
+                );
                 text.line(&format!("{} = {}{options};", value.name(), value.number()));
             }
         });
@@ -195,23 +244,29 @@ impl Text {
             self.line(&format!("reserved {};", ranges.join(", ")));
         }
         if !names.is_empty() {
-            let names: Vec<String> = names.iter().map(|name| quoted(name)).collect();
+            let names: Vec<String> =
+                names.iter().map(|name| if self.is_edition { name.clone() } else { quoted(name) }).collect();
             self.line(&format!("reserved {};", names.join(", ")));
         }
     }
 
     fn service(&mut self, service: &ServiceDescriptorProto) {
         self.block(&format!("service {}", service.name()), |text| {
+            text.options(assignments!(service));
             for method in &service.method {
                 let stream = |is_stream| if is_stream { "stream " } else { "" };
-                text.line(&format!(
-                    "rpc {} ({}{}) returns ({}{});",
+                let head = format!(
+                    "rpc {} ({}{}) returns ({}{})",
                     method.name(),
                     stream(method.client_streaming()),
                     method.input_type(),
                     stream(method.server_streaming()),
                     method.output_type()
-                ));
+                );
+                match assignments!(method).next() {
+                    Some(_) => text.block(&head, |text| text.options(assignments!(method))),
+                    None => text.line(&format!("{head};")),
+                }
             }
         });
     }
@@ -219,7 +274,7 @@ impl Text {
 
 fn message_range(range: &ReservedRange) -> String {
     // Without its end.
-    span((range.start(), range.end() - 1), FIELD_NUMBER_MAX)
+    span((range.start(), range.end().saturating_sub(1)), FIELD_NUMBER_MAX)
 }
 
 fn span((first, last): (i32, i32), max: i32) -> String {
@@ -262,11 +317,16 @@ fn field_options(field: &FieldDescriptorProto) -> String {
             all.push(format!("ctype = {}", options.ctype().as_str_name()));
         }
     }
+    brackets(all.iter().map(String::as_str).chain(assignments!(field)))
+}
+
+fn brackets<'o>(assignments: impl Iterator<Item = &'o str>) -> String {
+    let all: Vec<&str> = assignments.collect();
     if all.is_empty() { String::new() } else { format!(" [{}]", all.join(", ")) }
 }
 
 /// What protoc makes of a field's name for JSON.
-fn json_name(name: &str) -> String {
+pub(super) fn json_name(name: &str) -> String {
     let mut json = String::new();
     let mut is_next_upper = false;
     for one in name.chars() {
@@ -294,7 +354,7 @@ fn last(full: &str) -> &str {
     full.rsplit('.').next().unwrap_or_default()
 }
 
-fn quoted(text: &str) -> String {
+pub(super) fn quoted(text: &str) -> String {
     let mut quoted = String::from("\"");
     for one in text.chars() {
         match one {
@@ -303,7 +363,7 @@ fn quoted(text: &str) -> String {
                 quoted.push(one);
             }
             '\n' => quoted.push_str("\\n"),
-            one if one.is_control() => {
+            one if one.is_ascii_control() => {
                 // Writing to a text does not fail.
                 let _ = write!(quoted, "\\{:03o}", u32::from(one));
             }

@@ -1,90 +1,129 @@
-//! From a text to descriptors.
+//! Resolves the names of a file against the files that it imports.
 
-use super::bounds::{SentAs, check_file, check_nesting};
 use super::known;
-use crate::limits::{SCHEMA_BYTES_MAX, STACK_BYTES};
-use crate::{Reference, SchemaError};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use prost_reflect::FileDescriptor;
-use protox::Compiler;
-use protox::file::{File, FileResolver, GoogleFileResolver};
-use std::cell::RefCell;
-use std::collections::HashMap;
-use std::path::Path;
-use std::rc::Rc;
+use super::source::SourceFile;
+use super::structure::reduce;
+use crate::{Reference, SchemaError, Validation};
+use prost_reflect::prost_types::FileDescriptorProto;
+use prost_reflect::{DescriptorError, DescriptorPool, FileDescriptor};
+use std::collections::HashSet;
 
-/// What the file itself is called; those that it imports have the names of the references.
-const OWN_NAME: &str = "schema.proto";
-
-/// Reads a file and all that it imports: the references, and what comes with protoc.
-pub(super) fn read(text: &str, references: &[Reference<'_>]) -> Result<FileDescriptor, SchemaError> {
-    let too_long = references
-        .iter()
-        .map(|reference| reference.text)
-        .chain([text])
-        .find(|text| text.len() > SCHEMA_BYTES_MAX);
-    if let Some(text) = too_long {
-        return Err(SchemaError::TooLong { bytes: text.len() });
-    }
-    // A file must not import itself, whatever the others are called.
-    let mut name = OWN_NAME.to_owned();
+/// Returns a name for the file itself that none of its references has.
+pub(super) fn own_name(references: &[Reference<'_>]) -> String {
+    let mut name = "schema.proto".to_owned();
     while references.iter().any(|reference| reference.name == name) {
         name.insert(0, '_');
     }
-    let sources = references.iter().map(|reference| (reference.name.to_owned(), reference.text.to_owned()));
-    let sources: HashMap<String, String> = sources.chain([(name.clone(), text.to_owned())]).collect();
-    sources.values().try_for_each(|source| check_nesting(source))?;
-    stacker::grow(STACK_BYTES, || {
-        let missing = Rc::new(RefCell::new(None));
-        let (google, missing_there) = (GoogleFileResolver::new(), Rc::clone(&missing));
-        let mut compiler =
-            Compiler::with_file_resolver(Sources { known: sources, google, missing: missing_there });
-        let compiled = compiler.include_imports(true).open_file(&name).map(|_| ());
-        compiled.map_err(|error| match missing.take() {
-            Some(missing) => SchemaError::Unknown(missing),
-            None => SchemaError::Invalid(error.to_string()),
-        })?;
-        let file = compiler.descriptor_pool().get_file_by_name(&name);
-        file.ok_or_else(|| SchemaError::Invalid("the file describes nothing".to_owned()))
-    })
+    name
 }
 
-/// The bytes of a file descriptor, if the text is one in base64. No `.proto` file is: each has white space or punctuation.
-pub(super) fn described(text: &str) -> Option<Vec<u8>> {
-    let text = text.trim();
-    if text.is_empty() { None } else { STANDARD.decode(text).ok() }
+/// Resolves a file. Its imports come from `references` or are built in. References are already stored, so they are read leniently.
+pub(super) fn resolve(
+    source: &SourceFile,
+    references: &[Reference<'_>],
+    validation: Validation,
+) -> Result<FileDescriptor, SchemaError> {
+    Linker::new(references, DescriptorPool::new()).add(source, validation)
 }
 
-struct Sources {
-    known: HashMap<String, String>,
-    google: GoogleFileResolver,
-    /// The file that there is not.
-    missing: Rc<RefCell<Option<String>>>,
+/// Returns the pool in which a file's options are defined. Confluent's options are defined even if the file does not import them.
+pub(super) fn options_pool(file: &FileDescriptor) -> DescriptorPool {
+    let mut linker = Linker::new(&[], file.parent_pool().clone());
+    // This fails if the file defines the same names itself; its own definitions then apply.
+    drop(linker.import(known::CONFLUENT_OPTIONS));
+    linker.pool
 }
 
-impl FileResolver for Sources {
-    fn resolve_path(&self, path: &Path) -> Option<String> {
-        path.to_str().map(str::to_owned)
+struct Linker<'r> {
+    references: &'r [Reference<'r>],
+    pool: DescriptorPool,
+    /// The chain of files whose imports are being loaded.
+    importing: Vec<String>,
+    has_built_in_files: bool,
+}
+
+impl<'r> Linker<'r> {
+    const fn new(references: &'r [Reference<'r>], pool: DescriptorPool) -> Self {
+        Self { references, pool, importing: Vec::new(), has_built_in_files: false }
     }
 
-    fn open_file(&self, name: &str) -> Result<File, protox::Error> {
-        let Some(source) = self.known.get(name) else {
-            if let Some(source) = known::source(name) {
-                return File::from_source(name, &source);
+    fn add(&mut self, source: &SourceFile, validation: Validation) -> Result<FileDescriptor, SchemaError> {
+        let mut file = reduce(&source.file, validation)?;
+        file.source_code_info.clone_from(&source.positions);
+        let name = file.name().to_owned();
+        self.importing.push(name.clone());
+        let imported = file.dependency.iter().try_for_each(|import| self.import(import));
+        self.importing.pop();
+        imported?;
+        self.add_public_imports(&mut file);
+        if let Err(error) = self.pool.add_file_descriptor_proto(file.clone()) {
+            self.add_implicit_imports(&mut file);
+            self.pool.add_file_descriptor_proto(file).map_err(|_| located(&error))?;
+        }
+        self.pool.get_file_by_name(&name).ok_or(SchemaError::Unknown(name))
+    }
+
+    fn import(&mut self, name: &str) -> Result<(), SchemaError> {
+        if self.importing.iter().any(|open| open == name) {
+            return Err(SchemaError::Invalid(format!(
+                "import cycle detected: {} -> {name}",
+                self.importing.join(" -> ")
+            )));
+        }
+        if self.pool.get_file_by_name(name).is_some() {
+            return Ok(());
+        }
+        let reference = self.references.iter().rfind(|reference| reference.name == name);
+        let Some(text) = reference.map(|reference| reference.text.to_owned()).or_else(|| known::source(name))
+        else {
+            let built_in = DescriptorPool::global().get_file_by_name(name);
+            let file = built_in
+                .ok_or_else(|| SchemaError::Unknown(name.to_owned()))?
+                .file_descriptor_proto()
+                .clone();
+            self.importing.push(name.to_owned());
+            let imported = file.dependency.iter().try_for_each(|import| self.import(import));
+            self.importing.pop();
+            imported?;
+            return self.pool.add_file_descriptor_proto(file).map_err(|error| located(&error));
+        };
+        let added = SourceFile::parse(name, &text).and_then(|source| self.add(&source, Validation::Lenient));
+        added.map(drop).map_err(|error| match error {
+            SchemaError::Invalid(cause) => SchemaError::Invalid(format!("in {name}: {cause}")),
+            other => other,
+        })
+    }
+
+    /// Imports the whole chain of `import public`, of which the library follows only the first step.
+    fn add_public_imports(&self, file: &mut FileDescriptorProto) {
+        let mut visible: HashSet<String> = file.dependency.iter().cloned().collect();
+        let mut waiting: Vec<_> =
+            file.dependency.iter().filter_map(|name| self.pool.get_file_by_name(name)).collect();
+        while let Some(import) = waiting.pop() {
+            for public in
+                import.public_dependencies().filter(|public| visible.insert(public.name().to_owned()))
+            {
+                file.dependency.push(public.name().to_owned());
+                waiting.push(public);
             }
-            let found = self.google.open_file(name);
-            return found.inspect_err(|_| drop(self.missing.replace(Some(name.to_owned()))));
-        };
-        let Some(bytes) = described(source) else {
-            let file = File::from_source(name, source)?;
-            check_file(file.file_descriptor_proto(), SentAs::Text).map_err(protox::Error::new)?;
-            return Ok(file);
-        };
-        let file = File::decode_file_descriptor_proto(bytes.as_slice()).map_err(protox::Error::new)?;
-        let mut file = file.file_descriptor_proto().clone();
-        check_file(&file, SentAs::Descriptor).map_err(protox::Error::new)?;
-        file.name = Some(name.to_owned());
-        Ok(File::from_file_descriptor_proto(file))
+        }
     }
+
+    /// Makes indirect imports and built-in files visible, as Confluent's registry does.
+    fn add_implicit_imports(&mut self, file: &mut FileDescriptorProto) {
+        if !std::mem::replace(&mut self.has_built_in_files, true) {
+            self.importing.push(file.name().to_owned());
+            // A file that clashes with a reference is left out.
+            known::names().for_each(|name| drop(self.import(&name)));
+            self.importing.pop();
+        }
+        file.dependency.extend(self.pool.files().map(|other| other.name().to_owned()));
+    }
+}
+
+fn located(error: &DescriptorError) -> SchemaError {
+    SchemaError::Invalid(match error.line().zip(error.column()) {
+        Some((line, column)) => format!("line {}, column {}: {error}", line + 1, column + 1),
+        None => error.to_string(),
+    })
 }

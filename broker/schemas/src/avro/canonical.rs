@@ -1,0 +1,106 @@
+//! Removes what Avro's Java library drops or rewrites when it parses a schema and prints it again, as its serialiser does.
+
+use super::{PRIMITIVES, namespace_of};
+use serde_json::{Map, Value};
+use std::collections::HashSet;
+
+/// Rewrites a schema in normal form. `defined` holds the full names of the types that precede it, and gains its own.
+pub(super) fn canonicalize(schema: &mut Value, defined: &mut HashSet<String>) {
+    match schema {
+        Value::String(name) => *name = resolved(name, defined),
+        Value::Array(variants) => variants.iter_mut().for_each(|variant| canonicalize(variant, defined)),
+        Value::Object(attributes) => {
+            if let Some(shorter) = object(attributes, defined) {
+                *schema = shorter;
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Returns the schema that replaces the object, if its attributes add nothing to its `type`.
+fn object(attributes: &mut Map<String, Value>, defined: &mut HashSet<String>) -> Option<Value> {
+    let kind = attributes.get("type").and_then(Value::as_str).unwrap_or_default().to_owned();
+    let own_attributes: &[&str] = match kind.as_str() {
+        "record" | "error" => &["name", "namespace", "doc", "aliases", "fields"],
+        "enum" => &["name", "namespace", "doc", "aliases", "symbols"],
+        "fixed" => &["name", "namespace", "doc", "aliases", "size"],
+        "array" => &["items"],
+        "map" => &["values"],
+        primitive if PRIMITIVES.contains(&primitive) => &[],
+        _ => {
+            // Java ignores the attributes beside the name of a defined type.
+            let mut of = attributes.remove("type")?;
+            canonicalize(&mut of, defined);
+            return Some(of);
+        }
+    };
+    attributes
+        .retain(|name, _| !RESERVED.contains(&name.as_str()) || own_attributes.contains(&name.as_str()));
+    if kind == "enum" && attributes.get("default").is_some_and(|default| !default.is_string()) {
+        attributes.remove("default");
+    }
+    annotations(attributes);
+    defined.extend(attributes.get("name").and_then(Value::as_str).map(str::to_owned));
+    for part in ["items", "values"] {
+        attributes.get_mut(part).into_iter().for_each(|part| canonicalize(part, defined));
+    }
+    let fields = attributes.get_mut("fields").and_then(Value::as_array_mut).into_iter().flatten();
+    for field in fields.filter_map(Value::as_object_mut) {
+        annotations(field);
+        let order = field.remove("order").and_then(|order| order.as_str().map(str::to_lowercase));
+        field.extend(
+            order.filter(|order| order != "ascending").map(|order| ("order".to_owned(), order.into())),
+        );
+        field.get_mut("type").into_iter().for_each(|of| canonicalize(of, defined));
+        let is_float = field.get("type").is_some_and(|of| of == "float" || of == "double");
+        if let Some(default) = field.get_mut("default") {
+            let quoted = default.as_str().filter(|_| is_float).and_then(|text| text.parse::<f64>().ok());
+            if let Some(number) = quoted.filter(|number| number.is_finite()) {
+                *default = number.into();
+            }
+            numbers(default);
+        }
+    }
+    (attributes.len() == 1).then(|| kind.into())
+}
+
+/// Attributes that Java reads on some types and drops on all others.
+const RESERVED: [&str; 9] =
+    ["name", "namespace", "doc", "aliases", "fields", "symbols", "size", "items", "values"];
+
+/// Drops a `doc` that is no string and an empty list of aliases, and sorts the aliases.
+fn annotations(attributes: &mut Map<String, Value>) {
+    if attributes.get("doc").is_some_and(|doc| !doc.is_string()) {
+        attributes.remove("doc");
+    }
+    if let Some(Value::Array(mut aliases)) =
+        attributes.remove("aliases").filter(|aliases| aliases[0] != Value::Null)
+    {
+        aliases.sort_by_cached_key(Value::to_string);
+        aliases.dedup();
+        attributes.insert("aliases".to_owned(), aliases.into());
+    }
+}
+
+/// Writes `1.0` as `1` throughout a default value.
+fn numbers(value: &mut Value) {
+    match value {
+        Value::Number(number) => {
+            if let Some(whole) =
+                number.to_string().strip_suffix(".0").and_then(|whole| whole.parse::<i64>().ok())
+            {
+                *value = whole.into();
+            }
+        }
+        Value::Array(items) => items.iter_mut().for_each(numbers),
+        Value::Object(members) => members.values_mut().for_each(numbers),
+        _ => {}
+    }
+}
+
+/// Falls back to the type without a namespace if the namespace has no type of this name.
+fn resolved(full: &str, defined: &HashSet<String>) -> String {
+    let short = full[namespace_of(full).len()..].trim_start_matches('.');
+    if !defined.contains(full) && defined.contains(short) { format!(".{short}") } else { full.to_owned() }
+}

@@ -1,0 +1,76 @@
+//! One text for every spelling of a resolved file.
+//!
+//! The order of messages stays, because records name their message by its index. An enum's first value stays first, because it is
+//! the default.
+
+use super::{order, printing};
+use prost_reflect::prost_types::field_descriptor_proto::Type;
+use prost_reflect::prost_types::{
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+};
+
+pub(super) fn canonical_form(mut file: FileDescriptorProto, edition: Option<&str>) -> String {
+    scope(&mut file.message_type, &mut file.enum_type, &mut file.extension);
+    file.service.sort_by(|one, other| one.name.cmp(&other.name));
+    for service in &mut file.service {
+        service.method.sort_by(|one, other| one.name.cmp(&other.name));
+    }
+    order::ordered(&printing::text(&file, edition))
+}
+
+fn scope(
+    messages: &mut [DescriptorProto],
+    enums: &mut [EnumDescriptorProto],
+    extensions: &mut [FieldDescriptorProto],
+) {
+    extensions.sort_by(|one, other| (&one.extendee, one.number).cmp(&(&other.extendee, other.number)));
+    extensions.iter_mut().for_each(default_value);
+    enums.sort_by(|one, other| one.name.cmp(&other.name));
+    for of in enums {
+        if let Some((_, rest)) = of.value.split_first_mut() {
+            rest.sort_by_key(|value| value.number);
+        }
+        of.reserved_name.sort_unstable();
+        // The ranges of an enum include their end.
+        merge_ranges(&mut of.reserved_range, 1, |range| (&mut range.start, &mut range.end));
+    }
+    for message in messages {
+        message.field.sort_by_key(|field| field.number);
+        message.field.iter_mut().for_each(default_value);
+        message.reserved_name.sort_unstable();
+        merge_ranges(&mut message.reserved_range, 0, |range| (&mut range.start, &mut range.end));
+        merge_ranges(&mut message.extension_range, 0, |range| (&mut range.start, &mut range.end));
+        scope(&mut message.nested_type, &mut message.enum_type, &mut message.extension);
+    }
+}
+
+/// Sorts ranges and joins each with the next if that starts at most `gap` after its end.
+fn merge_ranges<T>(
+    ranges: &mut Vec<T>,
+    gap: i32,
+    bounds: impl Fn(&mut T) -> (&mut Option<i32>, &mut Option<i32>),
+) {
+    let mut keyed: Vec<_> = ranges.drain(..).map(|mut range| (*bounds(&mut range).0, range)).collect();
+    keyed.sort_by_key(|(start, _)| *start);
+    ranges.extend(keyed.into_iter().map(|(_, range)| range));
+    ranges.dedup_by(|next, previous| {
+        let ((start, next_end), (_, end)) = (bounds(next), bounds(previous));
+        let is_adjacent = *start <= end.map(|end| end.saturating_add(gap));
+        if is_adjacent {
+            *end = (*end).max(*next_end);
+        }
+        is_adjacent
+    });
+}
+
+/// Writes a floating-point default in one way: `1e3`, `1000` and `1000.0` are the same.
+fn default_value(field: &mut FieldDescriptorProto) {
+    let number = match field.r#type() {
+        Type::Float => field.default_value().parse::<f32>().ok().map(f64::from),
+        Type::Double => field.default_value().parse::<f64>().ok(),
+        _ => None,
+    };
+    if let Some(number) = number {
+        field.default_value = Some(format!("{number:?}"));
+    }
+}
