@@ -1,12 +1,13 @@
 //! The schema registry: subjects whose versions are schemas, held by the coordinator group, read and judged by any broker.
 //!
 //! In reading order: this file (what there is), `names` (of subjects), `contexts` (where they are), `guid` (of schemas), `settings` (what is set for them), `draft` (a schema that a client
-//! sends), `registering` (how it becomes a version), `deleting`, `validation` (of the records that topics take), `refusal`.
+//! sends), `matching` (which stored schema it is), `registering` (how it becomes a version), `deleting`, `validation` (of the records that topics take), `refusal`.
 
 mod contexts;
 mod deleting;
 mod draft;
 mod guid;
+mod matching;
 mod names;
 mod refusal;
 mod registering;
@@ -30,7 +31,7 @@ use crate::limits;
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::{Schema, SchemaReference};
 use raftline_proto::time::Monotonic;
-use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError, protobuf};
+use raftline_schemas::{Language, ParsedSchema, Reference, SchemaError, Validation, protobuf};
 use raftline_shard::image::schemas::{SubjectImage, SubjectVersion, context_of, qualified};
 use raftline_shard::image::{MetadataImage, Schemas};
 use raftline_shard::limits::SCHEMAS_LEVEL;
@@ -49,6 +50,7 @@ pub(crate) struct SchemaRegistry {
     readers: Arc<Semaphore>,
     /// What types are called, by which records are looked up.
     names: validation::RecordNames,
+    forms: Arc<matching::CanonicalForms>,
 }
 
 /// A version of a subject, with what it says.
@@ -93,6 +95,7 @@ impl SchemaRegistry {
             clock,
             readers: Arc::new(Semaphore::new(limits::SCHEMA_READERS)),
             names: validation::RecordNames::default(),
+            forms: Arc::default(),
         }
     }
 
@@ -158,9 +161,11 @@ impl SchemaRegistry {
         let (context, schema) = (context.to_owned(), Arc::clone(schema));
         let describe = move |_: &CancellationToken| {
             let others = referenced(&image.schemas, &context, &schema.references)?;
-            match parse(Language::Protobuf, &schema.text, &others)? {
+            match parse(Language::Protobuf, &schema.text, &others, Validation::Lenient)? {
                 ParsedSchema::Protobuf(parsed) => Ok(parsed.described()),
-                ParsedSchema::Avro(_) | ParsedSchema::Json(_) => Ok(schema.text.clone()),
+                ParsedSchema::Avro(_) | ParsedSchema::Json(_) | ParsedSchema::Unresolved { .. } => {
+                    Ok(schema.text.clone())
+                }
             }
         };
         self.beside(describe).await?
@@ -171,7 +176,7 @@ impl SchemaRegistry {
     pub(crate) async fn for_readers(
         &self,
         id: SchemaId,
-    ) -> Result<(serde_json::Value, Vec<SchemaReference>), SchemaRefusal> {
+    ) -> Result<(String, Vec<SchemaReference>), SchemaRefusal> {
         let image = self.view.image();
         let describe = move |_: &CancellationToken| {
             let schema = image.schemas.schema("", id).ok_or(SchemaRefusal::SchemaNotFound(None))?;
@@ -182,15 +187,40 @@ impl SchemaRegistry {
                 .chain([schema])
                 .flat_map(|it| it.references.clone())
                 .collect();
-            let others: Vec<Reference<'_>> =
-                others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect();
+            let others = as_references(&others);
             let definition = match schema.language == Language::Protobuf.name() {
                 true => protobuf::outline(&protobuf::file(&schema.text, &others)?),
                 false => others.iter().map(|other| other.text).chain([&*schema.text]).collect(),
             };
-            Ok((serde_json::json!({ "language": schema.language, "definition": definition }), used))
+            Ok((
+                serde_json::json!({ "language": schema.language, "definition": definition }).to_string(),
+                used,
+            ))
         };
         self.beside(describe).await?
+    }
+
+    /// Returns the newest version of a subject whose metadata has all of `properties`.
+    ///
+    /// # Errors
+    /// The subject does not exist, or no version matches.
+    pub(crate) async fn with_metadata(
+        &self,
+        subject: &str,
+        properties: Vec<(String, String)>,
+        deleted: Deleted,
+        deadline: Option<Monotonic>,
+    ) -> Result<RegisteredSchema, SchemaRefusal> {
+        let (image, subject) = (self.current(deadline).await?, subject.to_owned());
+        let search = move |cancelled: &CancellationToken| {
+            let numbers = versions(&image.schemas, &subject, deleted)?.into_keys().rev();
+            let version = |number| find(&image.schemas, &subject, WhichVersion::Number(number), deleted).ok();
+            let mut found = numbers.take_while(|_| !cancelled.is_cancelled()).filter_map(version);
+            found
+                .find(|found| Details::of(&found.schema).has(&properties))
+                .ok_or(SchemaRefusal::SchemaNotFound(None))
+        };
+        self.beside(search).await?
     }
 
     async fn change(
@@ -303,10 +333,13 @@ fn parse(
     language: Language,
     text: &str,
     others: &[(String, Arc<Schema>)],
+    validation: Validation,
 ) -> Result<ParsedSchema, SchemaError> {
-    let others: Vec<Reference<'_>> =
-        others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect();
-    raftline_schemas::parse(language, text, &others)
+    raftline_schemas::parse_with(language, text, &as_references(others), validation)
+}
+
+fn as_references(others: &[(String, Arc<Schema>)]) -> Vec<Reference<'_>> {
+    others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect()
 }
 
 fn behind() -> Refused {

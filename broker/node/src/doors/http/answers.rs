@@ -133,6 +133,10 @@ impl From<SchemaRefusal> for HttpRefusal {
             SchemaRefusal::NotPermitted(_) => (StatusCode::UNPROCESSABLE_ENTITY, 42205),
             SchemaRefusal::Referenced(_) => (StatusCode::UNPROCESSABLE_ENTITY, 42206),
             SchemaRefusal::InvalidSubject(_) => (StatusCode::UNPROCESSABLE_ENTITY, 42208),
+            // Clients retry a 500, and a full registry stays full.
+            SchemaRefusal::Undecided(refused) if refused.reason == Reason::LimitExceeded => {
+                (StatusCode::UNPROCESSABLE_ENTITY, 42205)
+            }
             SchemaRefusal::Undecided(refused) => {
                 let code = match refused.reason {
                     Reason::OutcomeUnknown => 50002,

@@ -19,7 +19,7 @@ use axum::extract::State;
 use axum::routing::{delete, get, post, put};
 use raftline_proto::access::Operation;
 use raftline_schemas::Language;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 pub(super) fn paths(mut paths: Paths) -> Paths {
@@ -28,6 +28,8 @@ pub(super) fn paths(mut paths: Paths) -> Paths {
     const VERSION: &str = "/subjects/{subject}/versions/{version}";
     paths = paths
         .serve("/", ("DescribeRegistry", Describe, ByName), get(async || Answer(json!({}))))
+        .serve("/v1/metadata/id", ("DescribeRegistry", Describe, ByName), get(cluster_id))
+        .serve("/v1/metadata/version", ("DescribeRegistry", Describe, ByName), get(server_version))
         .serve("/schemas/types", ("ListSchemaTypes", Describe, ByName), get(types))
         .serve("/schemas", ("ListSchemas", Describe, ByName), get(subjects::schemas))
         .serve("/schemas/ids/{id}", ("GetSchema", Describe, ByName), get(ids::schema))
@@ -89,6 +91,17 @@ type Told<T> = Result<Answer<T>, HttpRefusal>;
 /// A context as it is told: `.context`, and `.` for the default one.
 fn context_name(within: &str) -> String {
     if within.is_empty() { ".".to_owned() } else { within.trim_matches(':').to_owned() }
+}
+
+/// Reports the Kafka cluster's id. The registry has no id of its own, so it uses Confluent's default.
+async fn cluster_id(State(broker): BrokerState) -> Answer<Value> {
+    let id = broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default();
+    let clusters = json!({ "kafka-cluster": id, "schema-registry-cluster": "schema-registry" });
+    Answer(json!({ "scope": { "path": [], "clusters": clusters }, "id": "" }))
+}
+
+async fn server_version() -> Answer<Value> {
+    Answer(json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }))
 }
 
 async fn types() -> Answer<Vec<&'static str>> {

@@ -4,8 +4,8 @@ use super::{Deleted, SchemaRefusal, WhichVersion, find, parse, referenced};
 use raftline_proto::ids::SchemaId;
 use raftline_proto::limits::SCHEMA_DETAILS_BYTES_MAX;
 use raftline_proto::metadata::{Schema, SchemaReference};
-use raftline_schemas::limits::REFERENCES_MAX;
-use raftline_schemas::{Language, ParsedSchema, SchemaError, kept_text};
+use raftline_schemas::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
+use raftline_schemas::{Language, ParsedSchema, SchemaError, Validation, kept_text};
 use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::{context_of, qualified};
 use serde::{Deserialize, Serialize};
@@ -105,6 +105,7 @@ impl SchemaDraft {
         schemas: &Schemas,
         subject: &str,
         is_normalizing: bool,
+        validation: Validation,
     ) -> Result<Read, SchemaRefusal> {
         let context = context_of(subject);
         if self.references.len() > REFERENCES_MAX {
@@ -113,7 +114,7 @@ impl SchemaDraft {
         let references = self.references.iter().map(|reference| numbered(schemas, context, reference));
         let references = references.collect::<Result<Vec<_>, _>>()?;
         let others = referenced(schemas, context, &references)?;
-        let parsed = parse(self.language, &self.text, &others)?;
+        let parsed = parse(self.language, &self.text, &others, validation)?;
         let details = self.details.written()?;
         let mut digest = Sha256::new();
         // Each with its length, so that no two say the same together.
@@ -127,11 +128,15 @@ impl SchemaDraft {
             add(&qualified(context, &reference.subject));
             add(&reference.version.to_string());
         }
-        let text = if is_normalizing {
-            parsed.normal_form().to_owned()
-        } else {
-            kept_text(self.language, &self.text)
+        let text = match parsed.printed() {
+            Some(printed) => printed.to_owned(),
+            None if is_normalizing => parsed.normal_form().to_owned(),
+            None => kept_text(self.language, &self.text),
         };
+        // A printed or normalised text can be longer than the one that was sent.
+        if text.len() > SCHEMA_BYTES_MAX {
+            return Err(SchemaError::TooLong { bytes: text.len() }.into());
+        }
         let schema = Schema {
             language: self.language.name().to_owned(),
             text,

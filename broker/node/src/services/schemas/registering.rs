@@ -3,7 +3,8 @@
 
 use super::contexts::namesakes;
 use super::draft::{Details, Read, SchemaDraft};
-use super::settings::{compatibility, compatibility_group, is_normalizing, mode};
+use super::matching::Matcher;
+use super::settings::{compatibility, compatibility_group, is_normalizing, mode, validation};
 use super::{
     Compatibility, Deleted, Mode, RegisteredSchema, SchemaRefusal, SchemaRegistry, WhichVersion, find, parse,
     referenced, versions,
@@ -11,8 +12,7 @@ use super::{
 use crate::engine::coordinator::Reason;
 use raftline_proto::metadata::Schema;
 use raftline_proto::time::Monotonic;
-use raftline_schemas::avro::written_out;
-use raftline_schemas::{Language, Misfit, ParsedSchema, Reference, TooComplex};
+use raftline_schemas::{Language, Misfit, ParsedSchema, TooComplex, Validation};
 use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::{SubjectVersion, context_of};
 use raftline_shard::types::{CoordinatorReply, SchemaChange};
@@ -51,8 +51,15 @@ impl SchemaRegistry {
             let image = self.current(deadline).await?;
             let permitted = check_mode(&image.schemas, subject, id.is_some());
             let (at, name, asked) = (Arc::clone(&image), subject.to_owned(), Arc::clone(&wanted));
-            let judge =
-                move |left: &CancellationToken| judge((&at.schemas, left), &name, &asked, wants_normal_form);
+            let forms = Arc::clone(&self.forms);
+            let judge = move |cancelled: &CancellationToken| {
+                judge(
+                    Matcher { schemas: &at.schemas, forms: &forms, cancelled },
+                    &name,
+                    &asked,
+                    wants_normal_form,
+                )
+            };
             let judged = self.beside(judge).await?;
             let (version, schema) = match judged {
                 // Whatever may be changed: serialisers ask like this for the id of what they have.
@@ -92,12 +99,13 @@ impl SchemaRegistry {
         deadline: Option<Monotonic>,
     ) -> Result<RegisteredSchema, SchemaRefusal> {
         let image = self.current(deadline).await?;
-        let name = subject.to_owned();
+        let (name, forms) = (subject.to_owned(), Arc::clone(&self.forms));
         let look = move |left: &CancellationToken| {
             let schemas = &image.schemas;
-            look_up(schemas, &name, &wanted, deleted).or_else(|refusal| {
+            let matcher = Matcher { schemas, forms: &forms, cancelled: left };
+            look_up(matcher, &name, &wanted, deleted).or_else(|refusal| {
                 let mut others = namesakes(schemas, &name).take_while(|_| !left.is_cancelled());
-                others.find_map(|name| look_up(schemas, &name, &wanted, deleted).ok()).ok_or(refusal)
+                others.find_map(|name| look_up(matcher, &name, &wanted, deleted).ok()).ok_or(refusal)
             })
         };
         self.beside(look).await?
@@ -129,7 +137,7 @@ impl SchemaRegistry {
                     Err(_) => return Err(SchemaRefusal::VersionNotFound(which)),
                 },
             };
-            let Read { parsed, .. } = wanted.read(schemas, &name, false)?;
+            let Read { parsed, .. } = wanted.read(schemas, &name, false, validation(schemas, &name))?;
             misfits((schemas, left), &name, (&parsed, &wanted.details), &before)
         };
         self.beside(check).await?
@@ -137,22 +145,23 @@ impl SchemaRegistry {
 }
 
 fn look_up(
-    schemas: &Schemas,
+    matcher: Matcher<'_>,
     subject: &str,
     wanted: &SchemaDraft,
     deleted: Deleted,
 ) -> Result<RegisteredSchema, SchemaRefusal> {
+    let schemas = matcher.schemas;
     let versions = versions(schemas, subject, deleted)?;
-    let as_said = wanted.read(schemas, subject, false)?;
-    if let Some(found) = version_of(schemas, subject, &versions, &as_said.schema) {
+    // The subject may hold an imported schema that would not be valid as a new one.
+    let as_said = wanted.read(schemas, subject, false, Validation::Lenient)?;
+    if let Some(found) = matcher.version(subject, &versions, &as_said.schema, &wanted.text) {
         return Ok(found);
     }
     // It may have been registered with what the version before it said.
     let last = find(schemas, subject, WhichVersion::Latest, deleted)?;
     let wanted = wanted.clone().completed(Some(&last.schema))?;
-    let completed = wanted.read(schemas, subject, false)?;
-    let found = version_of(schemas, subject, &versions, &completed.schema)
-        .or_else(|| written_out_version(schemas, subject, &versions, &wanted));
+    let completed = wanted.read(schemas, subject, false, Validation::Lenient)?;
+    let found = matcher.version(subject, &versions, &completed.schema, &wanted.text);
     found.ok_or(SchemaRefusal::SchemaNotFound(None))
 }
 
@@ -173,11 +182,12 @@ fn check_mode(schemas: &Schemas, subject: &str, is_copied: bool) -> Result<(), S
 }
 
 fn judge(
-    (schemas, left): (&Schemas, &CancellationToken),
+    matcher: Matcher<'_>,
     subject: &str,
     wanted: &SchemaDraft,
     wants_normal_form: bool,
 ) -> Result<Judged, SchemaRefusal> {
+    let Matcher { schemas, cancelled: left, .. } = matcher;
     let live = live(schemas, subject);
     let last = find(schemas, subject, WhichVersion::Latest, Deleted::LeftOut).ok();
     let is_copied = wanted.id.is_some();
@@ -193,13 +203,20 @@ fn judge(
         wanted = wanted.completed(last.as_ref().map(|last| &*last.schema))?;
     }
     let is_normalizing = wants_normal_form || is_normalizing(schemas, subject);
-    let Read { parsed, schema } = wanted.read(schemas, subject, is_normalizing)?;
+    let read = |validation| wanted.read(schemas, subject, is_normalizing, validation);
+    // A serialiser registers its schema to learn the id, which must work for an imported schema that is invalid as a new one.
+    let (Read { parsed, schema }, invalid) = match read(validation(schemas, subject)) {
+        Ok(read) => (read, None),
+        Err(refusal) => (read(Validation::Lenient).map_err(|_| refusal.clone())?, Some(refusal)),
+    };
     if wanted.version.is_none()
-        && let Some(found) = version_of(schemas, subject, &live, &schema)
-            .or_else(|| written_out_version(schemas, subject, &live, &wanted))
+        && let Some(found) = matcher.version(subject, &live, &schema, &wanted.text)
         && wanted.id.is_none_or(|id| id == found.id)
     {
         return Ok(Judged::There(found));
+    }
+    if let Some(refusal) = invalid {
+        return Err(refusal);
     }
     let all = versions(schemas, subject, Deleted::Included).unwrap_or_default();
     if let (Some(id), Some(version)) = (wanted.id, wanted.version)
@@ -230,51 +247,8 @@ fn judge(
             return Err(SchemaRefusal::Incompatible { subject: subject.to_owned(), why });
         }
     }
-    Ok(Judged::New { version, schema })
-}
-
-/// The last of these versions that is this very schema.
-fn version_of(
-    schemas: &Schemas,
-    subject: &str,
-    versions: &BTreeMap<u32, SubjectVersion>,
-    schema: &Schema,
-) -> Option<RegisteredSchema> {
-    let context = context_of(subject);
-    let is_same = |version: &SubjectVersion| {
-        schemas.schema(context, version.id).is_some_and(|found| found.digest == schema.digest)
-    };
-    let (version, found) = versions.iter().rev().find(|(_, version)| is_same(version))?;
-    let schema = Arc::clone(schemas.schema(context, found.id)?);
-    Some(RegisteredSchema { subject: subject.to_owned(), version: *version, id: found.id, schema })
-}
-
-/// The last of these versions that a schema is but for its references, whose definitions it has itself. Only Avro's can be: others say in their
-/// texts that they refer to something.
-fn written_out_version(
-    schemas: &Schemas,
-    subject: &str,
-    versions: &BTreeMap<u32, SubjectVersion>,
-    wanted: &SchemaDraft,
-) -> Option<RegisteredSchema> {
-    if wanted.language != Language::Avro || !wanted.references.is_empty() {
-        return None;
-    }
-    let context = context_of(subject);
-    let mut own = None;
-    versions.iter().rev().find_map(|(number, version)| {
-        let schema = schemas.schema(context, version.id).filter(|schema| !schema.references.is_empty())?;
-        if schema.language != Language::Avro.name() || Details::of(schema) != wanted.details {
-            return None;
-        }
-        let others = referenced(schemas, context, &schema.references).ok()?;
-        let others: Vec<Reference<'_>> =
-            others.iter().map(|(name, schema)| Reference { name, text: &schema.text }).collect();
-        let own = own.get_or_insert_with(|| written_out(&wanted.text, &[]).ok()).as_ref()?;
-        let is_same = written_out(&schema.text, &others).is_ok_and(|text| text == *own);
-        let (subject, schema) = (subject.to_owned(), Arc::clone(schema));
-        is_same.then_some(RegisteredSchema { subject, version: *number, id: version.id, schema })
-    })
+    let shared = (is_normalizing && !is_copied).then(|| matcher.shared(context_of(subject), &schema));
+    Ok(Judged::New { version, schema: shared.flatten().unwrap_or(schema) })
 }
 
 /// Why a schema does not fit versions of a subject, as Confluent's registry tells it. Each comparison is bounded; with many versions they
@@ -305,7 +279,7 @@ fn misfits(
         let Some(schema) = schemas.schema(context, version.id) else { continue };
         let others = referenced(schemas, context, &schema.references)?;
         let language = Language::named(&schema.language).unwrap_or(Language::Avro);
-        let old = parse(language, &schema.text, &others)?;
+        let old = parse(language, &schema.text, &others, Validation::Lenient)?;
         let found = compared(compatibility, new, &old);
         let found = found.map_err(|TooComplex| SchemaRefusal::InvalidSchema(TooComplex.to_string()))?;
         if !found.is_empty() {

@@ -4,6 +4,7 @@ use super::names::ALL_CONTEXTS;
 use super::{SchemaRefusal, SchemaRegistry, subject_of};
 use crate::engine::coordinator::Reason;
 use raftline_proto::time::Monotonic;
+use raftline_schemas::Validation;
 use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::context_of;
 use raftline_shard::types::SchemaChange;
@@ -107,7 +108,9 @@ fn name_of<T: Copy + PartialEq>(all: &[(T, &'static str)], wanted: T) -> &'stati
 const COMPATIBILITY: &str = "compatibility";
 const COMPATIBILITY_GROUP: &str = "compatibilityGroup";
 const NORMALIZE: &str = "normalize";
+const VALIDATE_NEW_SCHEMAS: &str = "validateNewSchemas";
 const MODE: &str = "mode";
+const CONFIG_KEYS: [&str; 4] = [COMPATIBILITY, COMPATIBILITY_GROUP, NORMALIZE, VALIDATE_NEW_SCHEMAS];
 
 /// What is set for a scope itself.
 fn own<'s>(schemas: &'s Schemas, scope: &str, key: &str) -> Option<&'s str> {
@@ -151,9 +154,21 @@ pub(crate) fn is_normalizing(schemas: &Schemas, subject: &str) -> bool {
     in_scope(schemas, subject, NORMALIZE) == Some("true")
 }
 
-/// The same as it is set for a scope itself.
-pub(crate) fn own_normalizing(schemas: &Schemas, scope: &str) -> Option<bool> {
-    own(schemas, scope, NORMALIZE).map(|set| set == "true")
+/// Returns the `validateNewSchemas` setting that applies to a subject, if any scope sets it.
+pub(crate) fn validates_new_schemas(schemas: &Schemas, subject: &str) -> Option<bool> {
+    in_scope(schemas, subject, VALIDATE_NEW_SCHEMAS).map(|set| set == "true")
+}
+
+/// Returns true if the scope itself has a setting that `/config` reports.
+pub(crate) fn has_own_config(schemas: &Schemas, scope: &str) -> bool {
+    CONFIG_KEYS.iter().any(|key| own(schemas, scope, key).is_some())
+}
+
+/// Returns the checks that a new version of a subject must pass.
+pub(super) fn validation(schemas: &Schemas, subject: &str) -> Validation {
+    let is_lenient =
+        mode(schemas, subject) == Mode::Import || validates_new_schemas(schemas, subject) == Some(false);
+    if is_lenient { Validation::Lenient } else { Validation::Strict }
 }
 
 /// What may be done to a subject.
@@ -194,6 +209,8 @@ pub(crate) struct NewSettings {
     pub(crate) compatibility_group: Option<String>,
     /// Whether they are kept in their normal form.
     pub(crate) is_normalizing: Option<bool>,
+    /// False accepts every schema that mode `IMPORT` accepts.
+    pub(crate) validates_new_schemas: Option<bool>,
 }
 
 impl SchemaRegistry {
@@ -201,7 +218,7 @@ impl SchemaRegistry {
     pub(crate) async fn configure(
         &self,
         scope: &str,
-        NewSettings { compatibility, compatibility_group, is_normalizing }: NewSettings,
+        NewSettings { compatibility, compatibility_group, is_normalizing, validates_new_schemas }: NewSettings,
         deadline: Option<Monotonic>,
     ) -> Result<(), SchemaRefusal> {
         let set = |schemas: &Schemas, configs: &mut BTreeMap<String, String>| {
@@ -216,6 +233,9 @@ impl SchemaRegistry {
             }
             if let Some(is_normalizing) = is_normalizing {
                 configs.insert(NORMALIZE.to_owned(), is_normalizing.to_string());
+            }
+            if let Some(validates) = validates_new_schemas {
+                configs.insert(VALIDATE_NEW_SCHEMAS.to_owned(), validates.to_string());
             }
             Ok(())
         };
@@ -256,7 +276,7 @@ impl SchemaRegistry {
         deadline: Option<Monotonic>,
     ) -> Result<(), SchemaRefusal> {
         let keys: &[&str] = match which {
-            Settings::Compatibility => &[COMPATIBILITY, COMPATIBILITY_GROUP, NORMALIZE],
+            Settings::Compatibility => &CONFIG_KEYS,
             Settings::Mode => &[MODE],
         };
         let reset = |_: &Schemas, configs: &mut BTreeMap<String, String>| {

@@ -150,7 +150,7 @@ pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &View
     broker.demand_schema(context, [("", id)])?;
     let (definition, used) = broker.schemas.for_readers(id).await?;
     broker.demand_references(context, &used)?;
-    Ok(json_text(&definition))
+    Ok(definition)
 }
 
 pub(super) async fn users(Viewer { broker, .. }: &Viewer, query: &ViewQuery) -> Viewed {

@@ -30,6 +30,8 @@ pub(super) struct ToldConfig {
     compatibility_group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     normalize: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    validate_new_schemas: Option<bool>,
 }
 
 /// As it is sent, and told back.
@@ -42,6 +44,8 @@ pub(super) struct SentConfig {
     compatibility_group: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     normalize: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    validate_new_schemas: Option<bool>,
     /// What else there is in Confluent's registry.
     #[serde(flatten, skip_serializing)]
     others: BTreeMap<String, Value>,
@@ -76,8 +80,7 @@ pub(super) async fn config(
     let scope = scope.as_str();
     let image = broker.schemas.current(context.deadline).await?;
     let schemas = &image.schemas;
-    let is_set = settings::own_compatibility(schemas, scope).is_some()
-        || settings::own_normalizing(schemas, scope).is_some();
+    let is_set = settings::has_own_config(schemas, scope);
     if !(is_set || settings::is_for_all(scope) || options.default_to_global) {
         return Err(SchemaRefusal::NoCompatibility(scope.to_owned()).into());
     }
@@ -86,6 +89,7 @@ pub(super) async fn config(
         compatibility_level: settings::compatibility(schemas, scope).name(),
         compatibility_group: settings::compatibility_group(schemas, scope).map(str::to_owned),
         normalize,
+        validate_new_schemas: settings::validates_new_schemas(schemas, scope),
     }))
 }
 
@@ -113,7 +117,7 @@ pub(super) async fn set_config(
                 "subjects have no aliases here: register the schema under the other name, too".to_owned()
             }
             name => format!(
-                "`{name}` cannot be set here; there are compatibility, compatibilityGroup and normalize"
+                "`{name}` cannot be set here; there are compatibility, compatibilityGroup, normalize and validateNewSchemas"
             ),
         };
         return Err(HttpRefusal::unprocessable(42205, text));
@@ -122,6 +126,7 @@ pub(super) async fn set_config(
         compatibility: compatibility.transpose()?,
         compatibility_group: sent.compatibility_group.clone(),
         is_normalizing: sent.normalize,
+        validates_new_schemas: sent.validate_new_schemas,
     };
     broker.schemas.configure(&scope, set, context.deadline).await?;
     Ok(Answer(sent))

@@ -7,8 +7,8 @@ use crate::doors::http::answers::{
 };
 use crate::services::broker::Broker;
 use crate::services::schemas::{
-    Deleted, Deletion, Details, Guid, RegisteredSchema, SchemaDraft, SchemaRefusal, WhichVersion, find,
-    find_anywhere, normal_name, subject_name, versions as versions_of,
+    Deleted, Deletion, Guid, RegisteredSchema, SchemaDraft, SchemaRefusal, WhichVersion, find, find_anywhere,
+    normal_name, subject_name, versions as versions_of,
 };
 use axum::extract::State;
 use axum::response::Response;
@@ -159,14 +159,9 @@ pub(super) async fn with_metadata(
         |name: &str| asked.iter().filter(|(key, _)| key == name).map(|(_, value)| value.clone()).collect();
     let (keys, values): (Vec<String>, Vec<String>) = (all("key"), all("value"));
     let properties: Vec<(String, String)> = keys.into_iter().zip(values).collect();
-    let deleted = options.deleted();
-    let image = broker.schemas.current(context.deadline).await?;
     let subject = normal_name(&subject);
-    let versions = versions_of(&image.schemas, subject, deleted)?;
-    let version = |number| find(&image.schemas, subject, WhichVersion::Number(number), deleted).ok();
-    let mut found = versions.into_keys().rev().filter_map(version);
-    let found = found.find(|found| Details::of(&found.schema).has(&properties));
-    let found = found.ok_or(SchemaRefusal::SchemaNotFound(None))?;
+    let found =
+        broker.schemas.with_metadata(subject, properties, options.deleted(), context.deadline).await?;
     let text = broker.schemas.text(context_of(subject), &found.schema, options.format.as_deref()).await?;
     Ok(Answer(ToldSchema::of(&found, text)))
 }

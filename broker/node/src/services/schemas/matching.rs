@@ -1,0 +1,134 @@
+//! Finds the stored schema that means the same as a client's, however that is spelled.
+//!
+//! A digest covers a schema's spelling, and must stay as it is: it decides ids and GUIDs on brokers of every release. So when no
+//! digest matches, the canonical forms are compared. They are computed on demand and never stored.
+
+use super::{RegisteredSchema, as_references, referenced};
+use parking_lot::Mutex;
+use raftline_proto::metadata::Schema;
+use raftline_schemas::{Language, canonical_form, protobuf, record_name};
+use raftline_shard::image::Schemas;
+use raftline_shard::image::schemas::{SubjectVersion, context_of, qualified};
+use sha2::{Digest, Sha256};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+/// Entries of [`CanonicalForms`] before it is cleared: about 8 MiB.
+const CACHED_FORMS_MAX: usize = 100_000;
+
+/// The newest schemas of a context that are searched for one to share with another subject.
+const SEARCHED_SCHEMAS_MAX: usize = 10_000;
+
+/// The schemas among those that are parsed for it.
+const COMPARED_SCHEMAS_MAX: usize = 256;
+
+type Hash = [u8; 32];
+
+/// A cache of hashed canonical forms, keyed by the hash of a schema's digest and those of its references.
+#[derive(Debug, Default)]
+pub(super) struct CanonicalForms(Mutex<HashMap<Hash, Option<Hash>>>);
+
+impl CanonicalForms {
+    /// Returns `None` if the schema cannot be resolved.
+    fn get(&self, schemas: &Schemas, context: &str, schema: &Schema) -> Option<Hash> {
+        let others = referenced(schemas, context, &schema.references).ok()?;
+        let digests = others.iter().map(|(_, other)| other.digest).chain([schema.digest]);
+        let key = digests.fold(Sha256::new(), Digest::chain_update).finalize().into();
+        if let Some(form) = self.0.lock().get(&key) {
+            return *form;
+        }
+        let form = canonical_form(Language::named(&schema.language)?, &schema.text, &as_references(&others));
+        let form = form.ok().map(|form| Sha256::digest(form).into());
+        let mut forms = self.0.lock();
+        if forms.len() >= CACHED_FORMS_MAX {
+            forms.clear();
+        }
+        forms.insert(key, form);
+        form
+    }
+}
+
+/// The state that one request works with on the schema pool.
+#[derive(Clone, Copy)]
+pub(super) struct Matcher<'a> {
+    pub(super) schemas: &'a Schemas,
+    pub(super) forms: &'a CanonicalForms,
+    /// Cancelled when the client no longer waits for the answer.
+    pub(super) cancelled: &'a CancellationToken,
+}
+
+impl Matcher<'_> {
+    /// Returns the newest of `versions` with the digest of `wanted`, or else with its meaning. `sent` is the client's own text.
+    pub(super) fn version(
+        self,
+        subject: &str,
+        versions: &BTreeMap<u32, SubjectVersion>,
+        wanted: &Schema,
+        sent: &str,
+    ) -> Option<RegisteredSchema> {
+        let context = context_of(subject);
+        let newest = |is_match: &dyn Fn(&Schema) -> bool| {
+            let mut versions = versions.iter().rev().take_while(|_| !self.cancelled.is_cancelled());
+            versions.find_map(|(number, SubjectVersion { id, .. })| {
+                let schema = Arc::clone(self.schemas.schema(context, *id).filter(|schema| is_match(schema))?);
+                Some(RegisteredSchema { subject: subject.to_owned(), version: *number, id: *id, schema })
+            })
+        };
+        // An Avro schema without references may contain the definitions that the stored one refers to.
+        let is_written_out = wanted.language == Language::Avro.name() && wanted.references.is_empty();
+        let is_candidate = |stored: &Schema| {
+            has_same_details(stored, wanted)
+                && (is_written_out || has_same_references(context, stored, wanted))
+        };
+        newest(&|stored| stored.digest == wanted.digest)
+            .or_else(|| newest(&|stored| is_candidate(stored) && self.has_same_form(context, stored, wanted)))
+            .or_else(|| {
+                let is_old_text = protobuf::is_printed_without_options(sent)?;
+                newest(&|stored| is_candidate(stored) && is_old_text(&stored.text))
+            })
+    }
+
+    /// Returns a schema of any subject in the context that means the same as `wanted`, so that the two can share an id.
+    /// The search is bounded; a schema that it misses gets a new id.
+    pub(super) fn shared(self, context: &str, wanted: &Schema) -> Option<Arc<Schema>> {
+        let language = Language::named(&wanted.language).filter(|language| *language != Language::Json)?;
+        if self.schemas.id_of(context, &wanted.digest).is_some() {
+            return None;
+        }
+        let others = referenced(self.schemas, context, &wanted.references).ok()?;
+        let name =
+            record_name(language, &wanted.text, &as_references(&others), &[]).ok()?.unwrap_or_default();
+        let name = name.rsplit('.').next().unwrap_or_default();
+        let newest = self.schemas.schemas(context).rev().take(SEARCHED_SCHEMAS_MAX).map(|(_, stored)| stored);
+        let candidates = newest.filter(|stored| {
+            has_same_details(stored, wanted)
+                && stored.text.contains(name)
+                && has_same_references(context, stored, wanted)
+        });
+        let mut candidates =
+            candidates.take(COMPARED_SCHEMAS_MAX).take_while(|_| !self.cancelled.is_cancelled());
+        candidates.find(|stored| self.has_same_form(context, stored, wanted)).cloned()
+    }
+
+    fn has_same_form(self, context: &str, stored: &Schema, wanted: &Schema) -> bool {
+        let form = |schema| self.forms.get(self.schemas, context, schema);
+        form(wanted).is_some_and(|wanted| form(stored) == Some(wanted))
+    }
+}
+
+fn has_same_details(one: &Schema, other: &Schema) -> bool {
+    one.language == other.language && one.details == other.details
+}
+
+/// Ignores the order of the references.
+fn has_same_references(context: &str, one: &Schema, other: &Schema) -> bool {
+    let references = |schema: &Schema| -> BTreeSet<_> {
+        schema
+            .references
+            .iter()
+            .map(|it| (it.name.clone(), qualified(context, &it.subject), it.version))
+            .collect()
+    };
+    references(one) == references(other)
+}
