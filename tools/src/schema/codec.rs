@@ -1,5 +1,7 @@
 //! Records between JSON and what serialisers write by a schema, with the schema's id in front.
 
+mod avro_parsing;
+
 use super::avro_json;
 use super::survey::Survey;
 use anyhow::{Context as _, anyhow, bail};
@@ -11,7 +13,7 @@ use prost_reflect::{DynamicMessage, FileDescriptor, MessageDescriptor};
 use raftline_client::descriptions::{RegisteredSchema, SchemaReference};
 use raftline_client::{Admin, AdminError, ConsumedRecord, SchemaName};
 use raftline_proto::ids::SchemaId;
-use raftline_schemas::{Language, Reference, framing, json, protobuf};
+use raftline_schemas::{Language, Reference, SchemaError, framing, json, protobuf};
 use serde_json::Value;
 use std::collections::{HashMap, HashSet};
 
@@ -22,9 +24,16 @@ pub struct Codec {
 }
 
 enum Kind {
-    Avro { schema: Box<apache_avro::Schema>, others: Vec<apache_avro::Schema> },
-    Json(Box<json::Validator>),
-    Protobuf { file: FileDescriptor, message: Option<MessageDescriptor> },
+    Avro {
+        schema: Box<apache_avro::Schema>,
+        others: Vec<apache_avro::Schema>,
+    },
+    /// Only writing needs the validator, which cannot be built for every imported schema.
+    Json(Box<Result<json::Validator, SchemaError>>),
+    Protobuf {
+        file: FileDescriptor,
+        message: Option<MessageDescriptor>,
+    },
 }
 
 impl Codec {
@@ -60,11 +69,10 @@ impl Codec {
         })?;
         let kind = match language {
             Language::Avro => {
-                let others = others.iter().map(|other| other.text);
-                let (schema, others) = apache_avro::Schema::parse_str_with_list(&schema.text, others)?;
+                let (schema, others) = avro_parsing::parse(&schema.text, &others)?;
                 Kind::Avro { schema: Box::new(schema), others }
             }
-            Language::Json => Kind::Json(Box::new(json::validator(&schema.text, &others)?)),
+            Language::Json => Kind::Json(Box::new(json::validator(&schema.text, &others))),
             Language::Protobuf => {
                 Kind::Protobuf { file: protobuf::file(&schema.text, &others)?, message: None }
             }
@@ -92,6 +100,9 @@ impl Codec {
             }
             Kind::Json(validator) => {
                 let value: Value = serde_json::from_slice(text).context("it is no JSON")?;
+                let validator = (**validator).as_ref().map_err(|error| {
+                    anyhow!("records cannot be validated against schema {}: {error}", self.id)
+                })?;
                 if let Err(error) = validator.validate(&value) {
                     bail!("at `{}`: {error}", error.instance_path());
                 }
@@ -249,7 +260,7 @@ mod tests {
                 schema: Box::new(apache_avro::Schema::parse_str(text).expect("Avro")),
                 others: Vec::new(),
             },
-            Language::Json => Kind::Json(Box::new(json::validator(text, &[]).expect("JSON Schema"))),
+            Language::Json => Kind::Json(Box::new(json::validator(text, &[]))),
             Language::Protobuf => {
                 let file = protobuf::file(text, &[]).expect("Protobuf");
                 let message = Some(chosen(&file, message).expect("a message"));
