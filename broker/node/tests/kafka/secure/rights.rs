@@ -326,6 +326,8 @@ ConsoleAcls GET /console/api/acls describe cluster
 ConsoleAlterTopic PUT /console/api/topic-configs?name=t alter-configs topic:t
 ConsoleTransfer PUT /console/api/leader alter cluster
 DescribeRegistry GET /
+DescribeRegistry GET /v1/metadata/id
+DescribeRegistry GET /v1/metadata/version
 ListSchemaTypes GET /schemas/types
 ListContexts GET /contexts
 ListSchemas GET /schemas describe topic:t
