@@ -9,6 +9,7 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use raftline_proto::batch::{self, Builder, Codec};
 use raftline_proto::entry::{self, EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Term};
+use raftline_proto::limits::BATCH_UNPACKED_BYTES_MAX;
 use raftline_proto::time::Timestamp;
 use std::hint::black_box;
 
@@ -78,5 +79,47 @@ fn batch_codec(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(benches, entry_codec, batch_codec);
+/// Builds a batch of access-log lines that take about `bytes` before compression.
+fn log_batch(codec: Codec, bytes: usize) -> Bytes {
+    let mut builder = Builder::new(codec);
+    let mut state = 1_u64;
+    while builder.batch_bytes() + VALUE_BYTES <= bytes {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        let [_, _, status, size, a, b, item, user] = state.to_le_bytes();
+        let line = format!(
+            "10.0.{a}.{b} - user{user} [14/Nov/2023:22:13:20 +0000] \"GET /shop/items/{item}?session={:08x} HTTP/1.1\" {} {size} \
+             \"https://shop.example/\" \"Mozilla/5.0 (X11; Linux x86_64) Gecko/20100101 Firefox/119.0\"",
+            state >> 32,
+            if status < 16 { 404 } else { 200 },
+        );
+        builder
+            .push(Timestamp(1_700_000_000_000), None, Some(line.as_bytes()), &[])
+            .expect("the batch has room");
+    }
+    builder.build()
+}
+
+/// Measures a broker's validation of one batch, per codec. Throughput is in uncompressed bytes.
+fn validation(criterion: &mut Criterion) {
+    let mut group = criterion.benchmark_group("validation");
+    for (name, bytes) in [("1KiB", 1 << 10), ("16KiB", 16 << 10), ("1MiB", 1 << 20)] {
+        group.throughput(Throughput::Bytes(log_batch(Codec::None, bytes).len() as u64));
+        for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+            let client = log_batch(codec, bytes);
+            group.bench_function(BenchmarkId::new(codec.name(), name), |bencher| {
+                bencher.iter(|| {
+                    let client = black_box(&client);
+                    batch::validate(client).expect("a built batch is valid");
+                    if batch::is_compressed(client) {
+                        let scanned = batch::scan(client, BATCH_UNPACKED_BYTES_MAX, &mut |_, _| Ok(()));
+                        scanned.result.expect("its records are valid");
+                    }
+                });
+            });
+        }
+    }
+    group.finish();
+}
+
+criterion_group!(benches, entry_codec, batch_codec, validation);
 criterion_main!(benches);

@@ -24,7 +24,7 @@
 //! the broker's time of append pays for a new checksum, once, on the leader.
 //!
 //! In reading order: this file ([`BatchHeader`], stamping, splitting), [`error`], [`record`] (the records of an
-//! unpacked batch), and with feature `std` `validate` (what a broker accepts), `append_time`, `view`, `builder`,
+//! unpacked batch), and with feature `std` `validate` and `scan` (what a broker accepts), `append_time`, `view`, `builder`,
 //! [`compact`] (what compaction leaves of a batch), `compression`.
 
 use crate::cursor::Reader;
@@ -46,6 +46,8 @@ pub mod compact;
 #[cfg(feature = "std")]
 mod compression;
 #[cfg(feature = "std")]
+mod scan;
+#[cfg(feature = "std")]
 mod validate;
 #[cfg(feature = "std")]
 mod view;
@@ -56,6 +58,8 @@ pub use append_time::append_time_stamped;
 pub use builder::Builder;
 pub use error::{BatchError, RecordError, RecordPart};
 pub use record::{Header, Headers, Record, Records};
+#[cfg(feature = "std")]
+pub use scan::{Scanned, scan};
 #[cfg(feature = "std")]
 pub use validate::{check_crc, validate};
 #[cfg(feature = "std")]
@@ -356,6 +360,12 @@ pub fn stamped(batch: &Bytes, base_offset: Offset, term: Term) -> [Bytes; 2] {
 #[must_use]
 pub fn record_count(batch: &[u8]) -> u32 {
     batch.get(57..61).and_then(|bytes| bytes.try_into().ok()).map_or(0, u32::from_be_bytes)
+}
+
+/// Returns whether the header of a validated batch names a compression codec.
+#[must_use]
+pub fn is_compressed(batch: &[u8]) -> bool {
+    batch.get(22).is_some_and(|attributes| attributes & 0x7 != 0)
 }
 
 /// The first of the batches that stand back to back in `bytes`; advance by its length to find the one after it.

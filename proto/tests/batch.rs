@@ -299,7 +299,7 @@ fn packed_records_are_checked_when_they_are_read() {
     for codec in &CODECS[1..] {
         let good = one(*codec, &value);
         assert_eq!(BatchView::open(&good).unwrap().records().count(), 1);
-        // Garbage with a right checksum passes the edge, which does not unpack, and no reader.
+        // Garbage with a right checksum passes `validate`, which does not decompress, but no reader.
         let mut bytes = good[..HEADER_BYTES].to_vec();
         bytes.extend_from_slice(&[0xee; 40]);
         let length = i32::try_from(bytes.len() - 12).unwrap();

@@ -18,11 +18,11 @@ fuzz_target!(|bytes: &[u8]| {
     }
     let bytes = Bytes::from(bytes);
     let valid = batch::validate(&bytes);
-    let Ok(view) = BatchView::open(&bytes) else { return };
+    let is_accepted = valid.is_ok() && batch::scan(&bytes, 64 << 20, &mut |_, _| Ok(())).result.is_ok();
+    let Ok(view) = BatchView::open(&bytes) else { return assert!(!is_accepted) };
     let records: Result<Vec<_>, _> = view.records().collect();
     let Ok(records) = records else {
-        // The edge has read records that are not packed.
-        assert!(valid.is_err() || view.header().attributes.codec() != Ok(Codec::None));
+        assert!(!is_accepted, "the broker accepts a batch that readers cannot parse");
         return;
     };
     assert_eq!(records.len(), view.header().record_count as usize);

@@ -3,6 +3,9 @@
 //! Unpacking is bounded three times: nothing is allocated by a length that the packed bytes merely claim, output
 //! ends at the bound, and so does the work. It runs at the edges (clients, tools), never in a shard.
 
+pub(super) mod decoder;
+mod lz4;
+
 use super::{BatchError, Codec};
 use crate::cursor::Reader;
 use std::io::{Read, Write};

@@ -227,9 +227,14 @@ impl fmt::Display for BatchError {
             Self::Record { at, reason } => {
                 write!(formatter, "record {at} of the batch is malformed: {reason}")
             }
-            Self::Unpack { codec } => write!(formatter, "the records are not valid {codec}"),
+            Self::Unpack { codec } => {
+                write!(formatter, "the records are not valid {codec} data: check the producer's compression")
+            }
             Self::UnpackedTooLarge { codec, max } => {
-                write!(formatter, "the {codec} records unpack to more than the bound of {max} bytes")
+                write!(
+                    formatter,
+                    "the {codec} records decompress to more than {max} bytes: send smaller batches"
+                )
             }
         }
     }

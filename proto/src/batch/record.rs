@@ -129,6 +129,39 @@ impl<'a> Records<'a> {
     }
 }
 
+/// The state that lets [`Records`] continue in another buffer.
+#[cfg(feature = "std")]
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Position {
+    /// The index of the next record.
+    pub(super) at: u32,
+    next_delta: u32,
+}
+
+#[cfg(feature = "std")]
+impl<'a> Records<'a> {
+    /// Continues at `position`, whose record starts at the beginning of `bytes`.
+    pub(super) const fn resume(header: &BatchHeader, position: Position, bytes: &'a [u8]) -> Self {
+        Self { header: *header, at: position.at, next_delta: position.next_delta, reader: Reader::new(bytes) }
+    }
+
+    pub(super) const fn checkpoint(&self) -> Position {
+        Position { at: self.at, next_delta: self.next_delta }
+    }
+
+    /// Returns whether more bytes could change the result of the next call to `next`.
+    pub(super) fn needs_more_bytes(&self) -> bool {
+        if self.at == self.header.record_count {
+            return self.reader.is_empty();
+        }
+        let mut reader = self.reader.clone();
+        match reader.varint() {
+            Ok(size) => usize::try_from(size).is_ok_and(|size| size > reader.remaining()),
+            Err(error) => matches!(error, crate::cursor::CursorError::Truncated { .. }),
+        }
+    }
+}
+
 impl<'a> Iterator for Records<'a> {
     type Item = Result<Record<'a>, BatchError>;
 

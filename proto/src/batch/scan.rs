@@ -1,0 +1,90 @@
+//! Streaming validation of a batch's records. Memory use is bounded by the largest record, not by the batch.
+
+use super::compression::decoder::Decoder;
+use super::record::{Position, Record, Records};
+use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, RecordError};
+
+/// The outcome of [`scan`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct Scanned {
+    /// The number of bytes that were decompressed, even if the scan failed. Zero for an uncompressed batch.
+    pub decompressed_bytes: usize,
+    /// The first error that was found, if any.
+    pub result: Result<(), BatchError>,
+}
+
+/// Parses every record of `batch` and passes it to `visit`, with its index in the batch.
+///
+/// The caller must have checked the batch with [`super::validate`] or [`super::check_crc`]. Compressed records fail with
+/// [`BatchError::UnpackedTooLarge`] once they exceed `bytes_max`. The scan is stricter than [`super::BatchView`]: it also rejects
+/// framings that Kafka's Java client or librdkafka cannot read.
+pub fn scan(
+    batch: &[u8],
+    bytes_max: usize,
+    visit: &mut dyn FnMut(u32, &Record<'_>) -> Result<(), RecordError>,
+) -> Scanned {
+    let mut scanner = Scanner { bytes_max, decompressed_bytes: 0, visit };
+    let result = scanner.run(batch);
+    Scanned { decompressed_bytes: scanner.decompressed_bytes, result }
+}
+
+struct Scanner<'a> {
+    bytes_max: usize,
+    decompressed_bytes: usize,
+    visit: &'a mut dyn FnMut(u32, &Record<'_>) -> Result<(), RecordError>,
+}
+
+impl Scanner<'_> {
+    fn run(&mut self, batch: &[u8]) -> Result<(), BatchError> {
+        let header = BatchHeader::decode(batch)?;
+        let (codec, body) = (header.attributes.codec()?, &batch[HEADER_BYTES..]);
+        let Some(mut decoder) = Decoder::new(codec, body)? else {
+            return self.visit_rest(Records::new(&header, body));
+        };
+        // The decompressed bytes from the start of the next record on.
+        let mut window = Vec::new();
+        let mut position = Position::default();
+        while self.refill(&mut decoder, codec, &mut window)? {
+            let mut records = Records::resume(&header, position, &window);
+            while !records.needs_more_bytes() {
+                self.visit_next(&mut records)?;
+            }
+            position = records.checkpoint();
+            let consumed = window.len() - records.remaining();
+            window.drain(..consumed);
+        }
+        self.visit_rest(Records::resume(&header, position, &window))
+    }
+
+    /// Appends decompressed bytes to `window`. Returns false at the end of the stream.
+    fn refill(
+        &mut self,
+        decoder: &mut Decoder<'_>,
+        codec: Codec,
+        window: &mut Vec<u8>,
+    ) -> Result<bool, BatchError> {
+        let too_large = BatchError::UnpackedTooLarge { codec, max: self.bytes_max as u64 };
+        let before = window.len();
+        let appended = decoder.append(window, self.bytes_max - self.decompressed_bytes);
+        self.decompressed_bytes += window.len() - before;
+        match appended {
+            Err(BatchError::UnpackedTooLarge { .. }) => Err(too_large),
+            Ok(_) if self.decompressed_bytes > self.bytes_max => Err(too_large),
+            appended => appended,
+        }
+    }
+
+    fn visit_rest(&mut self, mut records: Records<'_>) -> Result<(), BatchError> {
+        while self.visit_next(&mut records)? {}
+        Ok(())
+    }
+
+    /// Returns false after the last record.
+    fn visit_next(&mut self, records: &mut Records<'_>) -> Result<bool, BatchError> {
+        let at = records.checkpoint().at;
+        let Some(record) = records.next() else { return Ok(false) };
+        (self.visit)(at, &record?).map_err(|reason| BatchError::Record { at, reason })?;
+        Ok(true)
+    }
+}
