@@ -1,14 +1,17 @@
 //! The cluster's users, ACLs and quotas, and what the ACLs say about a request.
 
+mod pattern_acls;
+
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::net::IpAddr;
 use core::ops::Bound::{Excluded, Included, Unbounded};
+use pattern_acls::PatternAcls;
 use raftline_proto::access::{
     AccessRecord, Acl, Operation, PatternType, Permission, QuotaEntity, QuotaKind, QuotaRate, Resource,
     ResourcePattern, ResourceType, ScramCredential, ScramMechanism, WILDCARD,
 };
-use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
+use rpds::RedBlackTreeMapSync;
 
 /// Copies share what they have in common.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,8 +25,10 @@ pub struct Access {
 /// By their patterns. Invariant: no pattern is without an ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
-    by_pattern: RedBlackTreeMapSync<ResourcePattern, RedBlackTreeSetSync<Acl>>,
+    by_pattern: RedBlackTreeMapSync<ResourcePattern, PatternAcls>,
     count: usize,
+    /// The number of ACLs whose hosts are not `*`.
+    host_specific: usize,
 }
 
 /// What the ACLs say about one operation.
@@ -41,10 +46,10 @@ impl Access {
     pub fn apply(&mut self, record: &AccessRecord) {
         match record.clone() {
             AccessRecord::AclCreated(acl) => {
-                Arc::make_mut(&mut self.acls).change(acl.pattern.clone(), |acls| acls.insert(acl));
+                Arc::make_mut(&mut self.acls).change(&acl, PatternAcls::insert);
             }
             AccessRecord::AclDeleted(acl) => {
-                Arc::make_mut(&mut self.acls).change(acl.pattern.clone(), |acls| acls.remove(&acl));
+                Arc::make_mut(&mut self.acls).change(&acl, PatternAcls::remove);
             }
             AccessRecord::Credential { user, mechanism, credential } => {
                 put(&mut self.credentials, (user, mechanism), credential)
@@ -86,10 +91,16 @@ fn put<K: Ord, V>(map: &mut RedBlackTreeMapSync<K, V>, key: K, value: Option<V>)
 impl Acls {
     /// Ascending, so those of one pattern stand together.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
-        self.by_pattern.values().flatten()
+        self.by_pattern.values().flat_map(PatternAcls::iter)
     }
 
-    /// Any denial that applies comes first, however exact an allowance is. Looks only at ACLs that cover the resource.
+    /// Returns whether any decision can depend on the client's address.
+    #[must_use]
+    pub const fn names_hosts(&self) -> bool {
+        self.host_specific > 0
+    }
+
+    /// Any denial that applies comes first, however exact an allowance is. Looks only at ACLs that cover the resource and name the client.
     #[must_use]
     pub fn rule(
         &self,
@@ -99,8 +110,10 @@ impl Acls {
         resource: Resource<'_>,
     ) -> Ruling<'_> {
         let covering = self.covering(resource);
-        let applying =
-            covering.iter().copied().flatten().filter(|acl| acl.applies(principal, address, operation));
+        let applying = covering
+            .iter()
+            .flat_map(|acls| acls.naming(principal, address))
+            .filter(|acl| acl.applies(principal, address, operation));
         match applying.min_by_key(|acl| acl.permission == Permission::Allow) {
             Some(acl) => Ruling::By(acl),
             None if covering.is_empty() => Ruling::NoAcl,
@@ -130,7 +143,7 @@ impl Acls {
         })
     }
 
-    fn covering(&self, Resource { resource_type, name }: Resource<'_>) -> Vec<&RedBlackTreeSetSync<Acl>> {
+    fn covering(&self, Resource { resource_type, name }: Resource<'_>) -> Vec<&PatternAcls> {
         let pattern =
             |pattern_type, name: &str| ResourcePattern { resource_type, pattern_type, name: name.into() };
         let literal = |name| self.by_pattern.get(&pattern(PatternType::Literal, name));
@@ -152,14 +165,14 @@ impl Acls {
         found
     }
 
-    fn change(
-        &mut self,
-        pattern: ResourcePattern,
-        change: impl FnOnce(&RedBlackTreeSetSync<Acl>) -> RedBlackTreeSetSync<Acl>,
-    ) {
-        let before = self.by_pattern.get(&pattern).cloned().unwrap_or_default();
-        let after = change(&before);
-        self.count = self.count + after.size() - before.size();
-        put(&mut self.by_pattern, pattern, Some(after).filter(|acls| !acls.is_empty()));
+    fn change(&mut self, acl: &Acl, change: fn(&mut PatternAcls, &Acl)) {
+        let mut acls = self.by_pattern.get(&acl.pattern).cloned().unwrap_or_default();
+        let before = acls.count();
+        change(&mut acls, acl);
+        self.count = self.count + acls.count() - before;
+        if acl.hosts.range().is_some() {
+            self.host_specific = self.host_specific + acls.count() - before;
+        }
+        put(&mut self.by_pattern, acl.pattern.clone(), Some(acls).filter(|acls| acls.count() > 0));
     }
 }

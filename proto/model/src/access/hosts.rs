@@ -27,6 +27,12 @@ impl Hosts {
         differing.unbounded_shr(free) == 0
     }
 
+    /// Returns an address in the range and the number of its low bits that may differ, or `None` for `*`.
+    #[must_use]
+    pub const fn range(&self) -> Option<(IpAddr, u32)> {
+        self.range
+    }
+
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.written
