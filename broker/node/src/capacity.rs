@@ -48,7 +48,7 @@ pub fn of_this_process(data_dir: &Path) -> io::Result<Capacity> {
     Ok(least(descriptors, maps, disk.f_blocks.saturating_mul(disk.f_frsize)))
 }
 
-/// How many connections each listener takes. Together they leave almost half of what is not for replicas to the rest of the
+/// How many connections each listener takes. By default they leave almost half of what is not for replicas to the rest of the
 /// process: clients alone never use up its descriptors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connections {
@@ -60,11 +60,47 @@ pub struct Connections {
     pub http: usize,
 }
 
+/// The values of `--max-connections`; `None` for a listener that has none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RequestedConnections {
+    pub grpc: Option<u32>,
+    /// One entry per Kafka listener.
+    pub kafka: Vec<Option<u32>>,
+    pub http: Option<u32>,
+}
+
 impl Connections {
-    /// As many as this process has descriptors for, at most [`limits::CONNECTIONS_MAX`] of each kind.
+    /// Returns the default for this process's descriptor limit, raised as far as `requested` needs and the limit allows.
     #[must_use]
-    pub fn of_this_process() -> Self {
-        Self::among(rustix::process::getrlimit(rustix::process::Resource::Nofile).current)
+    pub fn of_this_process(requested: &RequestedConnections) -> Self {
+        let descriptors = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        let (default, wanted) = (Self::among(descriptors), Self::among(descriptors).raised_to(requested));
+        let Some(descriptors) = descriptors.and_then(|all| usize::try_from(all).ok()) else { return wanted };
+        // An eighth of the descriptors stays out of reach of any one API.
+        let available = descriptors - descriptors / 8;
+        let total = wanted.grpc + wanted.kafka + wanted.http;
+        if wanted != default && total > available {
+            tracing::warn!(
+                "--max-connections allows {total} connections over all listeners, but the descriptor limit of {descriptors} leaves \
+                 room for {available}: raise the limit (ulimit -n), or name one listener (--max-connections LISTENER=N)"
+            );
+        }
+        let cap = |count: usize| count.min(available.max(CONNECTIONS_MIN));
+        Self { grpc: cap(wanted.grpc), kafka: cap(wanted.kafka), http: cap(wanted.http) }
+    }
+
+    /// Leaves spare slots above each requested limit, so that the limit refuses a new connection before an idle one is evicted.
+    fn raised_to(self, requested: &RequestedConnections) -> Self {
+        let raise = |default: usize, listeners: &[Option<u32>], spare: usize| {
+            let limited: usize = listeners.iter().flatten().map(|count| *count as usize).sum();
+            let unlimited = if listeners.contains(&None) { default } else { spare };
+            if limited == 0 { default } else { default.max(limited + unlimited) }
+        };
+        Self {
+            grpc: raise(self.grpc, &[requested.grpc], self.grpc.min(PEER_CONNECTIONS)),
+            kafka: raise(self.kafka, &requested.kafka, CONNECTIONS_MIN),
+            http: raise(self.http, &[requested.http], CONNECTIONS_MIN),
+        }
     }
 
     fn among(descriptors: Option<u64>) -> Self {
@@ -95,6 +131,9 @@ const DESCRIPTORS_APART_MAX: u64 = 8192;
 /// Fewer would keep a small cluster's brokers and its operator out.
 const CONNECTIONS_MIN: usize = 16;
 
+/// The gRPC slots for other brokers, whose connections do not count against `--max-connections`.
+const PEER_CONNECTIONS: usize = 1024;
+
 /// Maps of what is no log: libraries, stacks, the allocator.
 const MAPS_APART: u64 = 1024;
 
@@ -115,6 +154,18 @@ mod tests {
         let found = least(None, None, 64 << 20);
         assert_eq!(found, Capacity { replicas: 1024, bound: Bound::Disk(64 << 20) });
         assert_eq!(least(Some(0), Some(0), 0).replicas, 1, "never unknown");
+    }
+
+    #[test]
+    fn max_connections_raises_the_default() {
+        let default = Connections::among(None);
+        let kafka = |listeners: &[Option<u32>]| {
+            default.raised_to(&RequestedConnections { kafka: listeners.to_vec(), ..<_>::default() }).kafka
+        };
+        assert_eq!(default.raised_to(&<_>::default()), default);
+        assert_eq!(kafka(&[Some(15_000)]), 15_000 + CONNECTIONS_MIN);
+        assert_eq!(kafka(&[Some(15_000), Some(5000), None]), 20_000 + default.kafka);
+        assert_eq!(kafka(&[Some(10)]), default.kafka);
     }
 
     #[test]

@@ -9,6 +9,7 @@ pub mod grpc;
 pub(crate) mod http;
 pub mod incoming;
 pub mod kafka;
+mod read_ahead;
 mod securing;
 mod visitor;
 pub mod wrong_door;

@@ -1,6 +1,7 @@
 //! The bounds of this process's own queues. What both ends of a wire must agree on stands in `raftline_proto::limits`.
 
 pub mod console;
+pub mod requests;
 pub mod security;
 
 use std::time::Duration;
@@ -442,7 +443,7 @@ pub const GROUP_RESTART_PAUSE: Duration = Duration::from_millis(200);
 pub const GROUP_LOAD_BYTES: u64 = 4 << 20;
 
 /// Connections to the gRPC listener at once, peers' and clients', and to all Kafka listeners together; further ones are closed.
-/// Fewer where there are few descriptors (`capacity.rs`).
+/// This is the default: fewer descriptors lower it, and `--max-connections` raises it (`capacity.rs`).
 pub const CONNECTIONS_MAX: usize = 2048;
 
 /// How often the disk is asked whether it goes on, while nobody syncs anything. One that hangs is asked after twice this at the

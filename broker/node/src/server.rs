@@ -1,6 +1,6 @@
 //! A whole broker: started in order, listeners last; stopped in order, leaderships first.
 
-use crate::capacity::Connections;
+use crate::capacity::{Connections, RequestedConnections};
 use crate::clock::Clock;
 use crate::config::Config;
 use crate::engine::clock_note::ClockNote;
@@ -18,7 +18,7 @@ use crate::services::broker::{Broker, Budgets};
 use crate::services::cluster::{Cluster, NewTopics};
 use crate::services::connection_slots::ConnectionSlots;
 use crate::services::forward::Forwarder;
-use crate::services::gate::{Gate, Gatehouse, OpenGate};
+use crate::services::gate::{GRPC, Gate, Gatehouse, HTTP, OpenGate};
 use crate::services::groups::GroupCoordinators;
 use crate::services::health::ProcessState;
 use crate::services::machines::Links;
@@ -387,7 +387,7 @@ fn services(
     let (shards, view) = (engine.shards(), engine.view());
     let links = Links { shards: shards.clone(), view: Arc::clone(view), clock, own: identity.node() };
     let groups = Arc::new(GroupCoordinators::new(links, config.groups.clone(), stop.clone()));
-    let connections = Connections::of_this_process();
+    let connections = connection_limits(config);
     let metrics = Arc::new(Metrics::new(config.metrics_series_max, config.trace_every));
     let grpc_places = Arc::new(ConnectionSlots::new(connections.grpc));
     let kafka_places = Arc::new(ConnectionSlots::new(connections.kafka));
@@ -434,6 +434,14 @@ fn services(
         stop: stop.clone(),
     });
     Services { broker, grpc_places, kafka_places, http_places }
+}
+
+/// Sizes the connection pools by the descriptor limit and `--max-connections`.
+fn connection_limits(config: &Config) -> Connections {
+    let limits = &config.security.connections.count;
+    let of = |listener: &str| limits.get(listener).or_else(|| limits.get("")).copied();
+    let kafka = config.kafka.iter().map(|listener| of(&listener.name)).collect();
+    Connections::of_this_process(&RequestedConnections { grpc: of(GRPC), kafka, http: of(HTTP) })
 }
 
 /// Waits until this node's own copy of the metadata is open. Its image is published a moment later, if it is new enough to count.

@@ -15,6 +15,7 @@ pub(crate) mod gated;
 mod groups;
 mod health;
 mod login;
+mod message_reader;
 mod metadata;
 mod produce;
 mod rights;
@@ -32,6 +33,7 @@ use fetch_body::FetchBody;
 use gated::context;
 pub use health::HealthService;
 pub(crate) use login::LoginService;
+use message_reader::ReaderExtension;
 use raftline_proto::api as pb;
 use raftline_proto::ids::GroupId;
 use raftline_shard::image::TopicImage;
@@ -79,7 +81,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<Streaming<pb::ProduceRequest>>,
     ) -> Result<Response<Self::ProduceStream>, Status> {
         let context = context(&request)?;
-        let replies = produce::serve(Arc::clone(&self.0), context, request.into_inner());
+        let replies = produce::serve(Arc::clone(&self.0), context, ReaderExtension::take(&request)?);
         Ok(Response::new(Box::pin(replies)))
     }
 

@@ -26,6 +26,7 @@ use crate::services::gate::{HTTP, RequestContext, Work};
 use answers::HttpRefusal;
 use axum::RequestExt;
 use axum::Router;
+use axum::body::HttpBody;
 use axum::extract::{DefaultBodyLimit, RawPathParams, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::middleware::{Next, from_fn_with_state};
@@ -280,8 +281,15 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
         });
     }
     DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX).apply(&mut request);
-    let answer =
-        async { if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await } };
+    let answer = async {
+        let _memory = match body_bytes_max(&request) {
+            0..=limits::requests::UNCOUNTED_BYTES_MAX => None,
+            bytes => {
+                Some(broker.reserve_memory(&broker.budgets.http_bodies, &context.principal, bytes).await)
+            }
+        };
+        if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await }
+    };
     match timeout(limits::HTTP_REQUEST_TIMEOUT, broker.serve(&context, std::pin::pin!(answer))).await {
         Ok(response) if response.status() < StatusCode::BAD_REQUEST => response,
         Ok(refusal) => {
@@ -295,6 +303,12 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
             HttpRefusal::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, text).into_response()
         }
     }
+}
+
+/// Returns the most memory that a request's body can take. A chunked body does not state its size.
+fn body_bytes_max(request: &Request) -> usize {
+    let announced = request.body().size_hint().upper().and_then(|bytes| usize::try_from(bytes).ok());
+    announced.unwrap_or(usize::MAX).min(limits::HTTP_BODY_BYTES_MAX)
 }
 
 fn not_logged_in(visitor: &Visitor, error: LoginError) -> Response {

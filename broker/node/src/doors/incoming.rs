@@ -1,8 +1,9 @@
 //! The listener's connections: bounded, counted, and refused in words where there is no room.
 
-use crate::doors::securing::Probation;
+use crate::doors::securing::{Probation, needs_proof};
 use crate::doors::wrong_door::{Caller, HTTP2_PREFACE, Signposts};
 use crate::limits;
+use crate::security::ListenerSecurity;
 use crate::services::connection_slots::{ConnectionSlot, ConnectionSlots};
 use std::future::poll_fn;
 use std::io;
@@ -21,6 +22,8 @@ use tokio_stream::Stream;
 pub struct Incoming {
     listener: TcpListener,
     places: Arc<ConnectionSlots>,
+    /// Whether new connections have yet to authenticate.
+    starts_pending: bool,
     /// After a failure that comes back at once if one tries at once.
     pause: Option<Pin<Box<Sleep>>>,
     /// No connection could be accepted when that was tried last.
@@ -34,8 +37,9 @@ pub struct Incoming {
 impl Incoming {
     /// Connections of this listener, as many at a time as there are places, which other listeners may share.
     #[must_use]
-    pub(crate) fn new(listener: TcpListener, places: Arc<ConnectionSlots>) -> Self {
-        Self { listener, places, pause: None, starved: false, refused: 0, grpc_only: None }
+    pub(crate) fn new(listener: TcpListener, places: Arc<ConnectionSlots>, policy: ListenerSecurity) -> Self {
+        let starts_pending = needs_proof(policy);
+        Self { listener, places, starts_pending, pause: None, starved: false, refused: 0, grpc_only: None }
     }
 
     /// Ends connections that do not begin as gRPC's do, and tells the operator who came.
@@ -47,7 +51,8 @@ impl Incoming {
     /// A connection beyond the bound is closed at once: whoever dials it sees that, instead of waiting unheard. The next one
     /// may get the place of one that is idle.
     fn admit(&mut self, stream: TcpStream) -> Option<Connection> {
-        let Some(place) = self.places.take() else {
+        let place = if self.starts_pending { self.places.take_pending() } else { self.places.take() };
+        let Some(place) = place else {
             if self.refused.is_multiple_of(LOG_EVERY) {
                 let from = stream.peer_addr().map(|address| address.to_string()).unwrap_or_default();
                 tracing::warn!(from, refused = self.refused + 1, "too many connections: new ones are closed");
@@ -168,11 +173,28 @@ impl Connection {
         Ok(begins_so)
     }
 
+    /// Is ready when more may be read. Moves the connection to an established slot once it has authenticated.
+    fn poll_probation(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if self.probation.is_none() {
+            return Poll::Ready(Ok(()));
+        }
+        let polled = Probation::poll(&mut self.probation, context);
+        let has_slot = match self.probation {
+            Some(_) => !self.place.is_given_up(context),
+            None => self.place.promote(),
+        };
+        if has_slot {
+            polled
+        } else {
+            Poll::Ready(Err(io::Error::new(io::ErrorKind::QuotaExceeded, "too many connections")))
+        }
+    }
+
     async fn peek<T>(&mut self, judge: impl FnOnce(&[u8]) -> T) -> io::Result<T> {
         let mut first = [0; 4];
         let mut first = ReadBuf::new(&mut first);
         let peeked = poll_fn(|context| {
-            ready!(Probation::poll(&mut self.probation, context))?;
+            ready!(self.poll_probation(context))?;
             match self.stream.poll_peek(context, &mut first) {
                 Poll::Pending if self.place.is_given_up(context) => Poll::Ready(Ok(0)),
                 peeked => peeked,
@@ -191,7 +213,7 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        ready!(Probation::poll(&mut self.probation, context))?;
+        ready!(self.poll_probation(context))?;
         let before = into.filled().len();
         match Pin::new(&mut self.stream).poll_read(context, into) {
             Poll::Ready(read) => read?,
@@ -260,7 +282,7 @@ mod tests {
     async fn a_connection_too_many_is_closed_and_a_place_is_given_back() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let mut incoming = Incoming::new(listener, Arc::new(ConnectionSlots::new(1)));
+        let mut incoming = Incoming::new(listener, Arc::new(ConnectionSlots::new(1)), <_>::default());
         let _first = TcpStream::connect(address).await.unwrap();
         let taken = incoming.next().await.unwrap().unwrap();
         let mut second = TcpStream::connect(address).await.unwrap();

@@ -20,7 +20,6 @@ mod dispatch;
 mod elections;
 mod errors;
 mod fetch;
-mod frame_budget;
 mod gaps;
 mod groups;
 mod listener;
@@ -78,10 +77,6 @@ pub(crate) async fn serve(
     signposts: Arc<Signposts>,
     stop: CancellationToken,
 ) {
-    let frames = Arc::new(frame_budget::FrameBudget::new(
-        Arc::clone(&broker.budgets.kafka_frames),
-        broker.security.config.acls,
-    ));
     let (sessions, connections) = (Arc::new(Sessions::default()), Arc::default());
     let closes = Arc::new(LogLimit::new(limits::KAFKA_CLOSE_LINES_PER_SECOND));
     let transactional = Arc::new(OnceEach::new(limits::REPEATED_LINE_EVERY));
@@ -98,7 +93,6 @@ pub(crate) async fn serve(
             registered: AtomicBool::new(false),
             broker: Arc::clone(&broker),
             groups: Arc::clone(&groups),
-            frames: Arc::clone(&frames),
             sessions: Arc::clone(&sessions),
             connections: Arc::clone(&connections),
             closes: Arc::clone(&closes),
@@ -106,7 +100,7 @@ pub(crate) async fn serve(
             signposts: Arc::clone(&signposts),
             stop: stop.clone(),
         });
-        listening.spawn(admit(listener, Incoming::new(socket, Arc::clone(&places))));
+        listening.spawn(admit(listener, Incoming::new(socket, Arc::clone(&places), security)));
     }
     while let Some(ended) = listening.join_next().await {
         if let Err(error) = ended

@@ -1,11 +1,12 @@
 //! What stands between a listener's socket and its protocol: limits on connections, TLS, and bounds on whoever has proved nothing yet.
 
 use super::incoming::Connection;
+use super::read_ahead::ReadAhead;
 use super::visitor::Visitor;
 use crate::limits::security::UNPROVEN_BYTES_MAX;
 use crate::peer::{FIRST_BYTE, PeerProof};
 use crate::security::{ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode};
-use crate::services::access::connections::ConnectionPermit;
+use crate::services::access::connections::{ConnectionPermit, Counting};
 use crate::services::broker::Broker;
 use crate::services::gate::{GRPC, HTTP, RequestContext};
 use raftline_security::certificate::Holder;
@@ -25,7 +26,16 @@ use tonic::transport::server::Connected;
 pub(crate) struct SecuredConnection {
     pub(crate) visitor: Arc<Visitor>,
     stream: Box<dyn Duplex>,
-    _permit: Option<ConnectionPermit>,
+    permit: Option<ConnectionPermit>,
+    /// Present if the connection speaks gRPC.
+    read_ahead: Option<Arc<ReadAhead>>,
+}
+
+/// The state of a gRPC connection that each of its requests can reach.
+#[derive(Clone)]
+pub(crate) struct ConnectionInfo {
+    pub(super) visitor: Arc<Visitor>,
+    pub(super) read_ahead: Option<Arc<ReadAhead>>,
 }
 
 /// Until a visitor is trusted only so much is read from its socket, and only for so long.
@@ -78,7 +88,7 @@ impl<'a> Reception<'a> {
         let visitor = Visitor::new(RequestContext::of_stranger(listener, connection.peer()), policy);
         let mut reception = Self { broker, visitor, permit: None };
         let is_counted_late = reception.has_peers() && broker.security.config.connections != <_>::default();
-        if policy.authenticates() || policy.needs_tls() || is_counted_late {
+        if needs_proof(policy) || is_counted_late {
             reception.put_on_probation(connection).ok()?;
         }
         // Where brokers come too, the first bytes say whether the limits of clients hold.
@@ -98,7 +108,9 @@ impl<'a> Reception<'a> {
         }
         let stream = opened.ok()?;
         self.visitor.settle(&broker.security.config);
-        Some(SecuredConnection { visitor: Arc::new(self.visitor), stream, _permit: self.permit })
+        let is_grpc = self.has_peers() && self.visitor.peer_protocol.is_none();
+        let read_ahead = is_grpc.then(|| ReadAhead::new(Arc::clone(&broker.budgets.read_ahead)));
+        Some(SecuredConnection { visitor: Arc::new(self.visitor), stream, permit: self.permit, read_ahead })
     }
 
     fn has_peers(&self) -> bool {
@@ -140,9 +152,10 @@ impl<'a> Reception<'a> {
 
     async fn count(&mut self) -> io::Result<()> {
         if self.permit.is_none() {
+            let counting = if needs_proof(self.visitor.policy) { Counting::Deferred } else { Counting::Now };
             self.permit = Some(
                 self.broker
-                    .admit_connection(&self.visitor.client)
+                    .admit_connection(&self.visitor.client, counting)
                     .await
                     .ok_or(io::ErrorKind::QuotaExceeded)?,
             );
@@ -193,6 +206,11 @@ impl<'a> Reception<'a> {
     }
 }
 
+/// Returns whether a listener's connections are unauthenticated until they complete a TLS handshake or a login.
+pub(super) fn needs_proof(policy: ListenerSecurity) -> bool {
+    policy.authenticates() || policy.needs_tls()
+}
+
 fn wanted(policy: ListenerSecurity, listener: &str) -> ClientCertificate {
     match policy.tls {
         TlsMode::Mutual if !policy.is_optional => ClientCertificate::Required,
@@ -204,10 +222,10 @@ fn wanted(policy: ListenerSecurity, listener: &str) -> ClientCertificate {
 }
 
 impl Connected for SecuredConnection {
-    type ConnectInfo = Arc<Visitor>;
+    type ConnectInfo = ConnectionInfo;
 
-    fn connect_info(&self) -> Arc<Visitor> {
-        Arc::clone(&self.visitor)
+    fn connect_info(&self) -> ConnectionInfo {
+        ConnectionInfo { visitor: Arc::clone(&self.visitor), read_ahead: self.read_ahead.clone() }
     }
 }
 
@@ -217,7 +235,22 @@ impl AsyncRead for SecuredConnection {
         context: &mut Context<'_>,
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        match ready!(Pin::new(&mut self.stream).poll_read(context, into)) {
+        let Self { visitor, stream, permit, read_ahead } = &mut *self;
+        if let Some(permit) = permit
+            && permit.is_deferred()
+            && visitor.trusted.is_cancelled()
+        {
+            permit.count_deferred()?;
+        }
+        if let Some(read_ahead) = read_ahead {
+            ready!(read_ahead.poll_room(context));
+        }
+        let before = into.filled().len();
+        let read = ready!(Pin::new(stream).poll_read(context, into));
+        if let Some(read_ahead) = read_ahead {
+            read_ahead.received(into.filled().len() - before);
+        }
+        match read {
             // Few clients take leave in TLS. Every protocol here has sizes, and notices by itself what is cut short.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => Poll::Ready(read),

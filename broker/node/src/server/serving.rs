@@ -107,8 +107,8 @@ pub(super) fn start(
     let (view, node, stop) = (engine.view(), identity.node(), &broker.stop);
     let told = listeners.told();
     let signposts = Arc::new(Signposts::new(clock, told.grpc, &told.kafka, told.http));
-    let incoming =
-        Incoming::new(listeners.grpc, Arc::clone(grpc_places)).for_grpc_only(Arc::clone(&signposts));
+    let incoming = Incoming::new(listeners.grpc, Arc::clone(grpc_places), config.security.grpc)
+        .for_grpc_only(Arc::clone(&signposts));
     let grpc_server = tokio::spawn(grpc(incoming, broker, peers, engine, clock, stop));
     let kafka_server = tokio::spawn(kafka::serve(
         (listeners.kafka, Arc::clone(kafka_places)),
@@ -120,7 +120,7 @@ pub(super) fn start(
     let http_closes = stop.child_token();
     let http_server = match listeners.http {
         Some((socket, _)) => {
-            let incoming = Incoming::new(socket, Arc::clone(http_places));
+            let incoming = Incoming::new(socket, Arc::clone(http_places), config.security.http);
             tokio::spawn(http::serve(incoming, Arc::clone(broker), signposts, http_closes.clone()))
         }
         None => tokio::spawn(http_closes.clone().cancelled_owned()),

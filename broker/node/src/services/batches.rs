@@ -1,85 +1,102 @@
-//! Batches of records where they come in, the same for every kind of client: what is checked of them, and the time of append for
-//! topics that take it.
+//! Validation and timestamping of the batches that producers send, for every API.
 
+mod culprits;
+pub(crate) mod scanning;
+
+use super::broker::Broker;
+use super::partitions::Writable;
 use crate::clock::Clock;
 use bytes::Bytes;
-use raftline_proto::batch::{
-    self, BatchError, BatchView, Record, RecordError, RecordPart, append_time_stamped,
-};
+use raftline_proto::batch::{self, BatchError, Record, RecordError, RecordPart, append_time_stamped};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::time::Timestamp;
-use raftline_schemas::framing;
-use raftline_shard::coordinator::configs::{Cleanup, TimestampType, timestamp_type, timestamps_taken};
+use raftline_shard::coordinator::configs::{
+    Cleanup, TimestampType, schemas_wanted, timestamp_type, timestamps_taken, validates_compressed,
+};
+use scanning::{RecordVisitor, ScanBudget};
 use std::collections::BTreeMap;
 
-/// Checks a batch for a topic with these configs. Where the topic is compacted every record needs a key, and where it
-/// bounds the times of records each has to be within: so packed records are unpacked for that.
-///
-/// # Errors
-/// The first thing found wrong.
-pub(crate) fn validate(
-    configs: &BTreeMap<String, String>,
-    now: Timestamp,
-    bytes: &Bytes,
-) -> Result<BatchInfo, BatchError> {
-    let info = batch::validate(bytes)?;
-    let (needs_keys, times) = (Cleanup::of(configs).compacts(), timestamps_taken(configs, now));
-    if needs_keys || times.is_some() {
-        let view = BatchView::open(bytes)?;
-        for (record, at) in view.records().zip(0..) {
-            let record = record?;
-            if needs_keys && record.key.is_none() {
-                return Err(BatchError::Record { at, reason: RecordError::NoKey });
-            }
-            let found = record.timestamp;
-            if let Some((first, last)) = times
-                && !(first..=last).contains(&found)
-            {
-                let reason = RecordError::TimestampRefused { found, first, last };
-                return Err(BatchError::Record { at, reason });
-            }
-        }
-    }
-    Ok(info)
+/// The reason why a batch is not appended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum BatchRefusal {
+    Invalid(BatchError),
+    /// The broker cannot find out at the moment whether the batch's schemas are registered.
+    Undecided,
+    /// The batch was not decompressed, because its request may use no more CPU time. A retry can succeed.
+    OverBudget,
 }
 
-/// Which records to blame, by their place in the batch, for what [`validate`] found: all that have no key, for a client
-/// tells its callers which of a refused batch's records they have to change. Else the first one, behind which nothing can
-/// be read. At most [`BLAMED_RECORDS_MAX`].
-pub(crate) fn blamed(bytes: &Bytes, found: &BatchError) -> Vec<u32> {
-    match *found {
-        BatchError::Record { reason: RecordError::NoKey, .. } => {
-            let Ok(view) = BatchView::open(bytes) else { return Vec::new() };
-            let keyless = (0..).zip(view.records()).filter_map(|(at, record)| match record {
-                Ok(record) if record.key.is_none() => Some(at),
-                Ok(_) | Err(_) => None,
-            });
-            keyless.take(BLAMED_RECORDS_MAX).collect()
+/// The message for [`BatchRefusal::Undecided`].
+pub(crate) const SCHEMAS_UNDECIDED: &str = "nothing was appended: the topic requires schema validation, and this broker cannot find out \
+     at the moment whether the records' schemas are registered; try again";
+
+/// The message for [`BatchRefusal::OverBudget`].
+pub(crate) const OVER_BUDGET: &str =
+    "nothing was appended: the request has used up its budget for decompression; send this batch again";
+
+impl Broker {
+    /// Validates a batch for a topic.
+    ///
+    /// # Errors
+    /// The first problem that was found.
+    pub(crate) async fn check(
+        &self,
+        topic: Writable<'_>,
+        bytes: &Bytes,
+        budget: &mut ScanBudget<'_>,
+    ) -> Result<BatchInfo, BatchRefusal> {
+        let topic = topic.topic();
+        let info = batch::validate(bytes).map_err(BatchRefusal::Invalid)?;
+        let is_compressed = batch::is_compressed(bytes);
+        if is_compressed {
+            budget.admit(bytes)?;
         }
-        BatchError::Record { at, reason: RecordError::NoSchemaId { part } } => {
-            framed_as(bytes, part, at, false)
+        let rules = RecordRules::of(&topic.configs, self.clock.now().wall);
+        // These futures are boxed to keep the future of the common case small.
+        if rules.restrict() || (is_compressed && validates_compressed(&topic.configs)) {
+            Box::pin(self.scan(budget, bytes, rules)).await?.1.map_err(BatchRefusal::Invalid)?;
         }
-        BatchError::Record { at, reason: RecordError::SchemaRefused { part, of_message, .. } } => {
-            framed_as(bytes, part, at, of_message)
+        for part in [RecordPart::Key, RecordPart::Value] {
+            if let Some(strategy) = schemas_wanted(&topic.configs, part) {
+                Box::pin(self.check_schemas(topic, (part, strategy), bytes, budget)).await?;
+            }
         }
-        BatchError::Record { at, .. } => vec![at],
-        _ => Vec::new(),
+        Ok(info)
     }
 }
 
-/// The records whose key or value names the same schema as that of the record `at`, or names none, as it; with `of_message` the same
-/// message, too.
-fn framed_as(bytes: &Bytes, part: RecordPart, at: u32, of_message: bool) -> Vec<u32> {
-    let Ok(view) = BatchView::open(bytes) else { return Vec::new() };
-    let frames = view.records().zip(0..).filter_map(|(record, at)| {
-        let frame = framing::split(part_of(&record.ok()?, part)?);
-        let message = |rest| framing::message(rest).filter(|_| of_message).map(|(message, _)| message);
-        Some((at, frame.map(|(id, rest)| (id, message(rest)))))
-    });
-    let frames: Vec<(u32, _)> = frames.collect();
-    let Some((_, refused)) = frames.iter().find(|(place, _)| *place == at) else { return vec![at] };
-    let same = frames.iter().filter(|(_, frame)| frame == refused).map(|(at, _)| *at);
-    same.take(BLAMED_RECORDS_MAX).collect()
+/// The requirements that a topic's configs place on each record.
+#[derive(Clone, Copy)]
+struct RecordRules {
+    needs_keys: bool,
+    /// The earliest and the latest timestamp that is accepted.
+    timestamps: Option<(Timestamp, Timestamp)>,
+}
+
+impl RecordRules {
+    fn of(configs: &BTreeMap<String, String>, now: Timestamp) -> Self {
+        Self { needs_keys: Cleanup::of(configs).compacts(), timestamps: timestamps_taken(configs, now) }
+    }
+
+    /// Returns whether a well-formed record can break these rules.
+    const fn restrict(self) -> bool {
+        self.needs_keys || self.timestamps.is_some()
+    }
+}
+
+impl RecordVisitor for RecordRules {
+    fn visit(&mut self, _: u32, record: &Record<'_>) -> Result<(), RecordError> {
+        let Self { needs_keys, timestamps } = *self;
+        if needs_keys && record.key.is_none() {
+            return Err(RecordError::NoKey);
+        }
+        match timestamps {
+            Some((first, last)) if !(first..=last).contains(&record.timestamp) => {
+                Err(RecordError::TimestampRefused { found: record.timestamp, first, last })
+            }
+            Some(_) | None => Ok(()),
+        }
+    }
 }
 
 /// A record's key or value, if it has one.
@@ -89,9 +106,6 @@ pub(super) const fn part_of<'a>(record: &Record<'a>, part: RecordPart) -> Option
         RecordPart::Value => record.value,
     }
 }
-
-/// Records of a refused batch that an answer names: so that it is not larger than most requests are.
-const BLAMED_RECORDS_MAX: usize = 1000;
 
 /// A validated batch for a topic with these configs, as it goes to the shard, and the facts of it.
 ///
@@ -119,6 +133,11 @@ mod tests {
 
     const NOW: Timestamp = Timestamp(1);
 
+    fn validate(configs: &BTreeMap<String, String>, now: Timestamp, bytes: &Bytes) -> Result<(), BatchError> {
+        let mut rules = RecordRules::of(configs, now);
+        batch::scan(bytes, usize::MAX, &mut |at, record| rules.visit(at, record)).result
+    }
+
     #[test]
     fn records_have_times_that_the_topic_takes() {
         let bound = |name: &str| (format!("message.timestamp.{name}.max.ms"), "1000".to_owned());
@@ -135,7 +154,7 @@ mod tests {
                     Err(BatchError::Record { at, reason: RecordError::TimestampRefused { found, .. } }) => {
                         Some((at, found.get()))
                     }
-                    taken => taken.map(|_| None).unwrap(),
+                    taken => taken.map(|()| None).unwrap(),
                 }
             };
             assert_eq!(check(&[4000, 6000, 5000]), None, "{codec}");

@@ -2,8 +2,10 @@
 
 use super::access::AccessState;
 use super::audit::AuditLog;
+use super::batches::scanning::ValidationPool;
 use super::cluster::Cluster;
 use super::connection_slots::ConnectionSlots;
+use super::fair_budget::FairBudget;
 use super::forward::Forwarder;
 use super::gate::Gatehouse;
 use super::groups::GroupCoordinators;
@@ -18,7 +20,7 @@ use crate::engine::handle::Shards;
 use crate::engine::pulse::PulseLine;
 use crate::engine::view::NodeView;
 use crate::identity::Identity;
-use crate::limits;
+use crate::limits::{self, requests};
 use crate::peer::Peers;
 use crate::security::Security;
 use raftline_proto::time::Timestamp;
@@ -86,12 +88,20 @@ impl Broker {
     }
 }
 
-/// KiB that may be on their way.
+/// The memory and threads that all clients share.
 pub struct Budgets {
-    /// Of batches, to a quorum.
+    /// KiB of batches that wait for a quorum.
     pub produce: Arc<Semaphore>,
-    /// Of large requests in Kafka's protocol, while they arrive.
-    pub(crate) kafka_frames: Arc<Semaphore>,
+    /// Bytes of large Kafka requests that are arriving or being served.
+    pub(crate) kafka_frames: FairBudget,
+    /// The same for gRPC messages.
+    pub(crate) grpc_messages: FairBudget,
+    /// The same for HTTP bodies.
+    pub(crate) http_bodies: FairBudget,
+    /// Data that gRPC connections buffer for their handlers, in steps of [`requests::READ_AHEAD_STEP_BYTES`].
+    pub(crate) read_ahead: Arc<Semaphore>,
+    /// The threads that decompress batches.
+    pub(super) validation: ValidationPool,
     /// How many subscriptions there are.
     subscriptions: AtomicU64,
 }
@@ -100,7 +110,19 @@ impl Default for Budgets {
     fn default() -> Self {
         Self {
             produce: Arc::new(Semaphore::new(limits::PRODUCE_KIBIBYTES_MAX)),
-            kafka_frames: Arc::new(Semaphore::new(limits::KAFKA_FRAME_KIBIBYTES_MAX)),
+            kafka_frames: FairBudget::new(
+                limits::KAFKA_FRAME_KIBIBYTES_MAX << 10,
+                requests::KAFKA_FRAMES_SHARE_BYTES,
+            ),
+            grpc_messages: FairBudget::new(
+                requests::GRPC_MESSAGES_BYTES,
+                requests::GRPC_MESSAGES_SHARE_BYTES,
+            ),
+            http_bodies: FairBudget::new(requests::HTTP_BODIES_BYTES, requests::HTTP_BODIES_SHARE_BYTES),
+            read_ahead: Arc::new(Semaphore::new(
+                requests::READ_AHEAD_BYTES / requests::READ_AHEAD_STEP_BYTES,
+            )),
+            validation: ValidationPool::default(),
             subscriptions: AtomicU64::new(0),
         }
     }

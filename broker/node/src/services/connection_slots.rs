@@ -1,8 +1,11 @@
-//! Slots for connections: so many at a time. Where there is none left, the connection that has been idle for longest gives
-//! its own to the next one, so that those who forget theirs keep nobody out.
+//! Limits on the number of open connections.
+//!
+//! When no slot is free, the connection that has been idle for longest gives up its slot, so forgotten connections lock nobody out.
+//! Connections that have yet to authenticate have a pool of their own, and so can only replace each other.
 
 use crate::engine::counts::Count;
 use crate::limits;
+use crate::limits::requests::{PENDING_AGE_MIN, PENDING_CONNECTIONS};
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -11,32 +14,41 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-/// The places of one or more listeners.
+/// The slots of the listeners of one API.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {
-    free: Arc<Semaphore>,
-    count: usize,
+    established: SlotPool,
+    pending: SlotPool,
     refused: Count,
-    taken: Mutex<Vec<Weak<Holder>>>,
-    idle_min: Duration,
-    /// When somebody found none last.
+    /// When a connection was last refused.
     short: Mutex<Option<Instant>>,
 }
 
-/// Whoever has a place, until this is dropped.
+#[derive(Debug)]
+struct SlotPool {
+    free: Arc<Semaphore>,
+    count: usize,
+    taken: Mutex<Vec<Weak<Holder>>>,
+    /// How long a connection must have been idle before it can be evicted.
+    idle_min: Duration,
+}
+
+/// One connection's slot, freed on drop.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlot {
     holder: Arc<Holder>,
+    /// Present while the slot is in the pool of unauthenticated connections.
+    pending_in: Option<Arc<ConnectionSlots>>,
 }
 
 #[derive(Debug)]
 struct Holder {
     /// When bytes moved last.
     busy: Mutex<Instant>,
-    /// Who waits for bytes.
+    /// The task that waits for bytes.
     waits: Mutex<Option<Waker>>,
     is_to_go: AtomicBool,
-    /// Gone once somebody else has it.
+    /// `None` after an eviction.
     permit: Mutex<Option<OwnedSemaphorePermit>>,
 }
 
@@ -45,48 +57,43 @@ impl ConnectionSlots {
         Self::with_idle_min(count, limits::CONNECTION_IDLE_MIN)
     }
 
-    /// Where clients make new connections without a word, shorter than [`limits::CONNECTION_IDLE_MIN`] is right.
+    /// Uses another idle time than [`limits::CONNECTION_IDLE_MIN`]. A short one suits clients that reconnect silently.
     pub(crate) fn with_idle_min(count: usize, idle_min: Duration) -> Self {
+        let pending = (count / 4).clamp(*PENDING_CONNECTIONS.start(), *PENDING_CONNECTIONS.end());
         Self {
-            free: Arc::new(Semaphore::new(count)),
-            count,
+            established: SlotPool::new(count, idle_min),
+            pending: SlotPool::new(pending, idle_min.min(PENDING_AGE_MIN)),
             refused: Count::default(),
-            taken: Mutex::default(),
-            idle_min,
             short: Mutex::default(),
         }
     }
 
-    /// A place, if there is one, or one can be had from somebody who does nothing with it.
+    /// Takes a slot for a connection that needs no authentication, evicting an idle connection if necessary.
     pub(crate) fn take(&self) -> Option<ConnectionSlot> {
-        let now = Instant::now();
-        let free = Arc::clone(&self.free).try_acquire_owned().ok();
-        let Some(permit) = free.or_else(|| self.free_one(now)) else {
+        Some(ConnectionSlot { holder: self.take_from(&self.established)?, pending_in: None })
+    }
+
+    /// Takes a slot for a connection that has yet to authenticate, evicting the oldest such connection if necessary.
+    pub(crate) fn take_pending(self: &Arc<Self>) -> Option<ConnectionSlot> {
+        Some(ConnectionSlot { holder: self.take_from(&self.pending)?, pending_in: Some(Arc::clone(self)) })
+    }
+
+    fn take_from(&self, pool: &SlotPool) -> Option<Arc<Holder>> {
+        let holder = pool.take();
+        if holder.is_none() {
             self.note_short();
-            return None;
-        };
-        let holder = Arc::new(Holder {
-            busy: Mutex::new(now),
-            waits: Mutex::default(),
-            is_to_go: AtomicBool::new(false),
-            permit: Mutex::new(Some(permit)),
-        });
-        let mut taken = self.taken.lock();
-        if taken.len() == taken.capacity() {
-            taken.retain(|holder| holder.strong_count() > 0);
         }
-        taken.push(Arc::downgrade(&holder));
-        Some(ConnectionSlot { holder })
+        holder
     }
 
-    /// How many there are.
+    /// Returns the limit on established connections.
     pub(crate) const fn count(&self) -> usize {
-        self.count
+        self.established.count
     }
 
-    /// How many have one.
+    /// Returns the number of open connections, authenticated or not.
     pub(crate) fn taken(&self) -> usize {
-        self.count - self.free.available_permits()
+        [&self.established, &self.pending].iter().map(|pool| pool.count - pool.free.available_permits()).sum()
     }
 
     /// How often somebody found none.
@@ -104,8 +111,32 @@ impl ConnectionSlots {
     pub(crate) fn were_short(&self, within: Duration) -> bool {
         self.short.lock().is_some_and(|at| at.elapsed() < within)
     }
+}
 
-    /// Has the one go that has been idle for longest, if that is long enough. Gives what it had.
+impl SlotPool {
+    fn new(count: usize, idle_min: Duration) -> Self {
+        Self { free: Arc::new(Semaphore::new(count)), count, taken: Mutex::default(), idle_min }
+    }
+
+    fn take(&self) -> Option<Arc<Holder>> {
+        let now = Instant::now();
+        let free = Arc::clone(&self.free).try_acquire_owned().ok();
+        let permit = free.or_else(|| self.free_one(now))?;
+        let holder = Arc::new(Holder {
+            busy: Mutex::new(now),
+            waits: Mutex::default(),
+            is_to_go: AtomicBool::new(false),
+            permit: Mutex::new(Some(permit)),
+        });
+        let mut taken = self.taken.lock();
+        if taken.len() == taken.capacity() {
+            taken.retain(|holder| holder.strong_count() > 0);
+        }
+        taken.push(Arc::downgrade(&holder));
+        Some(holder)
+    }
+
+    /// Evicts the connection that has been idle for longest, if that is long enough, and returns its permit.
     fn free_one(&self, now: Instant) -> Option<OwnedSemaphorePermit> {
         let mut taken = self.taken.lock();
         taken.retain(|holder| holder.strong_count() > 0);
@@ -129,9 +160,17 @@ impl Holder {
 }
 
 impl ConnectionSlot {
-    /// Bytes have moved.
+    /// Records that bytes have moved. An unauthenticated connection ages regardless, so trickling bytes does not protect it.
     pub(crate) fn is_busy(&self) {
-        *self.holder.busy.lock() = Instant::now();
+        if self.pending_in.is_none() {
+            *self.holder.busy.lock() = Instant::now();
+        }
+    }
+
+    /// Moves a connection that has authenticated to the established pool. Returns false if that pool has no room.
+    pub(crate) fn promote(&mut self) -> bool {
+        let Some(slots) = &self.pending_in else { return true };
+        slots.take().map(|slot| *self = slot).is_some()
     }
 
     /// Nothing has arrived: whether there is no use in waiting, since the place is given up. If not, `context` is woken when
@@ -148,6 +187,18 @@ mod tests {
 
     fn goes(place: &ConnectionSlot) -> bool {
         place.is_given_up(&Context::from_waker(Waker::noop()))
+    }
+
+    #[test]
+    fn unauthenticated_connections_evict_only_each_other() {
+        let slots = Arc::new(ConnectionSlots::with_idle_min(1, Duration::ZERO));
+        let idle = slots.take().unwrap();
+        let mut pending: Vec<_> = (0..100).map(|_| slots.take_pending().unwrap()).collect();
+        assert!(!goes(&idle));
+        assert_eq!(pending.iter().filter(|slot| !goes(slot)).count(), slots.pending.count);
+        assert!(pending[99].promote());
+        assert!(goes(&idle), "an authenticated connection may replace an idle one");
+        assert_eq!(slots.taken(), slots.pending.count);
     }
 
     #[test]

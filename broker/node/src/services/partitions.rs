@@ -1,7 +1,7 @@
 //! The partitions that have a replica here: written, read, asked and cut, whatever the client speaks.
 
 use super::audit::{self, Outcome, changes};
-use super::batches::{stamp, validate};
+use super::batches::stamp;
 use super::gate::Arrival;
 use super::metrics::traffic::Traffic;
 use crate::clock::Clock;
@@ -11,7 +11,6 @@ use crate::engine::payload::{FetchedBatches, OutReply, Payload};
 use crate::engine::{trace, tracer};
 use crate::limits;
 use bytes::Bytes;
-use raftline_proto::batch::BatchError;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::metadata::PartitionRecord;
@@ -122,14 +121,6 @@ impl Partitions {
     ) -> Result<&'a PartitionRecord, NotHere<'a>> {
         let found = index.try_into().ok().and_then(|at| topic.partitions.get(at)).ok_or(NotHere::Unknown)?;
         if found.replicas.contains(&self.node) { Ok(found) } else { Err(NotHere::Elsewhere(found)) }
-    }
-
-    /// Checks a batch for a topic, but for its schemas.
-    ///
-    /// # Errors
-    /// The first thing found wrong.
-    pub(super) fn check(&self, topic: Writable<'_>, bytes: &Bytes) -> Result<BatchInfo, BatchError> {
-        validate(&topic.0.configs, self.clock.now().wall, bytes)
     }
 
     /// Hands a batch to its partition. What becomes of it goes into `sink`, for [`produced`].

@@ -21,7 +21,6 @@ pub(crate) use guid::Guid;
 pub(crate) use names::{has_prefix, normal_name, subject_name};
 pub(crate) use refusal::SchemaRefusal;
 pub(crate) use settings::{Compatibility, Mode, Settings};
-pub(crate) use validation::{BatchRefusal, SCHEMAS_UNDECIDED};
 
 use super::cluster::Cluster;
 use crate::clock::Clock;

@@ -6,6 +6,7 @@ mod acls;
 mod client;
 #[path = "../common/mod.rs"]
 mod common;
+mod compressed;
 mod connections;
 mod deleting;
 mod denied;
@@ -23,6 +24,7 @@ mod naming;
 mod page;
 mod placing;
 mod producing;
+mod resource_limits;
 mod samples;
 mod secure;
 mod sessions;

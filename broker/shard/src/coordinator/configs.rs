@@ -29,8 +29,8 @@ use table::{
     CONFLUENT_VALUE_SCHEMA_VALIDATION, CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY, DELETE_RETENTION_MS,
     MAX_COMPACTION_LAG_MS, MAX_MESSAGE_BYTES, MESSAGE_TIMESTAMP_AFTER_MAX_MS,
     MESSAGE_TIMESTAMP_BEFORE_MAX_MS, MESSAGE_TIMESTAMP_TYPE, MIN_CLEANABLE_DIRTY_RATIO,
-    MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, RAFTLINE_DURABILITY, RETENTION_BYTES, RETENTION_MS,
-    SEGMENT_BYTES, SEGMENT_MS, SUBJECT_NAME_STRATEGIES,
+    MIN_COMPACTION_LAG_MS, MIN_INSYNC_REPLICAS, RAFTLINE_DURABILITY, RAFTLINE_VALIDATE_COMPRESSED,
+    RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, SUBJECT_NAME_STRATEGIES,
 };
 
 /// One config of a topic or of a broker.
@@ -437,6 +437,14 @@ pub fn durability(configs: &BTreeMap<String, String>) -> Durability {
         Some("none") => Durability::None,
         Some(_) | None => Durability::Quorum,
     }
+}
+
+/// Reads `raftline.validate.compressed`.
+#[must_use]
+pub fn validates_compressed(configs: &BTreeMap<String, String>) -> bool {
+    configs
+        .get(RAFTLINE_VALIDATE_COMPRESSED.name)
+        .is_none_or(|text| !text.trim().eq_ignore_ascii_case("false"))
 }
 
 /// What [`durability`] reads as this.

@@ -3,16 +3,20 @@
 
 use super::errors;
 use super::fetch_body::with_own_body;
+use super::message_reader::{MessageReader, ReaderExtension, ReceivedMessage};
+use crate::doors::securing::ConnectionInfo;
 use crate::doors::visitor::Visitor;
 use crate::limits::security::NAMING_REQUEST_BYTES_MAX;
 use crate::security::AclMode;
 use crate::services::access::rights::Right::{self, ByName, OnCluster, Public};
 use crate::services::broker::Broker;
 use crate::services::gate::{Admitted, Denied, GRPC, RequestContext, Work};
-use http_body_util::Limited;
+use crate::services::receive_memory::ReceiveMemory;
+use http_body_util::Full;
 use raftline_proto::CLIENT_ID_HEADER;
 use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
 use raftline_proto::access::Resource;
+use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -44,21 +48,21 @@ impl<S> Gated<S> {
         Self { service, broker, methods: &METHODS_OF_BROKERS, caller: Visitor::as_broker }
     }
 
-    fn context(&self, request: &http::Request<Body>) -> Option<(Arc<Visitor>, RequestContext, Right)> {
+    fn context(&self, request: &http::Request<Body>) -> Option<(ConnectionInfo, RequestContext, Right)> {
         let method = request.uri().path().rsplit('/').next()?;
         let (api, work, right) = self.methods.iter().copied().find(|(name, ..)| *name == method)?;
         let header = |name| request.headers().get(name)?.to_str().ok();
         let patience = header("grpc-timeout").and_then(patience);
-        let visitor = request.extensions().get::<Arc<Visitor>>()?;
+        let connection = request.extensions().get::<ConnectionInfo>()?;
         let context = RequestContext {
             client_id: header(CLIENT_ID_HEADER).or_else(|| header("user-agent")).unwrap_or_default().into(),
             api,
             work,
             // The transport ends the request when the time is over: an answer that says why has to be out before.
             deadline: patience.map(|patience| self.broker.clock.after(patience.mul_f64(0.9))),
-            ..(self.caller)(visitor)
+            ..(self.caller)(&connection.visitor)
         };
-        Some((Arc::clone(visitor), context, right))
+        Some((connection.clone(), context, right))
     }
 }
 
@@ -81,7 +85,7 @@ where
     }
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
-        let Some((visitor, context, right)) = self.context(&request) else {
+        let Some((ConnectionInfo { visitor, read_ahead }, context, right)) = self.context(&request) else {
             let unknown = Status::unimplemented("this broker has no such method");
             return Box::pin(std::future::ready(Ok(unknown.into_http())));
         };
@@ -97,18 +101,26 @@ where
         let mut service = std::mem::replace(&mut self.service, clone);
         let broker = Arc::clone(&self.broker);
         let authorization = request.headers_mut().remove(http::header::AUTHORIZATION);
+        let is_from_client = &*context.listener == GRPC;
+        if let Some(read_ahead) = read_ahead.filter(|_| is_from_client) {
+            request = request.map(|body| Body::new(read_ahead.track(body)));
+        }
         Box::pin(async move {
             let (context, _admitted) = match admit(&broker, &visitor, (context, right), authorization).await {
                 Ok(admitted) => admitted,
                 Err(refusal) => return Ok(refusal.into_http()),
             };
-            if broker.security.config.acls == AclMode::Enforce
-                && right == ByName
-                && context.api != "Produce"
-                && &*context.listener == GRPC
-            {
-                request = request.map(|body| Body::new(Limited::new(body, NAMING_REQUEST_BYTES_MAX)));
-            }
+            let budgeted = match is_from_client {
+                true => budget_body(&broker, (&context, right), &mut request).await,
+                false => Ok(None),
+            };
+            let _memory = match budgeted {
+                Ok(memory) => memory,
+                Err(refusal) => {
+                    broker.metrics.count_error(&context);
+                    return Ok(refusal.into_http());
+                }
+            };
             request.extensions_mut().insert(Arc::clone(&context));
             request.extensions_mut().insert((context.address, visitor.peer));
             let response = broker.serve(&context, std::pin::pin!(service.call(request))).await?;
@@ -120,6 +132,30 @@ where
             Ok(with_own_body(response))
         })
     }
+}
+
+/// Makes the messages of a client's call use the memory budget. Returns the memory that the request of a unary call holds.
+async fn budget_body(
+    broker: &Arc<Broker>,
+    (context, right): (&RequestContext, Right),
+    request: &mut http::Request<Body>,
+) -> Result<Option<ReceiveMemory>, Status> {
+    if SMALL_MESSAGES.contains(&context.api) {
+        return Ok(None);
+    }
+    let is_produce = context.api == "Produce";
+    let needs_decoding_to_authorize = broker.security.config.acls == AclMode::Enforce && right == ByName;
+    let bytes_max =
+        if needs_decoding_to_authorize && !is_produce { NAMING_REQUEST_BYTES_MAX } else { MESSAGE_BYTES_MAX };
+    let body = std::mem::take(request.body_mut());
+    let reader = MessageReader::new(Arc::clone(broker), Arc::clone(&context.principal), bytes_max, body);
+    if is_produce {
+        request.extensions_mut().insert(ReaderExtension::new(reader));
+        return Ok(None);
+    }
+    let Some(ReceivedMessage { framed, memory }) = reader.only_message().await? else { return Ok(None) };
+    *request.body_mut() = Body::new(Full::new(framed));
+    Ok(memory)
 }
 
 /// tonic takes any media type, and any site can have a browser send some of the others, with its certificate.
@@ -180,6 +216,9 @@ fn patience(value: &str) -> Option<Duration> {
 /// These are let in to begin. What goes by them then: of the native API each request, or each answer, is let in by itself.
 const STREAMS: [&str; 7] =
     ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch", "Bulk", "Control"];
+
+/// The methods of the services that limit their messages to the size of a login. Of all others only Produce has a request stream.
+const SMALL_MESSAGES: [&str; 4] = ["Authenticate", "Check", "Watch", "ServerReflectionInfo"];
 
 /// The methods of `api.proto` and of gRPC's health and reflection services, what work they make, and what they need.
 const METHODS: [(&str, Work, Right); 53] = [
@@ -270,6 +309,15 @@ mod tests {
                 text.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
             let known = methods.iter().map(|(name, ..)| *name).filter(|name| !standard.contains(name));
             assert!(described.eq(known), "the table and the description differ");
+        }
+    }
+
+    #[test]
+    fn every_request_stream_is_known_to_the_memory_budget() {
+        let api = include_str!("../../../../../proto/proto/api.proto");
+        let streams = api.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split_once('('));
+        for (method, _) in streams.filter(|(_, request)| request.starts_with("stream ")) {
+            assert!(method == "Produce" || SMALL_MESSAGES.contains(&method), "{method}");
         }
     }
 

@@ -1,17 +1,19 @@
-//! The produce stream: decoded and checked on the socket's thread, appended by the shards, answered in the order of
-//! decision.
+//! The produce stream. Requests are validated and submitted in order, and answered as the shards decide them.
 
 use super::Broker;
 use super::errors::{self, PartitionName};
+use super::message_reader::MessageReader;
 use crate::engine::handle::ReplySink;
 use crate::engine::payload::OutReply;
 use crate::engine::seat::calling_once;
 use crate::engine::trace::{Trace, TraceStage};
 use crate::engine::window::ProduceFlow;
 use crate::limits;
+use crate::services::batches::scanning::ScanBudget;
+use crate::services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use crate::services::gate::{Admitted, Denied, RequestContext};
 use crate::services::partitions::{Append, Writable, produced};
-use crate::services::schemas::{BatchRefusal, SCHEMAS_UNDECIDED};
+use crate::services::receive_memory::ReceiveMemory;
 use parking_lot::Mutex;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::produce_reply::Result as ReplyResult;
@@ -25,14 +27,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
 /// Serves one stream; the replies come out of what is returned.
-pub(super) fn serve(
-    broker: Arc<Broker>,
-    context: Arc<RequestContext>,
-    requests: Streaming<ProduceRequest>,
-) -> Replies {
+pub(super) fn serve(broker: Arc<Broker>, context: Arc<RequestContext>, requests: MessageReader) -> Replies {
     let (reader, replies) = halves(broker, context);
     tokio::spawn(calling_once(reader.run(requests)));
     replies
@@ -47,7 +45,7 @@ pub(super) async fn trace(
     let ((listener, traced), leader_node) = (oneshot::channel(), broker.identity.node().0);
     let trace = Some(Trace::begin(("grpc", context.api), broker.clock.monotonic(), Some(listener)));
     let (reader, mut replies) = halves(broker, context);
-    Box::pin(ProduceReader { trace, ..reader }.run(tokio_stream::once(Ok(request)))).await;
+    Box::pin(ProduceReader { trace, ..reader }.run_one(request)).await;
     let base_offset =
         match replies.next().await.and_then(|reply| reply.ok()?.result).ok_or_else(errors::stopping)? {
             ReplyResult::Produced(produced) => produced.base_offset,
@@ -123,7 +121,7 @@ struct ProduceReader {
 impl ProduceReader {
     /// Reads until the client has no more to say, or is gone. Gone must end it wherever it waits: what is in flight
     /// gives its places back only with the last hand on `flight`, and it may be these that it waits for.
-    async fn run(mut self, requests: impl Stream<Item = Result<ProduceRequest, Status>> + Unpin) {
+    async fn run(mut self, requests: MessageReader) {
         let replies = self.refused.clone();
         tokio::select! {
             () = replies.closed() => {}
@@ -131,33 +129,53 @@ impl ProduceReader {
         }
     }
 
+    /// Serves a stream that consists of one request.
+    async fn run_one(mut self, request: ProduceRequest) {
+        if let Ok(place) = Arc::clone(&self.places).acquire_owned().await {
+            self.answer(request, place, None).await;
+        }
+    }
+
     /// Not reading on while too much is in flight is the back-pressure: the stream's flow control carries it to the
     /// client.
-    async fn read(&mut self, mut requests: impl Stream<Item = Result<ProduceRequest, Status>> + Unpin) {
+    async fn read(&mut self, mut requests: MessageReader) {
         let stop = self.broker.stop.clone();
         loop {
             let Ok(place) = Arc::clone(&self.places).acquire_owned().await else { return };
             let request = tokio::select! {
-                request = requests.next() => request,
+                request = requests.decode_next::<ProduceRequest>() => request,
                 () = stop.cancelled() => return,
             };
             match request {
-                Some(Ok(request)) if self.context.has_expired(&self.broker.clock) => {
-                    return self.refuse(request.correlation_id, errors::login_expired()).await;
-                }
-                Some(Ok(request)) => {
+                Ok(Some((request, memory))) if self.context.has_expired(&self.broker.clock) => {
                     let correlation_id = request.correlation_id;
-                    if let Err(error) = self.take(request, place).await {
-                        self.refuse(correlation_id, error).await;
-                    }
+                    drop((request, memory));
+                    return self.refuse(correlation_id, errors::login_expired()).await;
                 }
-                None => return,
-                Some(Err(status)) => {
+                Ok(Some((request, memory))) => self.answer(request, place, memory).await,
+                Ok(None) => return,
+                Err(status) => {
                     // Not of the schema, or over the bound: the stream cannot go on. A lost connection ends here too.
                     drop(self.refused.send(Err(status)).await);
                     return;
                 }
             }
+        }
+    }
+
+    /// Submits a request to its shard, or sends its refusal.
+    async fn answer(
+        &mut self,
+        request: ProduceRequest,
+        place: OwnedSemaphorePermit,
+        memory: Option<ReceiveMemory>,
+    ) {
+        let correlation_id = request.correlation_id;
+        let taken = self.take(request, place).await;
+        // The batch is now freed or counted by the produce budget. Sending a refusal can block on the client.
+        drop(memory);
+        if let Err(error) = taken {
+            self.refuse(correlation_id, error).await;
         }
     }
 
@@ -207,9 +225,11 @@ impl ProduceReader {
         let writable = Writable::of(&image).ok_or_else(internal)?;
         let group = self.broker.hosted(&image, named)?;
         let partitions = &self.broker.partitions;
-        let info = self.broker.check(writable, &bytes).await.map_err(|why| match why {
+        let mut budget = ScanBudget::new(&self.context);
+        let info = self.broker.check(writable, &bytes, &mut budget).await.map_err(|why| match why {
             BatchRefusal::Invalid(found) => errors::batch(named, &found),
             BatchRefusal::Undecided => errors::error(ErrorCode::Busy, SCHEMAS_UNDECIDED),
+            BatchRefusal::OverBudget => errors::error(ErrorCode::Busy, OVER_BUDGET),
         })?;
         let share = self.flow.take(self.broker.clock.monotonic(), bytes.len() as u64).await;
         let kilobytes = u32::try_from(bytes.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
@@ -343,7 +363,12 @@ mod tests {
             Arc::clone(&identity),
             &peers,
             Arc::clone(&forwarder),
-            NewTopics { auto_create: false, replication: Some(1), partitions: 1, segment_bytes: None },
+            NewTopics {
+                auto_create: false,
+                replication: Some(1),
+                partitions: 1,
+                segment_bytes: None,
+            },
             CancellationToken::new(),
         ));
         let metrics = Arc::new(Metrics::new(0, 0));
@@ -405,6 +430,7 @@ mod tests {
             held: (Arc::clone(&places).try_acquire_owned().unwrap(), admitted),
         };
         let flight: InFlightRequests = Arc::new(Mutex::new(HashMap::from([(0, in_flight)])));
+        let requests = MessageReader::new(Arc::clone(&broker), "User:a".into(), 0, <_>::default());
         let reader = ProduceReader {
             flow: broker.view.window.flow(),
             broker,
@@ -417,7 +443,7 @@ mod tests {
             trace: None,
         };
         let replies = Replies { decided: decided_here, refused: refused_here, flight };
-        let mut reading = stepped(reader.run(tokio_stream::pending()));
+        let mut reading = stepped(reader.run(requests));
         assert!(reading.poll().is_pending(), "it waits for a place");
         assert_eq!(places.available_permits(), 0);
         drop(replies);

@@ -7,7 +7,6 @@
 
 use super::call::{Call, Close, Later, ResponseFrames};
 use super::dispatch::{Needs, Overlap};
-use super::frame_budget::FrameShare;
 use super::gaps::OwnGaps;
 use super::listener::ListenerState;
 use super::sasl::SaslSession;
@@ -21,6 +20,7 @@ use crate::engine::seat::calling_once;
 use crate::engine::window::ProduceFlow;
 use crate::limits;
 use crate::services::gate::{Admitted, Denied, RequestContext};
+use crate::services::receive_memory::ReceiveMemory;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use raftline_kafka::api::Api;
@@ -157,7 +157,7 @@ impl ConnectionReader {
     }
 
     /// The next frame and the share of memory that it takes; `None` at the end.
-    async fn frame(&mut self, splitter: Splitter) -> Result<Option<(Bytes, Option<FrameShare>)>, Close> {
+    async fn frame(&mut self, splitter: Splitter) -> Result<Option<(Bytes, Option<ReceiveMemory>)>, Close> {
         if let Some(frame) = self.split(splitter).await? {
             return Ok(Some((frame, None)));
         }
@@ -168,21 +168,22 @@ impl ConnectionReader {
             if permit.is_none() && expected > FRAME_RESERVE_BYTES_MIN && arrived >= FRAME_RESERVE_BYTES_MIN {
                 // Before more is read than a small buffer: large requests wait for each other, not for memory. Not
                 // earlier: who only announces one, and sends nothing, is to hold up nobody.
-                permit = Some(self.listener.frames.take(&self.session.client.principal, expected).await);
+                let (broker, principal) = (&self.listener.broker, &self.session.client.principal);
+                permit = Some(broker.reserve_memory(&broker.budgets.kafka_frames, principal, expected).await);
                 // Its memory is counted now. To grow step by step would copy it once more.
                 self.received.reserve((size_of::<i32>() + expected).saturating_sub(arrived));
             }
             let begun = !self.received.is_empty();
             let read = self.reader.read_buf(&mut self.received);
             let read = if begun {
-                timeout(permit.as_ref().map_or(limits::KAFKA_FRAME_TIMEOUT, FrameShare::patience), read)
-                    .await
-                    .unwrap_or_else(|_| {
-                        Err(io::Error::new(
-                            io::ErrorKind::TimedOut,
-                            "a request was begun and not gone on with",
-                        ))
-                    })
+                timeout(
+                    permit.as_ref().map_or(limits::KAFKA_FRAME_TIMEOUT, ReceiveMemory::read_timeout),
+                    read,
+                )
+                .await
+                .unwrap_or_else(|_| {
+                    Err(io::Error::new(io::ErrorKind::TimedOut, "a request was begun and not gone on with"))
+                })
             } else {
                 read.await
             };
@@ -193,6 +194,9 @@ impl ConnectionReader {
                 Err(error) => return Err(Close::Gone(error)),
             }
             if let Some(frame) = self.split(splitter).await? {
+                if frame.len() > limits::requests::KAFKA_BUFFER_KEPT_BYTES_MAX {
+                    self.received = BytesMut::from(&self.received[..]);
+                }
                 return Ok(Some((frame, permit)));
             }
         }
@@ -223,7 +227,7 @@ impl ConnectionReader {
     }
 
     /// Takes one request.
-    async fn take(&mut self, frame: &Bytes, memory: Option<FrameShare>) -> Result<(), Close> {
+    async fn take(&mut self, frame: &Bytes, memory: Option<ReceiveMemory>) -> Result<(), Close> {
         if self.session.is_bare()? {
             let answer = Box::pin(self.session.take_bare(frame)).await?;
             return self.answer_now(answer).await;

@@ -1,6 +1,5 @@
 //! What handlers know of the listener that a request came by.
 
-use super::frame_budget::FrameBudget;
 use super::sessions::Sessions;
 use crate::doors::wrong_door::Signposts;
 use crate::log_limit::{LogLimit, OnceEach};
@@ -23,8 +22,6 @@ pub(crate) struct ListenerState {
     pub(super) registered: AtomicBool,
     pub(super) broker: Arc<Broker>,
     pub(super) groups: Arc<GroupCoordinators>,
-    /// KiB of large requests that are being received or served, all connections together.
-    pub(super) frames: Arc<FrameBudget>,
     /// What consumers fetch again and again.
     pub(super) sessions: Arc<Sessions>,
     /// How many connections there were.

@@ -8,10 +8,10 @@ use super::metadata;
 use crate::engine::handle::{Permits, ReplySink};
 use crate::engine::payload::OutReply;
 use crate::limits;
-use crate::services::batches::blamed;
+use crate::services::batches::scanning::ScanBudget;
+use crate::services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
 use crate::services::gate::Arrival;
 use crate::services::partitions::{Append, NotHere, Writable, produced};
-use crate::services::schemas::{BatchRefusal, SCHEMAS_UNDECIDED};
 use bytes::Bytes;
 use raftline_kafka::batch::{check_codec, error_code};
 use raftline_kafka::error::ErrorCode;
@@ -22,14 +22,14 @@ use raftline_kafka::produce::{
     RecordError,
 };
 use raftline_proto::access::{Operation, Resource};
-use raftline_proto::batch::{BatchError, BatchHeader};
-use raftline_proto::ids::TopicId;
+use raftline_proto::batch::{BatchError, BatchHeader, is_compressed};
+use raftline_proto::ids::{GroupId, TopicId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::configs::{TimestampType, durability, timestamp_type};
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{Durability, ProduceError, Produced};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -56,6 +56,7 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
     let of_transaction = request.transactional_id.as_deref().map(Resource::transactional_id);
     let denied =
         of_transaction.and_then(|id| listener.demand(call, Operation::Write, id).err()).map(|(code, _)| code);
+    let mut work = RequestWork { budget: ScanBudget::new(&call.context), compressed: BTreeSet::new() };
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = find(listener, version, &topic.name, TopicId(topic.id.as_u128()));
@@ -72,7 +73,7 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
                     partition.index,
                     error,
                 ))),
-                None => begin(listener, &terms, image.as_deref(), partition).await,
+                None => begin(listener, &terms, &mut work, image.as_deref(), partition).await,
             });
         }
         // A copy: the name as it came would keep the whole request in memory until the client reads its answer.
@@ -109,6 +110,13 @@ struct RequestTerms {
     arrival: Arrival,
 }
 
+/// The validation work that a request has caused so far.
+struct RequestWork<'a> {
+    budget: ScanBudget<'a>,
+    /// The partitions for which the request has had a compressed batch.
+    compressed: BTreeSet<GroupId>,
+}
+
 /// A batch on its way, or its refusal.
 enum PendingPartition {
     Decided(Box<ProducePartitionAnswer>),
@@ -118,6 +126,7 @@ enum PendingPartition {
 async fn begin(
     listener: &ListenerState,
     terms: &RequestTerms,
+    work: &mut RequestWork<'_>,
     topic: Option<&TopicImage>,
     partition: ProducePartition,
 ) -> PendingPartition {
@@ -148,15 +157,22 @@ async fn begin(
     };
     let bytes = partition.records.unwrap_or_default();
     let partitions = &listener.broker.partitions;
-    let info = match listener.broker.check(writable, &bytes).await {
+    if is_compressed(&bytes) && !work.compressed.insert(record.group) {
+        return refused(ErrorCode::InvalidRequest, REPEATED_PARTITION.into());
+    }
+    let info = match listener.broker.check(writable, &bytes, &mut work.budget).await {
         Ok(info) => info,
         Err(BatchRefusal::Undecided) => {
             return refused(ErrorCode::LeaderNotAvailable, SCHEMAS_UNDECIDED.into());
         }
+        Err(BatchRefusal::OverBudget) => {
+            return refused(errors::produce(&ProduceError::Busy), OVER_BUDGET.into());
+        }
         Err(BatchRefusal::Invalid(found)) => {
+            let culprits = Box::pin(listener.broker.culprits(&mut work.budget, &bytes, found)).await;
             return PendingPartition::Decided(Box::new(ProducePartitionAnswer {
                 message: Some(text(found.to_string())),
-                record_errors: record_errors(&bytes, &found),
+                record_errors: record_errors(culprits, &found),
                 ..ProducePartitionAnswer::of_error(index, error_code(&found))
             }));
         }
@@ -187,13 +203,10 @@ async fn begin(
 }
 
 /// Which records are to blame.
-fn record_errors(bytes: &Bytes, found: &BatchError) -> Vec<RecordError> {
+fn record_errors(culprits: Vec<u32>, found: &BatchError) -> Vec<RecordError> {
     let BatchError::Record { reason, .. } = found else { return Vec::new() };
     let why = text(reason.to_string());
-    blamed(bytes, found)
-        .into_iter()
-        .map(|at| RecordError { at: at.cast_signed(), message: Some(why.clone()) })
-        .collect()
+    culprits.into_iter().map(|at| RecordError { at: at.cast_signed(), message: Some(why.clone()) }).collect()
 }
 
 /// What a producer of a topic with these configs waits for.
@@ -316,6 +329,8 @@ const fn unknown(version: i16) -> ErrorCode {
 }
 
 const TOPIC_IDS_FROM: i16 = 13;
+
+const REPEATED_PARTITION: &str = "nothing was appended: the request already has a compressed batch for this partition; send one batch per partition";
 
 #[cfg(test)]
 mod tests {

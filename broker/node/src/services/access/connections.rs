@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use raftline_proto::access::{EntityName, QuotaEntity, QuotaKind};
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, HashMap};
+use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,12 +29,26 @@ pub(crate) struct ConnectionCounts {
 pub(crate) struct ConnectionPermit {
     counts: Arc<ConnectionCounts>,
     counted: Vec<Counted>,
+    /// The listener's limit, while the connection does not count against it yet.
+    deferred: Option<(Counted, u32)>,
+}
+
+/// When a connection starts to count against `--max-connections`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Counting {
+    Now,
+    /// Once it has authenticated, so that unauthenticated sockets cannot use up the limit.
+    Deferred,
 }
 
 impl Broker {
     /// Waits until the rates allow one more. `None`: it is to be closed.
-    pub(crate) async fn admit_connection(&self, client: &RequestContext) -> Option<ConnectionPermit> {
-        match self.count_connection(client) {
+    pub(crate) async fn admit_connection(
+        &self,
+        client: &RequestContext,
+        counting: Counting,
+    ) -> Option<ConnectionPermit> {
+        match self.count_connection(client, counting) {
             Ok((permit, wait)) => {
                 self.hold_up(wait).await;
                 Some(permit)
@@ -48,8 +63,7 @@ impl Broker {
         let max = of_listener(&self.security.config.connections.count_per_address, client)
             .unwrap_or(UNPROVEN_CONNECTIONS_MAX)
             .max(UNPROVEN_CONNECTIONS_MIN);
-        let mut permit =
-            ConnectionPermit { counts: Arc::clone(&self.access.connections), counted: Vec::new() };
+        let mut permit = ConnectionPermit::new(&self.access.connections);
         if permit.count((Arc::clone(&client.listener), LIMIT, client.ip()), max) {
             Some(permit)
         } else {
@@ -67,17 +81,22 @@ impl Broker {
     fn count_connection(
         &self,
         client: &RequestContext,
+        counting: Counting,
     ) -> Result<(ConnectionPermit, Duration), &'static str> {
         let (limits, quotas) = (&self.security.config.connections, &self.access.quotas);
         let here = |limits: &BTreeMap<String, u32>| of_listener(limits, client);
-        let mut permit =
-            ConnectionPermit { counts: Arc::clone(&self.access.connections), counted: Vec::new() };
-        for (name, max, address) in [
-            ("max-connections-per-address", &limits.count_per_address, client.ip()),
-            ("max-connections", &limits.count, None),
+        let mut permit = ConnectionPermit::new(&self.access.connections);
+        for (name, max, address, counting) in [
+            ("max-connections-per-address", &limits.count_per_address, client.ip(), Counting::Now),
+            ("max-connections", &limits.count, None, counting),
         ] {
-            if here(max).is_some_and(|max| !permit.count((Arc::clone(&client.listener), name, address), max))
-            {
+            let Some(max) = here(max) else { continue };
+            let counted = (Arc::clone(&client.listener), name, address);
+            let has_room = match counting {
+                Counting::Now => permit.count(counted, max),
+                Counting::Deferred => permit.defer(counted, max),
+            };
+            if !has_room {
                 return Err(name);
             }
         }
@@ -116,6 +135,36 @@ fn of_listener(limits: &BTreeMap<String, u32>, client: &RequestContext) -> Optio
 }
 
 impl ConnectionPermit {
+    fn new(counts: &Arc<ConnectionCounts>) -> Self {
+        Self { counts: Arc::clone(counts), counted: Vec::new(), deferred: None }
+    }
+
+    pub(crate) const fn is_deferred(&self) -> bool {
+        self.deferred.is_some()
+    }
+
+    /// Counts a connection that has authenticated. Fails if the listener has reached its limit since the connection was accepted.
+    pub(crate) fn count_deferred(&mut self) -> io::Result<()> {
+        if let Some((counted, max)) = self.deferred.clone()
+            && !self.count(counted, max)
+        {
+            self.counts.refused.add(1);
+            return Err(io::Error::new(
+                io::ErrorKind::QuotaExceeded,
+                "the listener has reached max-connections",
+            ));
+        }
+        self.deferred = None;
+        Ok(())
+    }
+
+    /// Returns whether there is room now, and leaves the counting to [`Self::count_deferred`].
+    fn defer(&mut self, counted: Counted, max: u32) -> bool {
+        let has_room = self.counts.open.lock().get(&counted).is_none_or(|count| *count < max);
+        self.deferred = Some((counted, max));
+        has_room
+    }
+
     /// Whether there was room; `max` is at least 1.
     fn count(&mut self, counted: Counted, max: u32) -> bool {
         let mut open = self.counts.open.lock();

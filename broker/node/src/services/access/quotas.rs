@@ -78,6 +78,11 @@ impl Quotas {
         Duration::try_from_secs_f64((debt / rate).max(0.0)).unwrap_or(THROTTLE_MAX).min(THROTTLE_MAX)
     }
 
+    fn take_time(&self, allowance: Allowance, time: Duration, now: Monotonic) {
+        self.request_time.add(micros(time));
+        self.take(allowance, time.as_secs_f64() * 100.0, now);
+    }
+
     /// The most exact of Kafka's eight: the user's own before the default user's before none, and within each the client id likewise.
     fn find(&self, access: &Access, kind: QuotaKind, user: &str, client_id: &str) -> Option<Allowance> {
         let levels = |name: &str| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None];
@@ -128,11 +133,17 @@ impl Broker {
             let began = self.clock.monotonic();
             let polled = std::pin::Pin::new(&mut work).poll(context);
             let now = self.clock.monotonic();
-            self.access.quotas.request_time.add(micros(now.since(began)));
-            self.access.quotas.take(allowance, now.since(began).as_secs_f64() * 100.0, now);
+            self.access.quotas.take_time(allowance, now.since(began), now);
             polled
         })
         .await
+    }
+
+    /// Counts time that a worker thread spent on the request against the client's request quota.
+    pub(crate) fn charge_time(&self, request: &RequestContext, time: Duration) {
+        if let Some(allowance) = self.allowance(request, QuotaKind::RequestTime) {
+            self.access.quotas.take_time(allowance, time, self.clock.monotonic());
+        }
     }
 
     fn allowance(&self, request: &RequestContext, kind: QuotaKind) -> Option<Allowance> {

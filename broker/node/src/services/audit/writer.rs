@@ -8,7 +8,7 @@ use crate::services::forward::LeaderRoute;
 use crate::services::gate::Arrival;
 use crate::services::partitions::{Append, Writable, produced};
 use bytes::Bytes;
-use raftline_proto::batch::{Builder, Codec};
+use raftline_proto::batch::{self, Builder, Codec};
 use raftline_shard::coordinator::internal::AUDIT;
 use raftline_shard::limits::ACCESS_LEVEL;
 use raftline_shard::types::Durability;
@@ -63,8 +63,7 @@ impl Broker {
     pub(crate) async fn append_audit(&self, bytes: Bytes) -> Option<()> {
         let topic = self.cluster.topic(AUDIT.name)?;
         let (writable, group) = (Writable::by_brokers(&topic), self.partitions.find(&topic, 0).ok()?.group);
-        let (info, deadline) =
-            (self.partitions.check(writable, &bytes).ok()?, self.clock.after(limits::FORWARD_TIMEOUT));
+        let (info, deadline) = (batch::validate(&bytes).ok()?, self.clock.after(limits::FORWARD_TIMEOUT));
         let (sender, reply) = oneshot::channel();
         let arrival = Arrival { at: self.clock.monotonic(), trace: None };
         let append = Append { group, arrival, bytes, info, durability: Durability::Quorum, deadline };

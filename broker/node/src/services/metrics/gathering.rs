@@ -158,15 +158,25 @@ impl Broker {
     }
 
     fn gather_budgets(&self, found: &mut Gathered) {
-        for (budget, permits, kibibytes) in [
-            ("produce", &self.budgets.produce, limits::PRODUCE_KIBIBYTES_MAX),
-            ("kafka_frames", &self.budgets.kafka_frames, limits::KAFKA_FRAME_KIBIBYTES_MAX),
+        let budgets = &self.budgets;
+        for (name, permits, bytes_max, permit_bytes) in [
+            ("produce", &budgets.produce, limits::PRODUCE_KIBIBYTES_MAX << 10, 1024),
+            (
+                "grpc_read_ahead",
+                &budgets.read_ahead,
+                limits::requests::READ_AHEAD_BYTES,
+                limits::requests::READ_AHEAD_STEP_BYTES,
+            ),
         ] {
-            found.budget(
-                budget,
-                kibibytes.saturating_sub(permits.available_permits()) as u64 * 1024,
-                kibibytes as u64 * 1024,
-            );
+            let used = bytes_max.saturating_sub(permits.available_permits() * permit_bytes);
+            found.budget(name, used as u64, bytes_max as u64);
+        }
+        for (name, budget) in [
+            ("kafka_frames", &budgets.kafka_frames),
+            ("grpc_messages", &budgets.grpc_messages),
+            ("http_bodies", &budgets.http_bodies),
+        ] {
+            found.budget(name, budget.used() as u64, budget.capacity() as u64);
         }
         found.budget(
             "inboxes",

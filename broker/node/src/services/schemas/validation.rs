@@ -1,32 +1,19 @@
 //! Whether the records of a batch are written by schemas that their topic wants (`confluent.value.schema.validation`).
 
 use super::{Deleted, SchemaRefusal, SchemaRegistry, referenced};
-use crate::services::batches::part_of;
+use crate::services::batches::scanning::{RecordVisitor, ScanBudget};
+use crate::services::batches::{BatchRefusal, part_of};
 use crate::services::broker::Broker;
-use crate::services::partitions::Writable;
 use bytes::Bytes;
 use parking_lot::Mutex;
-use raftline_proto::batch::{BatchError, BatchView, RecordError, RecordPart};
-use raftline_proto::entry::BatchInfo;
+use raftline_proto::batch::{BatchError, Record, RecordError, RecordPart};
 use raftline_proto::ids::SchemaId;
 use raftline_schemas::{Language, Reference, framing, record_name};
-use raftline_shard::coordinator::configs::{SubjectNameStrategy, schemas_wanted};
+use raftline_shard::coordinator::configs::SubjectNameStrategy;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
-
-/// Why a batch is not taken.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BatchRefusal {
-    Invalid(BatchError),
-    /// Nobody can say at the moment whether its schemas are registered.
-    Undecided,
-}
-
-/// What is said of [`BatchRefusal::Undecided`].
-pub(crate) const SCHEMAS_UNDECIDED: &str = "the topic has confluent.key.schema.validation or confluent.value.schema.validation on, and this broker cannot find out now whether \
-     the records' schemas are registered: nothing was appended, try again";
 
 /// What types are called, where somebody has asked. By digest: an import may give a deleted schema's id to another one.
 #[derive(Debug, Default)]
@@ -42,58 +29,42 @@ const NAMES_MAX: usize = 10_000;
 type WrittenBy = (SchemaId, Vec<usize>);
 
 impl Broker {
-    /// Checks a batch for a topic.
-    ///
-    /// # Errors
-    /// The first thing found wrong.
-    pub(crate) async fn check(&self, topic: Writable<'_>, bytes: &Bytes) -> Result<BatchInfo, BatchRefusal> {
-        let info = self.partitions.check(topic, bytes).map_err(BatchRefusal::Invalid)?;
-        let topic = topic.topic();
-        for part in [RecordPart::Key, RecordPart::Value] {
-            if let Some(strategy) = schemas_wanted(&topic.configs, part) {
-                // Apart, so that those who do not want this do not carry it with them.
-                Box::pin(self.schemas.validate(topic, (part, strategy), bytes)).await?;
-            }
-        }
-        Ok(info)
-    }
-}
-
-impl SchemaRegistry {
-    async fn validate(
+    /// Checks that the keys or values of a batch use schemas that are registered for the topic.
+    pub(in crate::services) async fn check_schemas(
         &self,
         topic: &TopicImage,
         (part, strategy): (RecordPart, SubjectNameStrategy),
         bytes: &Bytes,
+        budget: &mut ScanBudget<'_>,
     ) -> Result<(), BatchRefusal> {
         let (mut image, mut is_latest) = (self.view.image(), false);
-        while let Some(((id, message), at)) = self.unwanted(&image, topic, (part, strategy), bytes).await? {
+        loop {
+            let used =
+                UsedSchemas { image: Arc::clone(&image), part, strategy, last: None, found: BTreeMap::new() };
+            let (used, outcome) = self.scan(budget, bytes, used).await?;
+            outcome.map_err(BatchRefusal::Invalid)?;
+            let Some(((id, message), at)) = self.schemas.unwanted(topic, used).await? else { return Ok(()) };
             if is_latest {
                 let of_message = !message.is_empty();
                 let reason = RecordError::SchemaRefused { part, id: id.0, of_message };
                 return Err(BatchRefusal::Invalid(BatchError::Record { at, reason }));
             }
             // It may have been registered a moment ago, through another broker.
-            image = self.current(None).await.map_err(|_| BatchRefusal::Undecided)?;
+            image = self.schemas.current(None).await.map_err(|_| BatchRefusal::Undecided)?;
             is_latest = true;
         }
-        Ok(())
     }
+}
 
-    /// The first schema that the topic does not want, by what is known in this image, and the first record that is written by it.
+impl SchemaRegistry {
+    /// Returns the first used schema that the topic does not accept, and the first record that uses it.
     async fn unwanted(
         &self,
-        image: &Arc<MetadataImage>,
         topic: &TopicImage,
-        (part, strategy): (RecordPart, SubjectNameStrategy),
-        bytes: &Bytes,
+        UsedSchemas { image, part, strategy, found, .. }: UsedSchemas,
     ) -> Result<Option<(WrittenBy, u32)>, BatchRefusal> {
-        let has_messages = |id| {
-            let schema = image.schemas.schema("", id).filter(|_| strategy != SubjectNameStrategy::Topic);
-            schema.is_some_and(|schema| schema.language == Language::Protobuf.name())
-        };
-        for (written, at) in written(bytes, part, has_messages).map_err(BatchRefusal::Invalid)? {
-            if !self.is_wanted(image, topic, (part, strategy), &written).await? {
+        for (written, at) in found {
+            if !self.is_wanted(&image, topic, (part, strategy), &written).await? {
                 return Ok(Some((written, at)));
             }
         }
@@ -153,32 +124,42 @@ impl SchemaRegistry {
     }
 }
 
-/// By what the keys or values of a batch are written, each with the first record that is. Some schemas have messages, and say which.
-fn written(
-    bytes: &Bytes,
+/// Collects the schemas that the keys or values of a batch use.
+#[derive(Clone)]
+struct UsedSchemas {
+    image: Arc<MetadataImage>,
     part: RecordPart,
-    has_messages: impl Fn(SchemaId) -> bool,
-) -> Result<BTreeMap<WrittenBy, u32>, BatchError> {
-    let mut found = BTreeMap::new();
-    // Most batches are written by one schema.
-    let mut last = None;
-    for (record, at) in BatchView::open(bytes)?.records().zip(0..) {
-        // There is nothing to read of those that have none: a deletion of a compacted topic.
-        let Some(data) = part_of(&record?, part) else { continue };
-        let Some((id, rest)) = framing::split(data) else {
-            return Err(BatchError::Record { at, reason: RecordError::NoSchemaId { part } });
-        };
+    strategy: SubjectNameStrategy,
+    /// The previous record's schema, and whether its subject depends on the Protobuf message. Most batches use one schema.
+    last: Option<(SchemaId, bool)>,
+    /// Each schema with the index of the first record that uses it.
+    found: BTreeMap<WrittenBy, u32>,
+}
+
+impl UsedSchemas {
+    fn has_messages(&self, id: SchemaId) -> bool {
+        let schema =
+            self.image.schemas.schema("", id).filter(|_| self.strategy != SubjectNameStrategy::Topic);
+        schema.is_some_and(|schema| schema.language == Language::Protobuf.name())
+    }
+}
+
+impl RecordVisitor for UsedSchemas {
+    fn visit(&mut self, at: u32, record: &Record<'_>) -> Result<(), RecordError> {
+        // Tombstones and records without a key have nothing to check.
+        let Some(data) = part_of(record, self.part) else { return Ok(()) };
+        let (id, rest) = framing::split(data).ok_or(RecordError::NoSchemaId { part: self.part })?;
         let id = SchemaId(id);
-        match last {
-            Some((known, false)) if known == id => continue,
+        match self.last {
+            Some((known, false)) if known == id => return Ok(()),
             Some((known, true)) if known == id => {}
-            _ => last = Some((id, has_messages(id))),
+            _ => self.last = Some((id, self.has_messages(id))),
         }
-        let message = match last {
+        let message = match self.last {
             Some((_, true)) => framing::message(rest).map_or_else(Vec::new, |(message, _)| message),
             _ => Vec::new(),
         };
-        found.entry((id, message)).or_insert(at);
+        self.found.entry((id, message)).or_insert(at);
+        Ok(())
     }
-    Ok(found)
 }

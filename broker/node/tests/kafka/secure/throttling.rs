@@ -106,3 +106,50 @@ async fn strangers_spend_no_quota_and_who_has_no_right_little_memory() {
     }
     secured.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn sockets_that_never_log_in_do_not_use_up_max_connections() {
+    let secured = Secured::start("--max-connections=sasl=2").await;
+    let mut first = secured.connect("ann").await;
+    let mut silent = Vec::new();
+    for number in 0..20 {
+        silent.push(Connection::open(&secured.kafka("sasl")).await);
+        let versions = kafka_protocol::messages::ApiVersionsRequest::default();
+        assert_eq!(silent[number].ask(0, &versions).await.error_code, 0);
+    }
+    let mut second = secured.connect("ann").await;
+    assert!(first.is_served().await && second.is_served().await);
+    silent[0].show_token(&secured.bearer("ann")).await;
+    assert!(!silent[0].is_served().await, "the limit applies once a connection has logged in");
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_message_split_across_frames_is_reassembled() {
+    use http_body_util::{BodyExt, StreamBody};
+    use prost::Message;
+    use tower::ServiceExt;
+
+    let secured = Secured::start("").await;
+    let batch = crate::common::batch(0, &["a"]);
+    let message = api::ProduceRequest { topic: "t".into(), batch, ..<_>::default() }.encode_to_vec();
+    let framed =
+        [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), &message].concat().repeat(3);
+    let endpoint =
+        tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address)).unwrap();
+    for size in [1, 7, framed.len()] {
+        let frames = framed
+            .chunks(size)
+            .map(|chunk| Ok(hyper::body::Frame::data(bytes::Bytes::copy_from_slice(chunk))));
+        let body = StreamBody::new(tokio_stream::iter(frames.collect::<Vec<Result<_, tonic::Status>>>()));
+        let request = hyper::Request::post("/raftline.api.v1.Broker/Produce")
+            .header("content-type", "application/grpc")
+            .header("authorization", secured.bearer("root"))
+            .body(tonic::body::Body::new(body));
+        let response = endpoint.connect().await.unwrap().oneshot(request.unwrap()).await.unwrap();
+        let replies = response.into_body().collect().await.unwrap();
+        assert_eq!(replies.trailers().unwrap()["grpc-status"], "0", "frames of {size} bytes");
+    }
+    assert_eq!(secured.connect("root").await.fetch(11, "t", 0, 0).await.high_watermark, 9);
+    secured.stop().await;
+}

@@ -171,6 +171,17 @@ pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
     "When a Kafka producer's acks=all is answered: once a majority has the records on stable storage (quorum) or in memory (memory), once the leader has them on stable storage (leader), or as soon as they have an offset (none).",
 );
 
+/// Whether compressed batches are validated.
+///
+/// It needs no feature level: older brokers ignore unknown stored configs, and never validate compressed batches.
+pub(super) const RAFTLINE_VALIDATE_COMPRESSED: ConfigKey = key(
+    "raftline.validate.compressed",
+    Boolean,
+    Value("true"),
+    Words(&["false", "true"]),
+    "Whether compressed batches are decompressed and validated before they are appended. Set it to false only for trusted producers: one malformed batch can block the partition's consumers. Batches are still decompressed to check keys, timestamps or schemas if another config requires that.",
+);
+
 /// How much is kept.
 pub(super) const RETENTION_BYTES: ConfigKey = key(
     "retention.bytes",
@@ -208,7 +219,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
 );
 
 /// All of them, by name.
-pub const CONFIG_KEYS: [ConfigKey; 38] = [
+pub const CONFIG_KEYS: [ConfigKey; 39] = [
     CLEANUP_POLICY,
     key(
         "compression.gzip.level",
@@ -315,6 +326,7 @@ pub const CONFIG_KEYS: [ConfigKey; 38] = [
         "Kept, without effect: room for a segment is always made ahead of the writes, in steps.",
     ),
     RAFTLINE_DURABILITY,
+    RAFTLINE_VALIDATE_COMPRESSED,
     only(
         "remote.log.copy.disable",
         Boolean,
