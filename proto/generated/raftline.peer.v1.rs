@@ -953,6 +953,12 @@ pub struct ConsumerHeartbeat {
     /// 16 bytes, never twice the same.
     #[prost(bytes = "bytes", tag = "13")]
     pub fresh_id: ::prost::bytes::Bytes,
+    /// The client's principal if ACLs are enforced: its regular expression matches only topics that it may describe.
+    #[prost(string, optional, tag = "14")]
+    pub principal: ::core::option::Option<::prost::alloc::string::String>,
+    /// The client's IP address, for ACLs that name hosts.
+    #[prost(string, optional, tag = "15")]
+    pub address: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Names {

@@ -75,8 +75,8 @@ impl<'a> Shares<'a> {
         let ids: Vec<&String> = members.keys().collect();
         let ranks = members.iter().map(|(id, member)| member.instance_id.as_ref().unwrap_or(id)).collect();
         let mut topics: BTreeMap<&String, (i32, Vec<usize>)> = BTreeMap::new();
-        for (number, member) in members.values().enumerate() {
-            let matched = member.subscribed_regex.as_ref().and_then(|text| matches.get(text));
+        for (number, (id, member)) in members.iter().enumerate() {
+            let matched = matches.get(id);
             for name in
                 member.subscribed_topics.iter().chain(matched.into_iter().flat_map(|names| names.iter()))
             {

@@ -6,17 +6,18 @@
 
 use super::consumer::Topics;
 use super::expression::Expression;
-use super::limits::{EXPRESSIONS_BYTES_MAX, EXPRESSIONS_MAX, MATCHED_TOPICS_MAX};
-use super::types::GroupError;
+use super::limits::{CACHED_FILTERS_MAX, EXPRESSIONS_BYTES_MAX, EXPRESSIONS_MAX, MATCHED_TOPICS_MAX};
+use super::types::{GroupError, TopicFilter};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::sync::Arc;
+use alloc::vec::Vec;
 
 pub(super) type TopicNames = BTreeSet<String>;
 
-/// What each of some expressions matches.
+/// The topics that each member subscribes to by regular expression, by member id.
 pub(super) type Matches = BTreeMap<String, Arc<TopicNames>>;
 
 /// Expressions by their text. Invariant: `bytes` is the sum of those kept, and at most [`EXPRESSIONS_BYTES_MAX`].
@@ -31,6 +32,8 @@ struct Kept {
     expression: Expression,
     /// `None`: topics have changed since.
     matched: Option<Arc<TopicNames>>,
+    /// The part of `matched` that each filter allows, oldest first.
+    filtered: Vec<(TopicFilter, Arc<TopicNames>)>,
 }
 
 /// The cluster's topics, and what expressions match of them.
@@ -70,6 +73,7 @@ impl Expressions {
     pub fn forget_matches(&mut self) {
         for kept in self.kept.values_mut() {
             kept.matched = None;
+            kept.filtered.clear();
         }
         self.count();
     }
@@ -97,13 +101,36 @@ impl Expressions {
         Arc::new(search(&expression, topics))
     }
 
+    /// Returns the matching topics that `filter` allows.
+    fn filtered(&mut self, text: &str, topics: &Topics, filter: &TopicFilter) -> Arc<TopicNames> {
+        let cached =
+            self.kept.get(text).and_then(|kept| kept.filtered.iter().find(|(known, _)| known == filter));
+        if let Some((_, names)) = cached {
+            return names.clone();
+        }
+        let matched = self.matched(text, topics);
+        let names: Arc<TopicNames> =
+            Arc::new(matched.iter().filter(|name| (filter.allows)(name)).cloned().collect());
+        if let Some(kept) = self.kept.get_mut(text) {
+            if kept.filtered.len() == CACHED_FILTERS_MAX {
+                self.bytes -= names_bytes(&kept.filtered.remove(0).1);
+            }
+            let bytes = names_bytes(&names);
+            if self.bytes + bytes <= EXPRESSIONS_BYTES_MAX {
+                kept.filtered.push((filter.clone(), names.clone()));
+                self.bytes += bytes;
+            }
+        }
+        names
+    }
+
     fn has_room(&self, bytes: usize) -> bool {
         self.bytes + bytes <= EXPRESSIONS_BYTES_MAX && self.kept.len() < EXPRESSIONS_MAX
     }
 
     fn keep(&mut self, text: &str, expression: Expression) {
         self.bytes += expression_bytes(text, &expression);
-        self.kept.insert(text.to_owned(), Kept { expression, matched: None });
+        self.kept.insert(text.to_owned(), Kept { expression, matched: None, filtered: Vec::new() });
     }
 
     fn count(&mut self) {
@@ -113,7 +140,8 @@ impl Expressions {
 
 impl Kept {
     fn bytes(&self, text: &str) -> usize {
-        expression_bytes(text, &self.expression) + self.matched.as_ref().map_or(0, |names| names_bytes(names))
+        let cached = self.matched.iter().chain(self.filtered.iter().map(|(_, names)| names));
+        expression_bytes(text, &self.expression) + cached.map(|names| names_bytes(names)).sum::<usize>()
     }
 }
 
@@ -122,6 +150,17 @@ impl Catalog<'_> {
     pub fn matched(&mut self, text: &str) -> Arc<TopicNames> {
         self.expressions.matched(text, self.topics)
     }
+
+    /// Returns those of [`Self::matched`] that `filter` allows.
+    pub fn filtered(&mut self, text: &str, filter: &TopicFilter) -> Arc<TopicNames> {
+        self.expressions.filtered(text, self.topics, filter)
+    }
+}
+
+/// Returns every topic that any member matches. Members often share one set, which is visited once.
+pub(super) fn matched_topics(matches: &Matches) -> impl Iterator<Item = &String> {
+    let distinct: BTreeMap<_, _> = matches.values().map(|names| (Arc::as_ptr(names), names)).collect();
+    distinct.into_values().flat_map(|names| names.iter())
 }
 
 fn search(expression: &Expression, topics: &Topics) -> TopicNames {

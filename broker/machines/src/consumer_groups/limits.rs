@@ -32,6 +32,8 @@ pub struct GroupsConfig {
     pub snapshot_after: u64,
     /// `group.consumer.migration.policy`: which way a group with members may change its protocol.
     pub migration: MigrationPolicy,
+    /// Whether heartbeats carry a topic filter, because ACLs are enforced. Not a Kafka config.
+    pub filters_topics: bool,
 }
 
 /// Which way a group may change its protocol while it has members.
@@ -103,6 +105,7 @@ impl Default for GroupsConfig {
             consumer_heartbeat_interval: Duration::from_secs(5),
             snapshot_after: SNAPSHOT_AFTER,
             migration: MigrationPolicy::Bidirectional,
+            filters_topics: false,
         }
     }
 }
@@ -171,6 +174,9 @@ pub const EXPRESSIONS_MAX: usize = 1_000;
 /// The automata of all groups' expressions. Beyond: `GROUP_MAX_SIZE_REACHED` to who brings another one. The names that
 /// they match are kept in what is left of it.
 pub const EXPRESSIONS_BYTES_MAX: usize = 16 << 20;
+
+/// The topic filters for which one regular expression's matches are cached.
+pub const CACHED_FILTERS_MAX: usize = 8;
 
 /// Partitions of one topic that a member of the new protocol may own. Beyond: `INVALID_REQUEST`.
 pub const ASSIGNED_PARTITIONS_MAX: usize = 200_000;

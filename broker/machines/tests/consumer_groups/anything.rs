@@ -133,6 +133,7 @@ impl Fuzz {
                     rebalance_timeout_ms: if joins { 10_000 } else { -1 },
                     subscribed_topics: (joins || self.rng.one_in(10)).then_some(subscribed),
                     subscribed_regex: EXPRESSIONS[self.rng.index(EXPRESSIONS.len())].map(String::from),
+                    topic_filter: None,
                     server_assignor: [None, Some("range".into())][self.rng.index(2)].clone(),
                     owned: if joins { Some(Assignment::new()) } else { self.owned() },
                     client_id: "client".into(),

@@ -32,6 +32,7 @@ pub fn beat(member_id: &str, member_epoch: i32) -> ConsumerHeartbeat {
         rebalance_timeout_ms: -1,
         subscribed_topics: None,
         subscribed_regex: None,
+        topic_filter: None,
         server_assignor: None,
         owned: None,
         client_id: "client".into(),

@@ -73,6 +73,7 @@ impl Client {
             rebalance_timeout_ms: if full { 20_000 } else { -1 },
             subscribed_topics: full.then(|| self.subscribed.clone()),
             subscribed_regex: full.then(|| self.regex.into()),
+            topic_filter: None,
             server_assignor: None,
             owned: (full || self.reports).then(|| self.held.clone()),
             client_id: "client".into(),

@@ -2,10 +2,11 @@
 
 use crate::consumer::{beat, describe, entering, owning};
 use crate::world::*;
-use raftline_machines::consumer_groups::limits::{EXPRESSION_BYTES_MAX, MATCHED_TOPICS_MAX};
+use raftline_machines::consumer_groups::limits::{EXPRESSION_BYTES_MAX, GroupsConfig, MATCHED_TOPICS_MAX};
 use raftline_machines::consumer_groups::types::{
-    Answer, ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, OffsetDelete,
+    Answer, ConsumerHeartbeat, GroupError, GroupRequest, GroupResponse, OffsetDelete, TopicFilter,
 };
+use std::sync::Arc;
 use std::time::Duration;
 
 const TOPICS: [(&str, i32, u128); 3] = [("orders", 2, 1), ("orders-v2", 1, 2), ("reorders", 1, 3)];
@@ -302,4 +303,36 @@ fn so_many_expressions_are_kept() {
     assert!(told.contains(':'), "{told}: now there is room");
     world.fail_over();
     assert!(describe(&mut world).members.len() > members - 2, "whoever was let in stays");
+}
+
+/// Adds a filter that allows only `topics`.
+fn seeing(version: u64, topics: &'static [&str], beat: ConsumerHeartbeat) -> ConsumerHeartbeat {
+    let allows = Arc::new(move |topic: &str| topics.contains(&topic));
+    let topic_filter = Some(TopicFilter { principal: "User:ann".into(), address: None, version, allows });
+    ConsumerHeartbeat { topic_filter, ..beat }
+}
+
+fn world_with_acls() -> World {
+    let mut world = World::new(GroupsConfig { filters_topics: true, ..GroupsConfig::default() });
+    world.topics(&TOPICS);
+    world
+}
+
+#[test]
+fn an_expression_follows_the_members_permissions() {
+    let mut world = world_with_acls();
+    assert_eq!(say(&mut world, seeing(1, &["orders"], joining("a", &[], "orders.*"))), "1: orders{0, 1}");
+    assert_eq!(say(&mut world, seeing(2, &["orders", "reorders"], beat("a", 1))), "1", "an unrelated grant");
+    world.fail_over();
+    assert_eq!(say(&mut world, seeing(3, &["orders"], beat("a", 1))), "1", "a failover causes no rebalance");
+    let granted = seeing(4, &["orders", "orders-v2"], beat("a", 1));
+    assert_eq!(say(&mut world, granted), "2: orders{0, 1} orders-v2{0}");
+    assert_eq!(say(&mut world, seeing(5, &["orders-v2"], beat("a", 2))), "2: orders-v2{0}");
+}
+
+#[test]
+fn a_topic_is_assigned_only_to_members_that_may_describe_it() {
+    let mut world = world_with_acls();
+    assert_eq!(say(&mut world, seeing(1, &["orders-v2"], joining("a", &[], "orders.*"))), "1: orders-v2{0}");
+    assert_eq!(say(&mut world, seeing(2, &["orders"], joining("b", &[], "orders.*"))), "2: orders{0, 1}");
 }

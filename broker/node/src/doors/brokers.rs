@@ -43,8 +43,9 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<ConsumerGroupReply>, Status> {
         let request = request.into_inner();
         self.check(&request.cluster_name)?;
-        let asked = group_requests::asked(request)
-            .ok_or_else(|| Status::invalid_argument("a request that this version does not know"))?;
+        let asked =
+            group_requests::asked(request, |principal, address| self.0.topic_filter(principal, address))
+                .ok_or_else(|| Status::invalid_argument("a request that this version does not know"))?;
         let partition = asked.group().and_then(|group| self.0.groups.partition_of(group));
         let answer = match partition {
             Some(_) => self.0.groups.ask(asked).await,

@@ -5,12 +5,14 @@ use raftline_machines::consumer_groups::types::{
     Answer, ClassicDescription, ClassicMemberDescription, CommitOffset, ConsumerDescription,
     ConsumerHeartbeat, ConsumerHeartbeatAnswer, ConsumerMemberDescription, FetchedOffset, GroupError,
     GroupListing, GroupRequest, GroupResponse, GroupType, OffsetCommit, OffsetDelete, OffsetFetch,
-    PartitionOutcome, TopicPartition,
+    PartitionOutcome, TopicFilter, TopicPartition,
 };
 use raftline_proto::ids::NodeId;
 use raftline_proto::peer as pb;
 use raftline_proto::peer::consumer_group_reply::Reply;
 use raftline_proto::peer::consumer_group_request::Request;
+use std::net::IpAddr;
+use std::sync::Arc;
 
 /// `None` of what is not passed on: Kafka's members find their coordinator themselves, and lists are gathered otherwise.
 pub(super) fn request(cluster_name: String, asked: GroupRequest) -> Option<pb::ConsumerGroupRequest> {
@@ -29,6 +31,8 @@ pub(super) fn request(cluster_name: String, asked: GroupRequest) -> Option<pb::C
             client_id: beat.client_id,
             client_host: beat.client_host,
             fresh_id: bytes::Bytes::copy_from_slice(&beat.fresh_id.to_be_bytes()),
+            principal: beat.topic_filter.as_ref().map(|filter| filter.principal.to_string()),
+            address: beat.topic_filter.and_then(|filter| filter.address).map(|address| address.to_string()),
         }),
         GroupRequest::HoldHeartbeat { group, member_id, member_epoch } => {
             Request::HoldHeartbeat(pb::HeldHeartbeat { group, member_id, member_epoch })
@@ -65,7 +69,12 @@ pub(super) fn request(cluster_name: String, asked: GroupRequest) -> Option<pb::C
 }
 
 /// `None` if it is no request that this version knows.
-pub(crate) fn asked(request: pb::ConsumerGroupRequest) -> Option<GroupRequest> {
+///
+/// `topic_filter` builds the filter of the client whose heartbeat was forwarded.
+pub(crate) fn asked(
+    request: pb::ConsumerGroupRequest,
+    topic_filter: impl FnOnce(&Arc<str>, Option<IpAddr>) -> Option<TopicFilter>,
+) -> Option<GroupRequest> {
     Some(match request.request? {
         Request::ConsumerHeartbeat(beat) => GroupRequest::ConsumerHeartbeat(ConsumerHeartbeat {
             group: beat.group,
@@ -76,6 +85,9 @@ pub(crate) fn asked(request: pb::ConsumerGroupRequest) -> Option<GroupRequest> {
             rebalance_timeout_ms: beat.rebalance_timeout_ms,
             subscribed_topics: beat.subscribed_topics.map(|topics| topics.names),
             subscribed_regex: beat.subscribed_regex,
+            topic_filter: beat.principal.and_then(|principal| {
+                topic_filter(&principal.into(), beat.address.and_then(|address| address.parse().ok()))
+            }),
             server_assignor: beat.server_assignor,
             owned: beat.owned.map(assigned),
             client_id: beat.client_id,
@@ -347,6 +359,12 @@ mod tests {
         Assignment::from([(name("orders"), BTreeSet::from([0, 5])), (name("none"), BTreeSet::new())])
     }
 
+    /// Filters compare by version, so this one's version depends on both arguments.
+    fn filter_of(principal: &Arc<str>, address: Option<IpAddr>) -> Option<TopicFilter> {
+        let version = principal.len() as u64 + u64::from(address.is_some());
+        Some(TopicFilter { principal: Arc::clone(principal), address, version, allows: Arc::new(|_| true) })
+    }
+
     #[test]
     fn requests_arrive_as_they_were_sent() {
         let bare = ConsumerHeartbeat {
@@ -358,6 +376,7 @@ mod tests {
             rebalance_timeout_ms: -1,
             subscribed_topics: None,
             subscribed_regex: None,
+            topic_filter: None,
             server_assignor: None,
             owned: None,
             client_id: String::new(),
@@ -369,6 +388,7 @@ mod tests {
             rack_id: Some(String::new()),
             subscribed_topics: Some(Vec::new()),
             subscribed_regex: Some(name("o.*")),
+            topic_filter: filter_of(&"User:ann".into(), "::1".parse().ok()),
             server_assignor: Some(name("range")),
             owned: Some(parts()),
             client_id: name("c"),
@@ -406,9 +426,12 @@ mod tests {
         ];
         for sent in requests {
             let passed = request(name("test"), sent.clone()).expect("is passed on");
-            assert_eq!((passed.cluster_name.as_str(), asked(passed.clone())), ("test", Some(sent)));
+            assert_eq!(
+                (passed.cluster_name.as_str(), asked(passed.clone(), filter_of)),
+                ("test", Some(sent))
+            );
         }
-        assert_eq!(asked(pb::ConsumerGroupRequest::default()), None);
+        assert_eq!(asked(pb::ConsumerGroupRequest::default(), filter_of), None);
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use crate::client::{Connection, Lone, name, text};
 use crate::common::{PATIENCE, create};
+use crate::secure::Secured;
 use kafka_protocol::messages::consumer_group_heartbeat_request::TopicPartitions;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::{
@@ -9,6 +10,7 @@ use kafka_protocol::messages::{
     DeleteTopicsRequest, FindCoordinatorRequest, GroupId, MetadataRequest,
 };
 use raftline_kafka::uuid::Uuid;
+use raftline_proto::access::Permission;
 use std::collections::BTreeMap;
 use tokio::time::timeout;
 
@@ -26,7 +28,10 @@ struct Member {
 impl Member {
     /// A member that has yet to join.
     async fn of(lone: &Lone, group: &str) -> Self {
-        let mut connection = lone.connect().await;
+        Self::over(lone.connect().await, group).await
+    }
+
+    async fn over(mut connection: Connection, group: &str) -> Self {
         let group = GroupId(text(group));
         // Which makes the topic that groups are kept in.
         let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![group.0.clone()]);
@@ -214,4 +219,19 @@ async fn what_is_no_expression_is_refused_with_the_reason() {
     assert_eq!(member.ask(&spoiling).await.error_code, 128);
     assert_eq!(member.described().await.1.as_deref(), Some("re.*"), "it stays as it was");
     lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_expression_gains_and_loses_topics_as_permissions_change() {
+    let secured = Secured::start("").await;
+    secured.create("t2").await;
+    secured.grant(Permission::Allow, "ann", "read group:g, read topic:t").await;
+    let mut member = Member::over(secured.connect("ann").await, "g").await;
+    member.say(&member.joining(&[], Some("t.*"))).await;
+    member.owns(&[("t", 1)]).await;
+    secured.grant(Permission::Allow, "ann", "read topic:t2").await;
+    member.owns(&[("t", 1), ("t2", 1)]).await;
+    secured.grant(Permission::Deny, "ann", "all topic:t").await;
+    member.owns(&[("t2", 1)]).await;
+    secured.stop().await;
 }

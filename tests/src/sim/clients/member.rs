@@ -238,6 +238,7 @@ impl Member {
             rebalance_timeout_ms: if says_all { rebalance_ms } else { -1 },
             subscribed_topics: says_all.then(|| vec![TOPIC.to_owned()]),
             subscribed_regex: None,
+            topic_filter: None,
             server_assignor: None,
             owned: reports.then(|| owned.into_iter().collect::<Assignment>()),
             client_id: format!("client-{}", self.name),

@@ -1,11 +1,13 @@
 //! What the group reads, as topics come and go: by name, and by the expressions of its members.
 
 use super::ConsumerGroup;
-use crate::consumer_groups::expressions::{Catalog, Matches};
+use crate::consumer_groups::expressions::{Catalog, Matches, TopicNames, matched_topics};
 use crate::consumer_groups::log::Turn;
 use crate::consumer_groups::record::ConsumerMemberValue;
-use alloc::collections::BTreeSet;
+use crate::consumer_groups::types::TopicFilter;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::time::Monotonic;
 
@@ -28,9 +30,36 @@ pub(super) struct Following {
     rests_until: Option<Monotonic>,
     /// Topics came meanwhile.
     is_behind: bool,
+    /// The permissions of members with a regular expression, by member id. A member without an entry may see every topic.
+    visibility: BTreeMap<String, Visibility>,
+}
+
+/// The topics that a member's regular expression may match.
+#[derive(Debug, PartialEq, Eq)]
+enum Visibility {
+    Filtered(TopicFilter),
+    /// The member has not sent a heartbeat to this coordinator yet. It keeps matching the topics that the group is assigned, so a
+    /// failover causes no rebalance.
+    Unknown,
 }
 
 impl Following {
+    /// Starts following for members whose permissions have yet to arrive.
+    pub fn awaiting_filters(members: &BTreeMap<String, ConsumerMemberValue>) -> Self {
+        let with_regex = members.iter().filter(|(_, member)| member.subscribed_regex.is_some());
+        Self {
+            visibility: with_regex.map(|(id, _)| (id.clone(), Visibility::Unknown)).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Moves a static member's permissions to its new id, so that its restart causes no rebalance.
+    pub fn hand_over(&mut self, old_id: &str, new_id: &str) {
+        if let Some(visibility) = self.visibility.remove(old_id) {
+            self.visibility.insert(new_id.into(), visibility);
+        }
+    }
+
     /// Looks at the topics at `at`, whatever has changed.
     pub fn look_again(&mut self, at: Monotonic) {
         self.rests_until = Some(at);
@@ -77,11 +106,64 @@ impl ConsumerGroup {
         self.state.members.values().filter_map(|member| member.subscribed_regex.as_ref())
     }
 
-    /// What the members' expressions match, of those that count.
+    /// Returns the id and the regular expression of each member whose expression is in effect.
+    fn resolved_expressions(&self) -> impl Iterator<Item = (&String, &String)> {
+        let all = self
+            .state
+            .members
+            .iter()
+            .filter_map(|(id, member)| Some((id, member.subscribed_regex.as_ref()?)));
+        all.filter(|(_, text)| !self.following.unresolved.contains(*text))
+    }
+
+    /// Returns the topics that each member's regular expression matches and that the member may see.
     pub(super) fn matches(&self, catalog: &mut Catalog<'_>) -> Matches {
-        let expressions: BTreeSet<&String> = self.expressions().collect();
-        let counting = expressions.into_iter().filter(|text| !self.following.unresolved.contains(*text));
-        counting.map(|text| (text.clone(), catalog.matched(text))).collect()
+        let mut shared = BTreeMap::new();
+        let matches = self.resolved_expressions().map(|(id, text)| {
+            let version = self.following.visibility.get(id).map(|visibility| match visibility {
+                Visibility::Filtered(filter) => Some(filter.version),
+                Visibility::Unknown => None,
+            });
+            let names = shared.entry((text, version)).or_insert_with(|| self.visible(id, text, catalog));
+            (id.clone(), Arc::clone(names))
+        });
+        matches.collect()
+    }
+
+    fn visible(&self, member_id: &str, text: &str, catalog: &mut Catalog<'_>) -> Arc<TopicNames> {
+        match self.following.visibility.get(member_id) {
+            None => catalog.matched(text),
+            Some(Visibility::Filtered(filter)) => catalog.filtered(text, filter),
+            Some(Visibility::Unknown) => {
+                let assigned: BTreeSet<&String> =
+                    self.state.targets.values().flat_map(BTreeMap::keys).collect();
+                Arc::new(
+                    catalog.matched(text).iter().filter(|name| assigned.contains(name)).cloned().collect(),
+                )
+            }
+        }
+    }
+
+    /// Records the permissions that a heartbeat brings. Returns whether they change the topics that the member matches.
+    pub(super) fn update_filter(
+        &mut self,
+        member_id: &str,
+        filter: Option<TopicFilter>,
+        catalog: &mut Catalog<'_>,
+    ) -> bool {
+        let Some(text) =
+            self.state.members.get(member_id).and_then(|member| member.subscribed_regex.as_ref())
+        else {
+            return false;
+        };
+        let visibility = filter.map(Visibility::Filtered);
+        if self.following.visibility.get(member_id) == visibility.as_ref() {
+            return false;
+        }
+        let before = self.visible(member_id, text, catalog);
+        self.following.visibility.retain(|id, _| id != member_id && self.state.members.contains_key(id));
+        self.following.visibility.extend(visibility.map(|visibility| (member_id.into(), visibility)));
+        before != self.visible(member_id, text, catalog)
     }
 
     /// From now on all expressions count. Whether any did not before.
@@ -109,7 +191,7 @@ impl ConsumerGroup {
         let matches = self.matches(catalog);
         let mut subscribed: BTreeSet<&String> =
             self.state.members.values().flat_map(|member| &member.subscribed_topics).collect();
-        subscribed.extend(matches.values().flat_map(|names| names.iter()));
+        subscribed.extend(matched_topics(&matches));
         let mut digest: u64 = 0xcbf2_9ce4_8422_2325;
         let mut take = |bytes: &[u8]| {
             for byte in bytes {
@@ -124,7 +206,8 @@ impl ConsumerGroup {
                 take(&topic.partitions.to_le_bytes());
             }
         }
-        for text in matches.keys() {
+        let expressions: BTreeSet<&String> = self.resolved_expressions().map(|(_, text)| text).collect();
+        for text in expressions {
             take(&[0xfe]);
             take(text.as_bytes());
         }

@@ -46,10 +46,13 @@ impl ConsumerGroup {
         };
         let mut plan = Vec::new();
         if let Who::InPlaceOf(old_id) = &who {
+            self.following.hand_over(old_id, &beat.member_id);
             self.replace(old_id, &beat.member_id, &mut plan);
         }
         let resolves = self.resolve_expressions();
-        if self.update_member(&beat, &mut plan) || resolves || matches!(who, Who::New) {
+        let resubscribes = self.update_member(&beat, &mut plan);
+        let sees_other_topics = self.update_filter(&beat.member_id, beat.topic_filter.take(), catalog);
+        if resubscribes || sees_other_topics || resolves || matches!(who, Who::New) {
             self.move_epoch(catalog, turn.now.wall, &mut plan);
         }
         if self.group_value().epoch > self.target_epoch() {

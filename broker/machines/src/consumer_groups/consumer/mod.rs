@@ -76,7 +76,12 @@ impl ConsumerGroup {
             (member_id.clone(), Session { ends, revoke_by, rejoin_by: None })
         };
         let sessions = state.members.iter().map(session).collect();
-        Self { id: id.to_owned(), state: state.clone(), sessions, following: Following::default() }
+        let following = if config.filters_topics {
+            Following::awaiting_filters(&state.members)
+        } else {
+            Following::default()
+        };
+        Self { id: id.to_owned(), state: state.clone(), sessions, following }
     }
 
     /// What was planned and refused is forgotten: the group is as `committed` says. Members that it still has live on; what

@@ -2,7 +2,7 @@
 
 use super::ConsumerGroup;
 use crate::consumer_groups::assignor::preferred;
-use crate::consumer_groups::expressions::{Catalog, TopicNames};
+use crate::consumer_groups::expressions::{Catalog, TopicNames, matched_topics};
 use crate::consumer_groups::record::Assignment;
 use crate::consumer_groups::record::{ConsumerMemberValue, CurrentValue, MemberState};
 use crate::consumer_groups::types::{
@@ -123,8 +123,7 @@ impl ConsumerGroup {
 
     /// The topics that any member is subscribed to, by name or by an expression.
     pub fn subscribed_topics(&self, catalog: &mut Catalog<'_>) -> TopicNames {
-        let mut names: TopicNames =
-            self.matches(catalog).values().flat_map(|names| names.iter().cloned()).collect();
+        let mut names: TopicNames = matched_topics(&self.matches(catalog)).cloned().collect();
         names.extend(self.state.members.values().flat_map(|member| member.subscribed_topics.iter().cloned()));
         names
     }

@@ -1,5 +1,6 @@
 //! Messages of the new protocol (KIP-848): the coordinator assigns.
 
+use super::TopicFilter;
 use crate::consumer_groups::record::Assignment;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -22,6 +23,8 @@ pub struct ConsumerHeartbeat {
     pub subscribed_topics: Option<Vec<String>>,
     /// Topics by a regular expression over their whole names, besides those named; `None`: as before, empty: none.
     pub subscribed_regex: Option<String>,
+    /// The topics that the regular expression may match; `None`: all.
+    pub topic_filter: Option<TopicFilter>,
     /// `uniform` or `range`; `None`: as before.
     pub server_assignor: Option<String>,
     /// What it owns; `None`: as before.

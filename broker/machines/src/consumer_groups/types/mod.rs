@@ -5,6 +5,7 @@ mod classic;
 mod consumer;
 mod error;
 mod offsets;
+mod topic_filter;
 
 pub use classic::{
     ClassicDescription, ClassicMemberDescription, GroupProtocol, Heartbeat, JoinGroup, Joined, JoinedMember,
@@ -18,6 +19,7 @@ pub use offsets::{
     CommitOffset, FetchedOffset, GroupListing, GroupType, ListGroups, OffsetCommit, OffsetDelete,
     OffsetFetch, PartitionOutcome, TopicPartition,
 };
+pub use topic_filter::TopicFilter;
 
 use super::record::GroupRecord;
 use crate::machine::Freshness;

@@ -44,6 +44,7 @@ pub(super) async fn heartbeat(
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         subscribed_topics: request.subscribed_topic_names.map(names),
         subscribed_regex: owned(request.subscribed_topic_regex.as_ref()),
+        topic_filter: listener.broker.topic_filter(&call.context.principal, call.context.ip()),
         server_assignor: owned(request.server_assignor.as_ref()),
         owned: request.topic_partitions.map(|topics| by_name(listener, topics)),
         client_id: call.context.client_id.to_string(),
@@ -64,7 +65,7 @@ fn accepted(
     answer: ConsumerHeartbeatAnswer,
 ) -> ConsumerGroupHeartbeatResponse {
     let assignment = answer.assignment.map(|mut assignment| {
-        // The coordinator matches an expression against all topics.
+        // A coordinator of an older version may have assigned topics that the client may not describe.
         assignment.retain(|topic, _| listener.broker.shows_topic(&call.context, topic));
         let topics = by_id(listener, &assignment).map(|(_, id, partitions)| {
             told::TopicPartitions::default().with_topic_id(metadata::uuid(id)).with_partitions(partitions)

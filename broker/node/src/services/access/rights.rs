@@ -1,16 +1,17 @@
 //! The one place where it is decided whether a principal may do something to a resource. Doors only say what a request names.
 
 use crate::limits::security::DECISIONS_MAX;
-use crate::security::AclMode;
+use crate::security::{AclMode, SecurityConfig};
 use crate::services::audit::Outcome;
 use crate::services::broker::Broker;
 use crate::services::gate::RequestContext;
 use parking_lot::RwLock;
+use raftline_machines::consumer_groups::types::TopicFilter;
 use raftline_proto::access::{Acl, Operation, Permission, Resource, ResourceType};
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 use raftline_shard::coordinator::internal::AUDIT;
 use raftline_shard::image::access::{Acls, Ruling};
-use std::hash::BuildHasher;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -93,6 +94,23 @@ impl Broker {
         self.may(request, Operation::Describe, Resource::topic(name))
     }
 
+    /// Returns a snapshot of the topics that a client may describe, or `None` if ACLs are not enforced.
+    pub(crate) fn topic_filter(&self, principal: &Arc<str>, address: Option<IpAddr>) -> Option<TopicFilter> {
+        if self.security.config.acls != AclMode::Enforce {
+            return None;
+        }
+        let acls = self.view.with_image(|image| Arc::clone(&image.access.acls));
+        // The filter keeps `acls` allocated, so no other set of ACLs can have the same address.
+        let inputs = (Arc::as_ptr(&acls), principal, address.filter(|_| acls.names_hosts()));
+        let version = BuildHasherDefault::<DefaultHasher>::default().hash_one(inputs);
+        let (security, client) = (Arc::clone(&self.security), Arc::clone(principal));
+        let allows = move |topic: &str| {
+            ground(&security.config, &acls, (&client, address), Operation::Describe, Resource::topic(topic))
+                .allows()
+        };
+        Some(TopicFilter { principal: Arc::clone(principal), address, version, allows: Arc::new(allows) })
+    }
+
     /// Who may describe the cluster is told of all groups.
     pub(crate) fn shows_group(&self, request: &RequestContext, name: &str) -> bool {
         [Resource::CLUSTER, Resource::group(name)]
@@ -145,32 +163,15 @@ impl Broker {
     pub(crate) fn ground<'a>(
         &self,
         acls: &'a Acls,
-        (principal, address): (&str, Option<IpAddr>),
+        client: (&str, Option<IpAddr>),
         operation: Operation,
         resource: Resource<'_>,
     ) -> Ground<'a> {
-        if self.is_super_user(principal) {
-            return Ground::SuperUser;
-        }
-        if can_erase_audit(operation, resource) {
-            let on_cluster = self.ground(acls, (principal, address), Operation::Alter, Resource::CLUSTER);
-            if !on_cluster.allows() {
-                return on_cluster;
-            }
-        }
-        match acls.rule(principal, address, operation, resource) {
-            Ruling::By(acl) => Ground::Acl(acl),
-            Ruling::NoAcl
-                if self.security.config.allows_without_acl && resource != Resource::topic(AUDIT.name) =>
-            {
-                Ground::Uncovered
-            }
-            Ruling::NoAcl | Ruling::NoneApplies => Ground::NothingAllows,
-        }
+        ground(&self.security.config, acls, client, operation, resource)
     }
 
     fn is_super_user(&self, principal: &str) -> bool {
-        self.security.config.super_users.iter().any(|known| known == principal)
+        is_super_user(&self.security.config, principal)
     }
 
     /// Without a resource: on some topic.
@@ -228,6 +229,35 @@ impl Broker {
         self.audit.refusal(request, asked, outcome, "");
         if is_enforced { Err(Denial(why)) } else { Ok(()) }
     }
+}
+
+fn ground<'a>(
+    config: &SecurityConfig,
+    acls: &'a Acls,
+    (principal, address): (&str, Option<IpAddr>),
+    operation: Operation,
+    resource: Resource<'_>,
+) -> Ground<'a> {
+    if is_super_user(config, principal) {
+        return Ground::SuperUser;
+    }
+    if can_erase_audit(operation, resource) {
+        let on_cluster = ground(config, acls, (principal, address), Operation::Alter, Resource::CLUSTER);
+        if !on_cluster.allows() {
+            return on_cluster;
+        }
+    }
+    match acls.rule(principal, address, operation, resource) {
+        Ruling::By(acl) => Ground::Acl(acl),
+        Ruling::NoAcl if config.allows_without_acl && resource != Resource::topic(AUDIT.name) => {
+            Ground::Uncovered
+        }
+        Ruling::NoAcl | Ruling::NoneApplies => Ground::NothingAllows,
+    }
+}
+
+fn is_super_user(config: &SecurityConfig, principal: &str) -> bool {
+    config.super_users.iter().any(|known| known == principal)
 }
 
 /// By its retention. That is not for whoever looks after all topics, and needs `alter` on the cluster as well.
