@@ -2,38 +2,85 @@
 
 use crate::api::{Advertised, Api, Served};
 use crate::error::ErrorCode;
-use crate::wire::{Encoding, FrameWriter};
+use crate::wire::{Encoding, FrameWriter, Input, WireError};
 use bytes::Bytes;
-use kafka_protocol::messages::ApiVersionsRequest;
+use kafka_protocol::protocol::StrBytes;
 
-/// Whether a client may introduce itself so: software name and version are letters, digits, `-` and `.`, and neither
-/// begin nor end with a sign. From version 3 on; older requests say nothing.
-#[must_use]
-pub fn check(version: i16, request: &ApiVersionsRequest) -> ErrorCode {
-    let named = [&request.client_software_name, &request.client_software_version];
-    if version < SOFTWARE_FROM || named.iter().all(|name| is_software_name(name)) {
-        ErrorCode::None
-    } else {
-        ErrorCode::InvalidRequest
-    }
+/// The Kafka release whose client protocol the broker serves, as `inter.broker.protocol.version` spells it.
+pub const KAFKA_VERSION: &str = "4.1-IV1";
+
+/// The features that are reported, each with its level. `metadata.version` 27 is [`KAFKA_VERSION`].
+const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("metadata.version", 27)];
+
+/// An ApiVersions request. It is decoded by hand because the `kafka-protocol` crate lacks version 5.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ApiVersionsRequest {
+    version: i16,
+    software_name: StrBytes,
+    software_version: StrBytes,
+    /// The cluster and the broker that the client meant to reach (KIP-1242).
+    cluster_id: Option<StrBytes>,
+    node_id: Option<i32>,
 }
 
-/// The whole answer, to be sent as it is. `version` is a served one, and `error` what [`check`] said: at an error
-/// the client learns nothing more.
-///
-/// Its header never has tagged fields, and no feature is told of: librdkafka before 2.2 cannot read over them.
-#[must_use]
-pub fn answer(
-    version: i16,
-    correlation_id: i32,
-    error: ErrorCode,
-    throttle_ms: i32,
-    served: Served,
-) -> Bytes {
-    if error == ErrorCode::None {
-        encode(version, correlation_id, error, throttle_ms, served.advertised())
-    } else {
-        encode(version, correlation_id, error, throttle_ms, core::iter::empty())
+impl ApiVersionsRequest {
+    /// Decodes the body of a request of a served version. Bytes after it are ignored, as Kafka does.
+    ///
+    /// # Errors
+    /// [`WireError`]: close the connection.
+    pub fn decode(version: i16, body: &Bytes) -> Result<Self, WireError> {
+        let mut input = Input::new(body, Api::ApiVersions.encoding(version), 0);
+        let mut request = Self { version, ..Self::default() };
+        if version >= SOFTWARE_FROM {
+            (request.software_name, request.software_version) = (input.text()?, input.text()?);
+        }
+        if version >= TARGET_FROM {
+            request.cluster_id = input.optional_text()?;
+            request.node_id = Some(input.i32()?).filter(|id| *id != -1);
+        }
+        input.skip_tags()?;
+        Ok(request)
+    }
+
+    /// Validates the request for the broker `node_id`. `cluster_id` is empty while the broker does not know its cluster.
+    ///
+    /// Returns `REBOOTSTRAP_REQUIRED` if the client meant another broker or cluster.
+    #[must_use]
+    pub fn check(&self, cluster_id: &str, node_id: i32) -> ErrorCode {
+        let is_named =
+            [&self.software_name, &self.software_version].iter().all(|name| is_software_name(name));
+        if self.version >= SOFTWARE_FROM && !is_named {
+            return ErrorCode::InvalidRequest;
+        }
+        match (self.cluster_id.as_deref(), self.node_id) {
+            (None, None) => ErrorCode::None,
+            (Some(cluster), Some(node))
+                if node == node_id && (cluster == cluster_id || cluster_id.is_empty()) =>
+            {
+                ErrorCode::None
+            }
+            (Some(_), Some(_)) => ErrorCode::RebootstrapRequired,
+            (Some(_), None) | (None, Some(_)) => ErrorCode::InvalidRequest,
+        }
+    }
+
+    /// Encodes the response frame. A response with an error lists no APIs.
+    #[must_use]
+    pub fn answer(&self, correlation_id: i32, error: ErrorCode, throttle_ms: i32, served: Served) -> Bytes {
+        let is_ok = error == ErrorCode::None;
+        let lines = served.advertised().take(if is_ok { usize::MAX } else { 0 });
+        let mut output = encode(self.version, correlation_id, error, throttle_ms, lines);
+        if is_ok && self.reads_features() {
+            encode_features(&mut output);
+        } else {
+            output.no_tags();
+        }
+        output.finish(0)
+    }
+
+    /// Features are tagged fields, which librdkafka before 2.2 cannot skip. It uses version 3, under many software names.
+    fn reads_features(&self) -> bool {
+        self.version > SOFTWARE_FROM || &*self.software_name == "apache-kafka-java"
     }
 }
 
@@ -42,16 +89,35 @@ pub fn answer(
 #[must_use]
 pub fn unsupported(correlation_id: i32, served: Served) -> Bytes {
     let own = served.advertised().find(|line| line.key == Api::ApiVersions.key());
-    encode(0, correlation_id, ErrorCode::UnsupportedVersion, 0, own.into_iter())
+    encode(0, correlation_id, ErrorCode::UnsupportedVersion, 0, own.into_iter()).finish(0)
 }
 
+/// Writes the tagged fields with the supported and the finalized features. Both are constant, so their epoch is too.
+fn encode_features(output: &mut FrameWriter) {
+    let features = || {
+        FrameWriter::tag(|list| {
+            list.size(Some(FEATURES.len()));
+            for (name, level) in FEATURES {
+                list.text(name);
+                // The minimum and the maximum level.
+                list.i16(level);
+                list.i16(level);
+                list.no_tags();
+            }
+        })
+    };
+    let epoch = FrameWriter::tag(|field| field.i64(0));
+    output.tags(&[Some((0, features())), Some((1, epoch)), Some((2, features()))]);
+}
+
+/// Writes a response up to its tagged fields. The header never has any.
 fn encode(
     version: i16,
     correlation_id: i32,
     error: ErrorCode,
     throttle_ms: i32,
     lines: impl ExactSizeIterator<Item = Advertised>,
-) -> Bytes {
+) -> FrameWriter {
     let mut output = FrameWriter::frame(Encoding::Fixed, BYTES_HINT);
     output.i32(correlation_id);
     output.set_encoding(Api::ApiVersions.encoding(version));
@@ -66,8 +132,7 @@ fn encode(
     if version >= THROTTLE_FROM {
         output.i32(throttle_ms);
     }
-    output.no_tags();
-    output.finish(0)
+    output
 }
 
 /// Kafka's pattern: a letter or digit at both ends, `-` and `.` within as well.
@@ -79,6 +144,7 @@ fn is_software_name(name: &str) -> bool {
 
 const THROTTLE_FROM: i16 = 1;
 const SOFTWARE_FROM: i16 = 3;
+const TARGET_FROM: i16 = 5;
 /// Some thirty lines of seven bytes.
 const BYTES_HINT: usize = 256;
 
@@ -87,7 +153,7 @@ mod tests {
     use super::*;
     use bytes::Buf;
     use kafka_protocol::messages::{ApiVersionsResponse, ResponseHeader};
-    use kafka_protocol::protocol::{Decodable, StrBytes};
+    use kafka_protocol::protocol::Decodable;
 
     const SERVED: Served =
         Served::new(&[Api::Produce.advised(), Api::Fetch.up_to(11), Api::ApiVersions.advised()]);
@@ -109,38 +175,55 @@ mod tests {
     #[test]
     fn clients_of_every_version_read_the_answer() {
         for version in 0..=4 {
-            let response = read(answer(version, 7, ErrorCode::None, 0, SERVED), version);
+            let response =
+                read(request(version, "librdkafka").answer(7, ErrorCode::None, 0, SERVED), version);
             assert_eq!(response.error_code, 0);
-            assert_eq!(lines(&response), [(0, 0, 13), (1, 4, 11), (18, 0, 4)]);
-            assert!(response.supported_features.is_empty() && response.unknown_tagged_fields.is_empty());
+            assert_eq!(lines(&response), [(0, 0, 13), (1, 4, 11), (18, 0, 5)]);
+            assert_eq!(response.supported_features.is_empty(), version < 4);
+            assert!(response.unknown_tagged_fields.is_empty());
+        }
+    }
+
+    fn request(version: i16, name: &'static str) -> ApiVersionsRequest {
+        ApiVersionsRequest {
+            version,
+            software_name: name.into(),
+            software_version: "3.0.1".into(),
+            ..<_>::default()
+        }
+    }
+
+    #[test]
+    fn java_clients_are_told_the_metadata_version() {
+        for version in [3, 4] {
+            let response =
+                read(request(version, "apache-kafka-java").answer(7, ErrorCode::None, 0, SERVED), version);
+            let finalized =
+                response.finalized_features.iter().map(|feature| (&*feature.name, feature.max_version_level));
+            assert!(finalized.eq(FEATURES) && response.finalized_features_epoch >= 0, "{response:?}");
         }
     }
 
     #[test]
     fn a_version_from_the_future_is_answered_in_version_0() {
         let response = read(unsupported(7, SERVED), 0);
-        assert_eq!((response.error_code, lines(&response)), (35, vec![(18, 0, 4)]));
+        assert_eq!((response.error_code, lines(&response)), (35, vec![(18, 0, 5)]));
         assert_eq!(
             unsupported(7, SERVED)[..],
-            [0, 0, 0, 16, 0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4]
+            [0, 0, 0, 16, 0, 0, 0, 7, 0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5]
         );
     }
 
     #[test]
     fn names_of_clients_are_looked_at_from_version_3_on() {
-        let request = |name: &'static str| {
-            ApiVersionsRequest::default()
-                .with_client_software_name(StrBytes::from_static_str(name))
-                .with_client_software_version(StrBytes::from_static_str("3.0.1"))
-        };
         for name in ["librdkafka", "apache-kafka.java", "x"] {
-            assert_eq!(check(3, &request(name)), ErrorCode::None, "{name}");
+            assert_eq!(request(3, name).check("", 1), ErrorCode::None, "{name}");
         }
         for name in ["", "-x", "x.", "a b", "ö"] {
-            assert_eq!(check(3, &request(name)), ErrorCode::InvalidRequest, "{name}");
-            assert_eq!(check(2, &request(name)), ErrorCode::None, "{name}");
+            assert_eq!(request(3, name).check("", 1), ErrorCode::InvalidRequest, "{name}");
+            assert_eq!(request(2, name).check("", 1), ErrorCode::None, "{name}");
         }
-        let refused = read(answer(3, 7, ErrorCode::InvalidRequest, 0, SERVED), 3);
+        let refused = read(request(3, "").answer(7, ErrorCode::InvalidRequest, 0, SERVED), 3);
         assert_eq!((refused.error_code, lines(&refused).len()), (42, 0));
     }
 }

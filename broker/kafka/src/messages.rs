@@ -1,9 +1,10 @@
 //! Requests and answers: bodies that were let in, decoded behind the screen, and answers as frames.
 //!
-//! Produce and Fetch are written by hand, in [`crate::produce`] and [`crate::fetch`]. The other messages are the
+//! Produce, Fetch and ApiVersions are written by hand, each in its own module. The other messages are the
 //! `kafka-protocol` crate's own types.
 
 use crate::api::Api;
+use crate::api_versions::ApiVersionsRequest;
 use crate::fetch::FetchRequest;
 use crate::outcome::MayFail;
 use crate::produce::ProduceRequest;
@@ -17,12 +18,15 @@ use core::time::Duration;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable};
 
-/// The answers of a login have no place for it.
+/// Sets the throttle time in the responses that have one.
 macro_rules! tell_throttle {
     (SaslHandshake, $answer:ident, $millis:ident) => {
         _ = $millis
     };
     (SaslAuthenticate, $answer:ident, $millis:ident) => {
+        _ = $millis
+    };
+    (DescribeQuorum, $answer:ident, $millis:ident) => {
         _ = $millis
     };
     ($api:ident, $answer:ident, $millis:ident) => {
@@ -37,6 +41,7 @@ macro_rules! messages {
         pub enum Body {
             Produce(ProduceRequest),
             Fetch(FetchRequest),
+            ApiVersions(ApiVersionsRequest),
             $($api(m::$request),)+
         }
 
@@ -50,6 +55,7 @@ macro_rules! messages {
                 match request.header.api {
                     Api::Produce => Ok(Self::Produce(ProduceRequest::decode(version, body)?)),
                     Api::Fetch => Ok(Self::Fetch(FetchRequest::decode(version, body)?)),
+                    Api::ApiVersions => Ok(Self::ApiVersions(ApiVersionsRequest::decode(version, body)?)),
                     $(Api::$api => decode(Api::$api, &shapes::$shape, version, body).map(Self::$api),)+
                 }
             }
@@ -98,6 +104,8 @@ macro_rules! messages {
                     | Self::AlterClientQuotas(_)
                     | Self::DescribeUserScramCredentials(_)
                     | Self::AlterUserScramCredentials(_)
+                    | Self::DescribeQuorum(_)
+                    | Self::ListConfigResources(_)
                     | Self::DescribeCluster(_)
                     | Self::UnregisterBroker(_)
                     | Self::ConsumerGroupHeartbeat(_)
@@ -108,11 +116,11 @@ macro_rules! messages {
             }
         }
 
-        /// The shape of an API's requests; `None` for Produce and Fetch, whose decoders need no screen.
+        /// The shape of an API's requests; `None` for those that are decoded by hand, which need no screen.
         #[must_use]
         pub const fn shape(api: Api) -> Option<&'static Shape> {
             match api {
-                Api::Produce | Api::Fetch => None,
+                Api::Produce | Api::Fetch | Api::ApiVersions => None,
                 $(Api::$api => Some(&shapes::$shape),)+
             }
         }
@@ -140,7 +148,6 @@ messages! {
     DescribeGroups: DescribeGroupsRequest, DescribeGroupsResponse, DESCRIBE_GROUPS;
     ListGroups: ListGroupsRequest, ListGroupsResponse, LIST_GROUPS;
     SaslHandshake: SaslHandshakeRequest, SaslHandshakeResponse, SASL_HANDSHAKE;
-    ApiVersions: ApiVersionsRequest, ApiVersionsResponse, API_VERSIONS;
     CreateTopics: CreateTopicsRequest, CreateTopicsResponse, CREATE_TOPICS;
     DeleteTopics: DeleteTopicsRequest, DeleteTopicsResponse, DELETE_TOPICS;
     DeleteRecords: DeleteRecordsRequest, DeleteRecordsResponse, DELETE_RECORDS;
@@ -170,12 +177,14 @@ messages! {
         DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, DESCRIBE_USER_SCRAM_CREDENTIALS;
     AlterUserScramCredentials:
         AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse, ALTER_USER_SCRAM_CREDENTIALS;
+    DescribeQuorum: DescribeQuorumRequest, DescribeQuorumResponse, DESCRIBE_QUORUM;
     DescribeCluster: DescribeClusterRequest, DescribeClusterResponse, DESCRIBE_CLUSTER;
     UnregisterBroker: UnregisterBrokerRequest, UnregisterBrokerResponse, UNREGISTER_BROKER;
     ConsumerGroupHeartbeat:
         ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, CONSUMER_GROUP_HEARTBEAT;
     ConsumerGroupDescribe:
         ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, CONSUMER_GROUP_DESCRIBE;
+    ListConfigResources: ListConfigResourcesRequest, ListConfigResourcesResponse, LIST_CONFIG_RESOURCES;
     DescribeTopicPartitions:
         DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DESCRIBE_TOPIC_PARTITIONS;
 }
@@ -244,7 +253,7 @@ pub enum DecodeError {
         /// What its decoder said.
         reason: String,
     },
-    /// A Produce or Fetch request that is none.
+    /// A malformed request of an API that is decoded by hand.
     Malformed(WireError),
 }
 

@@ -37,7 +37,6 @@ codes! {
     DescribeGroupsResponse: [groups];
     ListGroupsResponse: [];
     SaslHandshakeResponse: [];
-    ApiVersionsResponse: [];
     CreateTopicsResponse: [topics];
     DeleteTopicsResponse: [responses];
     DeleteRecordsResponse: [topics partitions];
@@ -61,6 +60,8 @@ codes! {
     AlterClientQuotasResponse: [entries];
     DescribeUserScramCredentialsResponse: [] [results];
     AlterUserScramCredentialsResponse: [results];
+    DescribeQuorumResponse: [] [topics partitions];
+    ListConfigResourcesResponse: [];
     DescribeClusterResponse: [];
     UnregisterBrokerResponse: [];
     ConsumerGroupHeartbeatResponse: [];

@@ -2,7 +2,6 @@
 //! the request names.
 
 use crate::api::Served;
-use crate::api_versions;
 use crate::error::ErrorCode;
 use crate::fetch::{FetchAnswer, FetchPartitionAnswer, FetchRequest, FetchTopicAnswer};
 use crate::messages::{Body, EncodeError, Response, encode};
@@ -31,8 +30,8 @@ pub fn refuse(
         Body::Produce(body) if body.acks == Acks::None => return Ok(Vec::new()),
         Body::Produce(body) => produce(body).encode(version, correlation_id),
         Body::Fetch(body) => return Ok(fetch(body).encode(version, correlation_id)),
-        Body::ApiVersions(_) => {
-            api_versions::answer(version, correlation_id, ErrorCode::ClusterAuthorizationFailed, 0, served)
+        Body::ApiVersions(body) => {
+            body.answer(correlation_id, ErrorCode::ClusterAuthorizationFailed, 0, served)
         }
         Body::ListOffsets(body) => call.encode(&list_offsets(body))?,
         Body::OffsetForLeaderEpoch(body) => call.encode(&offset_for_leader_epoch(body))?,
@@ -85,6 +84,12 @@ pub fn refuse(
         }
         Body::ListPartitionReassignments(_) => {
             call.encode(&m::ListPartitionReassignmentsResponse::default().with_error_code(CLUSTER))?
+        }
+        Body::DescribeQuorum(_) => {
+            call.encode(&m::DescribeQuorumResponse::default().with_error_code(CLUSTER))?
+        }
+        Body::ListConfigResources(_) => {
+            call.encode(&m::ListConfigResourcesResponse::default().with_error_code(CLUSTER))?
         }
         Body::DescribeCluster(_) => {
             call.encode(&m::DescribeClusterResponse::default().with_error_code(CLUSTER))?

@@ -146,7 +146,7 @@ mod tests {
         let unknown = open(&frame(999, 0, &[]), SERVED);
         assert_eq!(unknown, Err(HeaderError::NotServed(NotServed::Api { key: 999, version: 0 })));
         assert!(matches!(open(&frame(3, 14, &[]), SERVED), Err(HeaderError::NotServed(_))));
-        for version in [-1, 5, 99] {
+        for version in [-1, 6, 99] {
             let refused = HeaderError::ApiVersions { version, correlation_id: 7 };
             assert_eq!(open(&frame(18, version, &[]), SERVED), Err(refused));
         }

@@ -173,11 +173,6 @@ pub(crate) const LIST_GROUPS: Shape = Shape::of::<m::ListGroupsRequest>(
 pub(crate) const SASL_HANDSHAKE: Shape =
     Shape::of::<m::SaslHandshakeRequest>("SaslHandshake", &[Field::text("mechanism")]);
 
-pub(crate) const API_VERSIONS: Shape = Shape::of::<m::ApiVersionsRequest>(
-    "ApiVersions",
-    &[Field::text("client_software_name").since(3), Field::text("client_software_version").since(3)],
-);
-
 pub(crate) const CREATE_TOPICS: Shape = Shape::of::<m::CreateTopicsRequest>(
     "CreateTopics",
     &[Field::array("topics", &CREATABLE_TOPIC), Field::i32("timeout_ms"), Field::i8("validate_only")],
@@ -468,6 +463,15 @@ const CREDENTIAL_UPSERTION: Shape =
         ],
     );
 
+pub(crate) const DESCRIBE_QUORUM: Shape =
+    Shape::of::<m::DescribeQuorumRequest>("DescribeQuorum", &[Field::array("topics", &QUORUM_TOPIC)]);
+const QUORUM_TOPIC: Shape = Shape::of::<m::describe_quorum_request::TopicData>(
+    "TopicData",
+    &[Field::text("topic_name"), Field::array("partitions", &QUORUM_PARTITION)],
+);
+const QUORUM_PARTITION: Shape =
+    Shape::of::<m::describe_quorum_request::PartitionData>("PartitionData", &[Field::i32("partition_index")]);
+
 pub(crate) const DESCRIBE_CLUSTER: Shape = Shape::of::<m::DescribeClusterRequest>(
     "DescribeCluster",
     &[
@@ -500,6 +504,11 @@ const TOPIC_PARTITIONS: Shape = Shape::of::<m::consumer_group_heartbeat_request:
 pub(crate) const CONSUMER_GROUP_DESCRIBE: Shape = Shape::of::<m::ConsumerGroupDescribeRequest>(
     "ConsumerGroupDescribe",
     &[Field::texts("group_ids"), Field::i8("include_authorized_operations")],
+);
+
+pub(crate) const LIST_CONFIG_RESOURCES: Shape = Shape::of::<m::ListConfigResourcesRequest>(
+    "ListConfigResources",
+    &[Field::i8s("resource_types").since(1)],
 );
 
 pub(crate) const DESCRIBE_TOPIC_PARTITIONS: Shape = Shape::of::<m::DescribeTopicPartitionsRequest>(

@@ -32,6 +32,13 @@ fn body(api: Api, version: i16, rng: &mut Random) -> Bytes {
     match (api, shape(api)) {
         (_, Some(shape)) => return sample(shape, api, version, rng),
         (Api::Produce, None) => messages::produce(rng, version).encode(&mut encoded, version),
+        (Api::ApiVersions, None) => {
+            return Bytes::from_static(match version {
+                ..3 => b"",
+                3 | 4 => b"\x05test\x041.0\0",
+                5.. => b"\x05test\x041.0\x03id\0\0\0\x01\0",
+            });
+        }
         (_, None) => messages::fetch(rng, version).encode(&mut encoded, version),
     }
     .expect("a message of its version");

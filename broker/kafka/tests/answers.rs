@@ -50,7 +50,7 @@ fn clients_of_every_version_read_the_answers() {
         ListOffsetsResponse MetadataResponse OffsetCommitResponse OffsetFetchResponse FindCoordinatorResponse
         JoinGroupResponse HeartbeatResponse LeaveGroupResponse SyncGroupResponse DescribeGroupsResponse
         ListGroupsResponse
-        SaslHandshakeResponse ApiVersionsResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
+        SaslHandshakeResponse CreateTopicsResponse DeleteTopicsResponse DeleteRecordsResponse
         InitProducerIdResponse OffsetForLeaderEpochResponse DescribeAclsResponse
         CreateAclsResponse DeleteAclsResponse DescribeConfigsResponse AlterConfigsResponse
         DescribeLogDirsResponse
@@ -61,9 +61,9 @@ fn clients_of_every_version_read_the_answers() {
         AlterClientQuotasResponse
         DescribeUserScramCredentialsResponse
         AlterUserScramCredentialsResponse DescribeClusterResponse UnregisterBrokerResponse ConsumerGroupHeartbeatResponse ConsumerGroupDescribeResponse
-        DescribeTopicPartitionsResponse
+        DescribeQuorumResponse ListConfigResourcesResponse DescribeTopicPartitionsResponse
     );
-    let by_hand = |api: &Api| !matches!(api, Api::Produce | Api::Fetch);
+    let by_hand = |api: &Api| !matches!(api, Api::Produce | Api::Fetch | Api::ApiVersions);
     let versions = |api: Api| usize::try_from(api.last_version() - api.first_version() + 1).expect("some");
     assert_eq!(
         written,

@@ -27,7 +27,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
     macro_rules! encode {
         ($($api:ident)+) => {
             match body {
-                Body::Produce(_) | Body::Fetch(_) => panic!("written by hand, and without a shape"),
+                Body::Produce(_) | Body::Fetch(_) | Body::ApiVersions(_) => panic!("written by hand, and without a shape"),
                 $(Body::$api(message) => message.encode(&mut output, version),)+
             }
         };
@@ -35,7 +35,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
     let encoded = encode!(
         ListOffsets Metadata OffsetCommit OffsetFetch FindCoordinator JoinGroup Heartbeat LeaveGroup SyncGroup
         DescribeGroups ListGroups
-        SaslHandshake ApiVersions CreateTopics DeleteTopics DeleteRecords InitProducerId
+        SaslHandshake CreateTopics DeleteTopics DeleteRecords InitProducerId
         OffsetForLeaderEpoch DescribeAcls CreateAcls DeleteAcls DescribeConfigs AlterConfigs DescribeLogDirs
         SaslAuthenticate CreatePartitions DeleteGroups
         ElectLeaders IncrementalAlterConfigs AlterPartitionReassignments ListPartitionReassignments OffsetDelete
@@ -43,7 +43,7 @@ fn encode(body: &Body, version: i16) -> Bytes {
         AlterClientQuotas
         DescribeUserScramCredentials
         AlterUserScramCredentials DescribeCluster UnregisterBroker ConsumerGroupHeartbeat ConsumerGroupDescribe
-        DescribeTopicPartitions
+        DescribeQuorum ListConfigResources DescribeTopicPartitions
     );
     encoded.expect("what was decoded can be encoded");
     output.freeze()
@@ -122,7 +122,7 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
     macro_rules! decode {
         ($($api:ident: $request:ident)+) => {
             match api {
-                Api::Produce | Api::Fetch => panic!("written by hand, and without a shape"),
+                Api::Produce | Api::Fetch | Api::ApiVersions => panic!("written by hand, and without a shape"),
                 $(Api::$api => m::$request::decode(&mut body, version).is_err(),)+
             }
         };
@@ -132,7 +132,7 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
         OffsetFetch: OffsetFetchRequest FindCoordinator: FindCoordinatorRequest JoinGroup: JoinGroupRequest
         Heartbeat: HeartbeatRequest LeaveGroup: LeaveGroupRequest SyncGroup: SyncGroupRequest
         DescribeGroups: DescribeGroupsRequest ListGroups: ListGroupsRequest
-        SaslHandshake: SaslHandshakeRequest ApiVersions: ApiVersionsRequest
+        SaslHandshake: SaslHandshakeRequest
         CreateTopics: CreateTopicsRequest DeleteTopics: DeleteTopicsRequest DeleteRecords: DeleteRecordsRequest
         InitProducerId: InitProducerIdRequest OffsetForLeaderEpoch: OffsetForLeaderEpochRequest
         DescribeAcls: DescribeAclsRequest CreateAcls: CreateAclsRequest DeleteAcls: DeleteAclsRequest
@@ -149,6 +149,7 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
         DescribeUserScramCredentials: DescribeUserScramCredentialsRequest
         AlterUserScramCredentials: AlterUserScramCredentialsRequest DescribeCluster: DescribeClusterRequest UnregisterBroker: UnregisterBrokerRequest
         ConsumerGroupHeartbeat: ConsumerGroupHeartbeatRequest ConsumerGroupDescribe: ConsumerGroupDescribeRequest
+        DescribeQuorum: DescribeQuorumRequest ListConfigResources: ListConfigResourcesRequest
         DescribeTopicPartitions: DescribeTopicPartitionsRequest
     }
 }

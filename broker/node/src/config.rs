@@ -3,6 +3,7 @@
 //! In reading order: this file (the typed result and its rules), `keys` (the table), `sources` (who said what),
 //! `listeners` (those for Kafka's clients), `security`.
 
+mod kafka_settings;
 mod keys;
 mod listeners;
 mod security;
@@ -12,7 +13,7 @@ mod tests;
 
 use crate::identity::Copies;
 use crate::security::SecurityConfig;
-use raftline_machines::consumer_groups::limits::{GroupsConfig, MigrationPolicy};
+use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_proto::ids::NodeId;
 use raftline_proto::limits::{PARTITIONS_MAX, REPLICAS_MAX, VOTERS_MAX};
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
+pub use kafka_settings::TopicConfigDefaults;
 pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
 pub use sources::{Origin, Values, command};
@@ -63,6 +65,8 @@ pub struct Config {
     pub default_replication: Option<u32>,
     /// A new topic's `segment.bytes` where its creator does not say; `None`: the built-in default.
     pub default_segment_bytes: Option<u64>,
+    /// Further configs of a new topic whose creator does not set them.
+    pub default_topic_configs: TopicConfigDefaults,
     /// Free space below which no records are taken; `None`: as the disk's size suggests.
     pub disk_reserve_bytes: Option<u64>,
     /// So many topics, and so many groups, are told of one by one in metrics.
@@ -250,6 +254,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
     };
     let default_shards = u64::try_from(if cores <= 2 { 1 } else { cores }).unwrap_or(1);
     let replication_max = u64::try_from(REPLICAS_MAX.min(VOTERS_MAX)).unwrap_or(1);
+    let security = reader.security(&kafka)?;
     Ok(Config {
         dev,
         node,
@@ -257,7 +262,6 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         data_dir,
         grpc,
         advertise_grpc,
-        security: reader.security(&kafka)?,
         kafka,
         http,
         advertise_http,
@@ -274,6 +278,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
             |text| ranged(text, 1, replication_max),
         )?,
         default_segment_bytes: reader.size("default-segment-bytes", 4 << 10, 1 << 30)?,
+        default_topic_configs: reader.topic_config_defaults()?,
         copies,
         disk_reserve_bytes: reader.size("disk-reserve", 0, 1 << 50)?,
         metrics_series_max: reader.number("metrics-series-max", 0, 10_000)?,
@@ -290,7 +295,8 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         )?,
         values: values.clone(),
         timings: reader.timings()?,
-        groups: reader.groups()?,
+        groups: reader.groups(security.acls)?,
+        security,
         log_format: reader.required("log-format", "text or json", |text| match text {
             "text" => Some(LogFormat::Text),
             "json" => Some(LogFormat::Json),
@@ -391,30 +397,6 @@ impl Reader<'_> {
             return Err(self.invalid("election-timeout-max-ms", &expected));
         }
         Ok(timings)
-    }
-
-    fn groups(&self) -> Result<GroupsConfig, ConfigError> {
-        let groups = GroupsConfig {
-            initial_rebalance_delay: self.duration("group-initial-rebalance-delay-ms", 0, 300_000)?,
-            session_timeout_min: self.duration("group-min-session-timeout-ms", 1, 1_800_000)?,
-            consumer_session_timeout: self.duration("group-consumer-session-timeout-ms", 100, 600_000)?,
-            consumer_heartbeat_interval: self.duration("group-consumer-heartbeat-interval-ms", 10, 60_000)?,
-            migration: self.required(
-                "group-consumer-migration-policy",
-                "bidirectional, upgrade, downgrade or disabled",
-                |text| {
-                    let mut all = MigrationPolicy::ALL.into_iter();
-                    all.find(|(name, _)| text.eq_ignore_ascii_case(name)).map(|(_, policy)| policy)
-                },
-            )?,
-            ..GroupsConfig::default()
-        };
-        if groups.consumer_session_timeout < groups.consumer_heartbeat_interval * 2 {
-            let least = groups.consumer_heartbeat_interval.as_millis() * 2;
-            let expected = format!("at least two group-consumer-heartbeat-interval-ms, {least}");
-            return Err(self.invalid("group-consumer-session-timeout-ms", &expected));
-        }
-        Ok(groups)
     }
 
     /// The cluster's brokers; `None` if this one is alone.

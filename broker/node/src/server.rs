@@ -398,6 +398,7 @@ fn services(
         replication: config.default_replication,
         partitions: config.default_partitions,
         segment_bytes: config.default_segment_bytes,
+        configs: config.default_topic_configs,
     };
     let cluster = Arc::new(Cluster::new(
         (shards.clone(), Arc::clone(view), clock),

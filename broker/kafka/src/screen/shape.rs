@@ -152,6 +152,10 @@ impl Field {
         Self::new(name, Kind::Bytes)
     }
 
+    pub(crate) const fn i8s(name: &'static str) -> Self {
+        Self::new(name, Kind::Array(Element::Fixed(size_of::<i8>())))
+    }
+
     pub(crate) const fn i32s(name: &'static str) -> Self {
         Self::new(name, Kind::Array(Element::Fixed(4)))
     }

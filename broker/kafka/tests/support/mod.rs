@@ -49,10 +49,12 @@ pub const EVERYTHING: Served = Served::new(&[
     Api::AlterClientQuotas.advised(),
     Api::DescribeUserScramCredentials.advised(),
     Api::AlterUserScramCredentials.advised(),
+    Api::DescribeQuorum.advised(),
     Api::DescribeCluster.advised(),
     Api::UnregisterBroker.advised(),
     Api::ConsumerGroupHeartbeat.advised(),
     Api::ConsumerGroupDescribe.advised(),
+    Api::ListConfigResources.advised(),
     Api::DescribeTopicPartitions.advised(),
 ]);
 

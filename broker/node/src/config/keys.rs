@@ -195,6 +195,21 @@ pub const KEYS: &[Key] = &[
         "Replicas of a new topic that does not say [default: 3, or all brokers]",
     ),
     unset("default-segment-bytes", "SIZE", "Log file size of a new topic that does not say [default: 64MiB]"),
+    unset(
+        "default-retention-ms",
+        "MS",
+        "retention.ms of new topics that do not set it; -1: no limit [default: 7 days]",
+    ),
+    unset(
+        "default-retention-bytes",
+        "SIZE",
+        "retention.bytes of new topics that do not set it [default: no limit]",
+    ),
+    unset(
+        "default-max-message-bytes",
+        "SIZE",
+        "max.message.bytes of new topics that do not set it [default: 1048588]",
+    ),
     one(
         "metrics-series-max",
         "N",
@@ -224,6 +239,13 @@ pub const KEYS: &[Key] = &[
     },
     one("group-min-session-timeout-ms", "MS", "6000", "Shortest session that a group's member may ask for"),
     one(
+        "group-max-session-timeout-ms",
+        "MS",
+        "1800000",
+        "Longest session timeout that a group member may request",
+    ),
+    one("group-max-size", "N", "1000", "Maximum number of members in a consumer group"),
+    one(
         "group-consumer-session-timeout-ms",
         "MS",
         "45000",
@@ -240,6 +262,19 @@ pub const KEYS: &[Key] = &[
         "bidirectional|upgrade|downgrade|disabled",
         "bidirectional",
         "Which way a consumer group with members may change between the classic and the new protocol",
+    ),
+    one(
+        "offsets-retention-minutes",
+        "MINUTES",
+        "10080",
+        "How long the committed offsets of an empty consumer group are kept",
+    ),
+    one("offsets-retention-check-interval-ms", "MS", "600000", "How often expired offsets are deleted"),
+    one(
+        "offset-metadata-max-bytes",
+        "N",
+        "4096",
+        "Maximum size of the metadata that is committed with an offset",
     ),
     one("alive-interval-ms", "MS", "100", "How often brokers show each other that they live"),
     one("alive-lapse-ms", "MS", "1000", "Silence after which a broker counts as down"),
@@ -359,7 +394,7 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "max-connections",
             "[LISTENER=]N",
-            "Connections of each listener, or of one: GRPC, HTTP, a name of --kafka [default: what descriptors allow]",
+            "Connections of each listener, or of one: GRPC, HTTP, a name of --kafka [default: up to 2048, depending on ulimit -n]",
         )
     },
     Key {

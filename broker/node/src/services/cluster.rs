@@ -40,6 +40,8 @@ pub struct NewTopics {
     pub partitions: u32,
     /// `segment.bytes`, where this is not the built-in default.
     pub segment_bytes: Option<u64>,
+    /// Further configs. They do not apply to internal topics.
+    pub configs: crate::config::TopicConfigDefaults,
 }
 
 /// Why there is no topic to tell a client of.
@@ -280,6 +282,9 @@ impl Cluster {
         if let Some(bytes) = self.new_topics.segment_bytes {
             configs.entry(SEGMENT_BYTES.to_owned()).or_insert_with(|| bytes.to_string());
         }
+        if !raftline_shard::coordinator::internal::is_internal(&name) {
+            configs = self.new_topics.configs.entries().chain(configs).collect();
+        }
         CoordinatorCommand::CreateTopic {
             id: TopicId(rand::random()),
             name,
@@ -469,8 +474,13 @@ pub(super) mod tests {
         let peers = BTreeMap::from([(NodeId(1), String::new()), (NodeId(2), peer)]);
         let peers = Peers::new(Arc::clone(&identity), BootId(1), &peers);
         let forwarder = Arc::new(Forwarder::new(Arc::clone(&identity), Arc::clone(&view), peers.clone()));
-        let new_topics =
-            NewTopics { auto_create: false, replication: Some(1), partitions: 1, segment_bytes: None };
+        let new_topics = NewTopics {
+            auto_create: false,
+            replication: Some(1),
+            partitions: 1,
+            segment_bytes: None,
+            configs: <_>::default(),
+        };
         let stop = CancellationToken::new();
         Cluster::new((shards, view, Clock::start()), identity, &peers, forwarder, new_topics, stop)
     }

@@ -38,7 +38,8 @@ async fn nothing_is_advertised_that_is_not_tried_here() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
-    let tried = [0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 60, 64, 75];
+    let tried =
+        [0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 55, 60, 64, 74, 75];
     // Those of consumer groups have a file of their own.
     let of_groups = [8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69];
     // And so have those of logins, users and quotas.
@@ -57,7 +58,8 @@ async fn nothing_is_advertised_that_is_not_tried_here() {
 async fn api_versions() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
-    for version in served(&mut connection, ApiKey::ApiVersions).await {
+    // The crate cannot encode version 5, which `handshake.rs` sends by hand.
+    for version in served(&mut connection, ApiKey::ApiVersions).await.filter(|version| *version != 5) {
         let mut request = ApiVersionsRequest::default();
         if version >= 3 {
             request =
@@ -65,7 +67,7 @@ async fn api_versions() {
         }
         let answer = connection.ask(version, &request).await;
         assert_eq!(answer.error_code, 0, "version {version}");
-        assert!(answer.api_keys.iter().any(|line| line.api_key == 18 && line.max_version == 4));
+        assert!(answer.api_keys.iter().any(|line| line.api_key == 18 && line.max_version == 5));
     }
     lone.stop().await;
 }

@@ -2,7 +2,7 @@
 
 use crate::client::{Connection, Lone, sized, text};
 use bytes::{Buf, Bytes};
-use kafka_protocol::messages::ApiVersionsRequest;
+use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 
 /// The request by hand: API 18, number 7, client id `me`, and the body.
 async fn ask(connection: &mut Connection, version: i16, body: &[u8]) -> Bytes {
@@ -24,7 +24,7 @@ async fn the_versions_that_are_served_are_answered_in_their_own_form() {
     let count = usize::try_from(plain.get_i32()).unwrap();
     let lines = plain.clone();
     assert_eq!(plain.len(), count * 6, "version 0 has the lines and nothing else");
-    assert!(plain.chunks(6).any(|line| line == [0, 18, 0, 0, 0, 4]));
+    assert!(plain.chunks(6).any(|line| line == [0, 18, 0, 0, 0, 5]));
 
     for version in [1, 2] {
         let mut answer = ask(&mut connection, version, &[]).await;
@@ -32,14 +32,15 @@ async fn the_versions_that_are_served_are_answered_in_their_own_form() {
         assert_eq!(answer.split_to(count * 6), lines);
         assert_eq!(answer[..], [0; 4], "version {version} adds the throttle time");
     }
-    // Versions 3 and 4: a flexible header and body to read, a header without tags to write, and no feature tags.
+    // Versions 3 and 4: a flexible header and body to read, and a header without tags to write. Only version 4 has feature tags.
     for version in [3, 4] {
         let mut answer = ask(&mut connection, version, b"\0\x05test\x041.0\0").await;
         assert_eq!((answer.get_i16(), usize::from(answer.get_u8())), (0, count + 1), "version {version}");
         for line in lines.chunks(6) {
             assert_eq!((&answer.split_to(6)[..], answer.get_u8()), (line, 0));
         }
-        assert_eq!(answer[..], [0; 5], "version {version} ends with the throttle time and no tag");
+        assert_eq!(answer.get_i32(), 0, "the throttle time");
+        assert_eq!(answer[..] == [0], version == 3, "old librdkafka cannot skip tags");
     }
     lone.stop().await;
 }
@@ -48,9 +49,9 @@ async fn the_versions_that_are_served_are_answered_in_their_own_form() {
 async fn a_version_that_is_not_served_is_told_which_are() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
-    for version in [5, 99, i16::MAX, -1] {
+    for version in [6, 99, i16::MAX, -1] {
         let answer = ask(&mut connection, version, b"\0\x05test\x041.0\0").await;
-        let expected = [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4];
+        let expected = [0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5];
         assert_eq!(answer[..], expected, "version {version}: version 0, error 35, one line");
     }
     let answer = ask(&mut connection, 0, &[]).await;
@@ -70,5 +71,25 @@ async fn a_client_with_an_odd_name_is_told_so_and_not_cut_off() {
         assert_eq!((answer.error_code, answer.api_keys.len()), (42, 0), "{named:?}");
     }
     assert_eq!(connection.ask(0, &ApiVersionsRequest::default()).await.error_code, 0);
+    lone.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn version_5_detects_a_connection_to_the_wrong_broker() {
+    let lone = Lone::with_topic("t", 1).await;
+    let mut connection = lone.connect().await;
+    let own = connection.ask(12, &MetadataRequest::default()).await.cluster_id.unwrap();
+    let own = Some(&*own);
+    let cases =
+        [(None, -1, 0), (own, 1, 0), (own, 2, 129), (Some("other"), 1, 129), (own, -1, 42), (None, 1, 42)];
+    let version_4 = ask(&mut connection, 4, b"\0\x05test\x041.0\0").await;
+    for (cluster, node, code) in cases {
+        let size = cluster.map_or(0, |id| u8::try_from(id.len() + 1).unwrap());
+        let id = cluster.unwrap_or_default().as_bytes();
+        let body = [&b"\0\x05test\x041.0"[..], &[size], id, &i32::to_be_bytes(node), &[0]].concat();
+        let answer = ask(&mut connection, 5, &body).await;
+        assert_eq!(answer.clone().get_i16(), code, "{cluster:?}, node {node}");
+        assert_eq!(answer == version_4, code == 0);
+    }
     lone.stop().await;
 }

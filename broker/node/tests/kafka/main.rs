@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod acls;
+mod admin_tools;
 mod client;
 #[path = "../common/mod.rs"]
 mod common;

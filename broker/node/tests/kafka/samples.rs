@@ -46,7 +46,8 @@ impl Sample {
 fn sample<R: Request<Response: Debug>>(request: impl Fn(i16) -> R) -> Vec<Sample> {
     let api = Api::from_key(R::KEY).unwrap();
     let read = |version, answer| format!("{:?}", decode::<R>(version, 0, answer).unwrap());
-    (api.first_version()..=api.last_version())
+    // The crate cannot encode ApiVersions v5, which `handshake.rs` sends by hand.
+    (api.first_version()..=api.last_version().min(R::VERSIONS.max))
         .map(|version| Sample { api, version, frame: frame(version, 0, &request(version)), read })
         .collect()
 }
@@ -166,6 +167,8 @@ pub fn samples(id: Uuid) -> Vec<Sample> {
                 .with_subscribed_topic_names(Some(vec![topic()]))
         }),
         sample(|_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![group()])),
+        sample(|_| DescribeQuorumRequest::default()),
+        sample(|_| ListConfigResourcesRequest::default()),
         sample(|_| SaslHandshakeRequest::default()),
         sample(|_| SaslAuthenticateRequest::default()),
         sample(|_| DescribeClientQuotasRequest::default()),

@@ -368,6 +368,7 @@ mod tests {
                 replication: Some(1),
                 partitions: 1,
                 segment_bytes: None,
+                configs: <_>::default(),
             },
             CancellationToken::new(),
         ));

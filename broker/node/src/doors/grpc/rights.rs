@@ -32,7 +32,6 @@ needs! {
     FetchRequest(it): Read [Resource::topic(&it.topic)];
     ListOffsetRequest(it): Describe [Resource::topic(&it.topic)];
     DeleteRecordsRequest(it): Delete [Resource::topic(&it.topic)];
-    DeleteTopicRequest(it): Delete [Resource::topic(&it.name)];
     AlterTopicRequest(it): AlterConfigs [Resource::topic(&it.name)];
     AddPartitionsRequest(it): Alter [Resource::topic(&it.name)];
     DescribeTopicRequest(it): Describe [Resource::topic(&it.name)];
@@ -57,6 +56,12 @@ needs! {
 impl NeedsRights for pb::CreateTopicRequest {
     fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
         broker.demand_creation(context, &self.name)
+    }
+}
+
+impl NeedsRights for pb::DeleteTopicRequest {
+    fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
+        broker.demand_deletion(context, &self.name)
     }
 }
 

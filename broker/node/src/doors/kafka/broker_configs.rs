@@ -1,10 +1,11 @@
 //! What Kafka's tools and UIs are told of a broker's configs. A broker takes its own from its flags and its file; these are the
 //! ones that they look for.
 
-use super::configs::{BOOLEAN, INT, LIST, STRING, config_type};
+use super::configs::{BOOLEAN, INT, LIST, LONG, STRING, config_type};
 use super::listener::ListenerState;
 use super::metadata;
-use raftline_shard::coordinator::configs::ConfigKey;
+use raftline_kafka::api_versions::KAFKA_VERSION;
+use raftline_shard::coordinator::configs::{ConfigKey, effective};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ pub(super) fn all(listener: &ListenerState) -> Vec<BrokerConfig> {
         move |(name, value, kind, meaning)| BrokerConfig { name, value, kind, meaning, is_default }
     };
     let given = given(listener).into_iter().map(config(false));
-    let mut all: Vec<_> = given.chain(built_in(listener).into_iter().map(config(true))).collect();
+    let mut all: Vec<_> = given.chain(built_in().map(config(true))).chain(topic_defaults(listener)).collect();
     all.sort_unstable();
     all
 }
@@ -81,9 +82,14 @@ fn given(listener: &ListenerState) -> Vec<Given> {
             "group.max.session.timeout.ms",
             ms(groups.session_timeout_max),
             INT,
-            "The longest session that a member of a classic group may ask for.",
+            "The longest session that a member of a classic group may ask for (--group-max-session-timeout-ms).",
         ),
-        ("group.max.size", groups.members_max.to_string(), INT, "How many members a group may have."),
+        (
+            "group.max.size",
+            groups.members_max.to_string(),
+            INT,
+            "How many members a group may have (--group-max-size).",
+        ),
         (
             "group.min.session.timeout.ms",
             ms(groups.session_timeout_min),
@@ -101,13 +107,19 @@ fn given(listener: &ListenerState) -> Vec<Given> {
             "offset.metadata.max.bytes",
             groups.offset_metadata_bytes_max.to_string(),
             INT,
-            "The longest text that may be committed with an offset.",
+            "The longest text that may be committed with an offset (--offset-metadata-max-bytes).",
         ),
         (
             "offsets.retention.minutes",
             (groups.offsets_retention.as_secs() / 60).to_string(),
             INT,
-            "How long the offsets of a group without members are kept.",
+            "How long the offsets of a group without members are kept (--offsets-retention-minutes).",
+        ),
+        (
+            "offsets.retention.check.interval.ms",
+            ms(groups.offsets_check_interval),
+            LONG,
+            "How often expired offsets are deleted (--offsets-retention-check-interval-ms).",
         ),
     ];
     let image = broker.view.image();
@@ -133,8 +145,8 @@ fn given(listener: &ListenerState) -> Vec<Given> {
     values
 }
 
-/// What is one way here, and what a new topic gets that does not say, under the broker's names for it.
-fn built_in(listener: &ListenerState) -> Vec<Given> {
+/// The configs that cannot be changed.
+fn built_in() -> impl Iterator<Item = Given> {
     let fixed = [
         (
             "auto.leader.rebalance.enable",
@@ -145,6 +157,13 @@ fn built_in(listener: &ListenerState) -> Vec<Given> {
         ("unclean.leader.election.enable", "false", "Only a replica with every committed record leads."),
     ];
     let fixed = fixed.map(|(name, value, meaning)| (name, value.to_owned(), BOOLEAN, meaning));
+    let meaning =
+        "The Kafka release whose client protocol this broker serves. Tools choose their features by it.";
+    fixed.into_iter().chain([("inter.broker.protocol.version", KAFKA_VERSION.to_owned(), STRING, meaning)])
+}
+
+/// The configs of a new topic that sets none, under the names of Kafka's broker configs.
+fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
     let of_topics = [
         ("compression.type", "compression.type"),
         ("log.cleanup.policy", "cleanup.policy"),
@@ -155,13 +174,24 @@ fn built_in(listener: &ListenerState) -> Vec<Given> {
         ("min.insync.replicas", "min.insync.replicas"),
     ];
     let replicas = usize::try_from(listener.broker.cluster.default_replication()).unwrap_or(usize::MAX);
-    let of_topics = of_topics.into_iter().filter_map(|(name, key)| {
-        let key = ConfigKey::find(key)?;
-        let default = key.default_for(&BTreeMap::new(), replicas);
-        Some((name, default, config_type(key.kind), key.documentation))
-    });
-    let hours = ("log.retention.hours", "168".to_owned(), INT, "The same as log.retention.ms, in hours.");
-    fixed.into_iter().chain(of_topics).chain([hours]).collect()
+    let set: BTreeMap<_, _> = listener.broker.cluster.new_topics().configs.entries().collect();
+    let mut configs = Vec::new();
+    for (name, key) in of_topics.into_iter().filter_map(|(name, key)| Some((name, ConfigKey::find(key)?))) {
+        let (value, is_default) = (effective(key, &set, replicas), !set.contains_key(key.name));
+        if let ("log.retention.ms", Ok(ms)) = (name, value.parse::<i64>()) {
+            let value = ms.div_euclid(3_600_000).min(i32::MAX.into()).to_string();
+            let meaning = "The same as log.retention.ms, in hours.";
+            configs.push(BrokerConfig { name: "log.retention.hours", value, kind: INT, meaning, is_default });
+        }
+        configs.push(BrokerConfig {
+            name,
+            value,
+            kind: config_type(key.kind),
+            meaning: key.documentation,
+            is_default,
+        });
+    }
+    configs
 }
 
 const DEFAULT_SEGMENT_BYTES: u64 = 64 << 20;

@@ -261,8 +261,8 @@ const fn guarded_as(resource_type: i8, name: &str) -> Resource<'_> {
 }
 
 // Kinds of resources.
-const TOPIC: i8 = 2;
-const BROKER: i8 = 4;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
 
 // Where a value comes from.
 const FROM_TOPIC: i8 = 1;
@@ -274,7 +274,7 @@ const FROM_DEFAULT: i8 = 5;
 pub(super) const BOOLEAN: i8 = 1;
 pub(super) const STRING: i8 = 2;
 pub(super) const INT: i8 = 3;
-const LONG: i8 = 5;
+pub(super) const LONG: i8 = 5;
 const DOUBLE: i8 = 6;
 pub(super) const LIST: i8 = 7;
 

@@ -3,13 +3,13 @@
 use super::call::{Call, Close, Decision, Later, Written};
 use super::listener::ListenerState;
 use super::{
-    acls, commits, configs, consumers, deletion, elections, fetch, groups, log_dirs, metadata, offsets,
-    produce, quotas, reassignments, registrations, sasl, topic_pages, topics, users,
+    acls, commits, config_resources, configs, consumers, deletion, elections, fetch, groups, log_dirs,
+    metadata, offsets, produce, quorum, quotas, reassignments, registrations, sasl, topic_pages, topics,
+    users,
 };
 use crate::services::gate::Work;
 use raftline_kafka::api::{Api, Served};
-use raftline_kafka::api_versions;
-use raftline_kafka::kafka_protocol::messages::ApiVersionsRequest;
+use raftline_kafka::api_versions::ApiVersionsRequest;
 use raftline_kafka::messages::Body;
 use std::sync::Arc;
 
@@ -109,26 +109,23 @@ apis! {
     AlterClientQuotas: quotas::alter, Alter, RunsOut;
     DescribeUserScramCredentials: users::describe, Describe, EndsWithClient;
     AlterUserScramCredentials: users::alter, Alter, RunsOut;
+    DescribeQuorum: quorum::describe, Describe, EndsWithClient;
     DescribeCluster: metadata::describe_cluster, Describe, EndsWithClient;
     UnregisterBroker: registrations::unregister, Alter, RunsOut;
     ConsumerGroupHeartbeat: consumers::heartbeat, Groups, EndsWithClient;
     ConsumerGroupDescribe: consumers::describe, Describe, EndsWithClient;
+    ListConfigResources: config_resources::list, Describe, EndsWithClient;
     DescribeTopicPartitions: topic_pages::describe, Describe, EndsWithClient;
 }
 
 /// Answers ApiVersions.
 async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsRequest) -> Written {
-    let error = api_versions::check(call.version(), &request);
+    let error =
+        request.check(&metadata::cluster_id(listener), metadata::node_id(listener.broker.identity.node()));
     if error != raftline_kafka::error::ErrorCode::None {
         listener.broker.metrics.count_error(&call.context);
     }
-    Written::now(Ok(vec![api_versions::answer(
-        call.version(),
-        call.correlation_id,
-        error,
-        call.throttle_ms(),
-        SERVED,
-    )]))
+    Written::now(Ok(vec![request.answer(call.correlation_id, error, call.throttle_ms(), SERVED)]))
 }
 
 #[cfg(test)]

@@ -321,7 +321,7 @@ fn controller(listener: &ListenerState) -> i32 {
     )
 }
 
-fn cluster_id(listener: &ListenerState) -> String {
+pub(super) fn cluster_id(listener: &ListenerState) -> String {
     listener.broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default()
 }
 

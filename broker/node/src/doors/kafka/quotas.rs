@@ -80,6 +80,7 @@ pub(super) async fn alter(
             Err(why) => Err(invalid(why)),
             Ok(_) if request.validate_only => Ok(()),
             Ok(changes) => {
+                warn_of_mutation_rate(listener, &entry);
                 listener.broker.change_access(&call.context, &changes).await.map_err(errors::refused)
             }
         });
@@ -94,6 +95,10 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
     )?;
     let mut changes = BTreeMap::new();
     for asked in &entry.ops {
+        if &*asked.key == MUTATION_RATE && entity.ip.is_none() {
+            (!asked.remove).then(|| QuotaRate::new(asked.value)).transpose()?;
+            continue;
+        }
         let kind = asked
             .key
             .parse()
@@ -110,6 +115,19 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
     }
     Ok(changes.into_values().collect())
 }
+
+fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_request::EntryData) {
+    let is_set = entry.ops.iter().any(|op| &*op.key == MUTATION_RATE && !op.remove);
+    if is_set && listener.closes.admit(listener.broker.clock.monotonic()).is_some() {
+        tracing::warn!(
+            "ignored the quota {MUTATION_RATE}: Raftline does not limit the rate of topic changes; use ACLs to restrict them"
+        );
+    }
+}
+
+/// Kafka's quota on created and deleted partitions (KIP-599). It is validated and then ignored, because tools send it in one change
+/// with the quotas that are enforced.
+const MUTATION_RATE: &str = "controller_mutation_rate";
 
 // How a part of a filter matches.
 const EXACT: i8 = 0;

@@ -14,6 +14,7 @@ pub(super) fn of_whole(body: &Body) -> Option<(Operation, Resource<'_>)> {
     Some(match body {
         Body::DescribeAcls(_)
         | Body::DescribeLogDirs(_)
+        | Body::DescribeQuorum(_)
         | Body::DescribeUserScramCredentials(_)
         | Body::ListPartitionReassignments(_) => (Describe, Resource::CLUSTER),
         Body::CreateAcls(_)
@@ -22,7 +23,7 @@ pub(super) fn of_whole(body: &Body) -> Option<(Operation, Resource<'_>)> {
         | Body::AlterPartitionReassignments(_)
         | Body::ElectLeaders(_)
         | Body::UnregisterBroker(_) => (Alter, Resource::CLUSTER),
-        Body::DescribeClientQuotas(_) => (DescribeConfigs, Resource::CLUSTER),
+        Body::DescribeClientQuotas(_) | Body::ListConfigResources(_) => (DescribeConfigs, Resource::CLUSTER),
         Body::AlterClientQuotas(_) => (AlterConfigs, Resource::CLUSTER),
         Body::JoinGroup(request) => (Read, Resource::group(&request.group_id)),
         Body::SyncGroup(request) => (Read, Resource::group(&request.group_id)),

@@ -198,13 +198,13 @@ pub(super) async fn delete(
         };
         let named =
             found.as_ref().map(|found| found.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
-        if let Some(Err(error)) = named.map(|name| listener.demand_topic(call, Operation::Delete, name)) {
+        if named.is_some_and(|name| listener.broker.demand_deletion(&call.context, name).is_err()) {
             // Neither the name of an id nor the id of a name.
             results.push(
                 DeletableTopicResult::default()
                     .with_name(topic.name)
                     .with_topic_id(topic.topic_id)
-                    .with_error_code(error.code()),
+                    .with_error_code(ErrorCode::TopicAuthorizationFailed.code()),
             );
             continue;
         }

@@ -126,6 +126,14 @@ impl Broker {
         self.demand(request, Operation::Create, Resource::topic(topic))
     }
 
+    /// Requires permission to delete this topic, or `delete` on the cluster, which covers every topic as in Kafka.
+    pub(crate) fn demand_deletion(&self, request: &RequestContext, topic: &str) -> Result<(), Denial> {
+        if self.has_right(request, Operation::Delete, Some(Resource::CLUSTER)) {
+            return Ok(());
+        }
+        self.demand(request, Operation::Delete, Resource::topic(topic))
+    }
+
     /// The right to write some topic (KIP-679), or the older one on the cluster.
     pub(crate) fn demand_producer_id(&self, request: &RequestContext) -> Result<(), Denial> {
         if self.has_right(request, Operation::Write, None) {

@@ -169,7 +169,9 @@ async fn quotas_are_set_and_found_in_every_version() {
             (quota("user=bob", KEY, 0.0), 0),
             (quota("user=c", KEY, 32.0).with_validate_only(true), 0),
             (quota("user", KEY, f64::NAN), 42),
-            (quota("user", "controller_mutation_rate", 1.0), 42),
+            (quota("user", "controller_mutation_rate", -1.0), 42),
+            (quota("ip", "controller_mutation_rate", 1.0), 42),
+            (quota("user", "no_such_rate", 1.0), 42),
             (quota("user,ip", KEY, 1.0), 42),
             (quota("group", KEY, 1.0), 42),
         ] {
@@ -228,5 +230,21 @@ async fn the_api_describes_itself_to_who_may_describe_the_cluster() {
     assert_eq!(ask(secured.by("ann", list())).await.unwrap_err(), tonic::Code::PermissionDenied);
     let said = format!("{:?}", ask(secured.by("root", list())).await.unwrap().get_mut().message().await);
     assert!(said.contains("raftline.api.v1.Broker") && !said.contains("peer"), "{said}");
+    secured.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_mutation_rate_does_not_fail_the_other_quotas_of_a_change() {
+    let secured = Secured::start("").await;
+    let mut root = secured.connect("root").await;
+    for (rate, mutation_rate) in [(1000.0, 5.0), (2000.0, 0.0)] {
+        let mut request = quota("user=ann", "controller_mutation_rate", mutation_rate);
+        assert_eq!(root.ask(1, &request).await.entries[0].error_code, 0);
+        request.entries[0].ops.push(OpData::default().with_key(text("producer_byte_rate")).with_value(rate));
+        assert_eq!(root.ask(1, &request).await.entries[0].error_code, 0);
+        let entries = root.ask(1, &DescribeClientQuotasRequest::default()).await.entries.unwrap();
+        let values: Vec<_> = entries[0].values.iter().map(|value| (&*value.key, value.value)).collect();
+        assert_eq!(values, [("producer_byte_rate", rate)]);
+    }
     secured.stop().await;
 }

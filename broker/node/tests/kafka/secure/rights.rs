@@ -82,7 +82,7 @@ const fn of_kafka(api: Api) -> &'static str {
         Fetch => "read topic:t",
         ListOffsets | Metadata | OffsetForLeaderEpoch | DescribeTopicPartitions => "describe topic:t",
         CreateTopics => "create topic:t | create cluster",
-        DeleteTopics => "delete topic:gone",
+        DeleteTopics => "delete topic:gone | delete cluster",
         DeleteRecords => "delete topic:t",
         CreatePartitions => "alter topic:t",
         DescribeConfigs => "describe-configs topic:t",
@@ -95,16 +95,18 @@ const fn of_kafka(api: Api) -> &'static str {
         FindCoordinator | DescribeGroups | ConsumerGroupDescribe => "describe group:g",
         ListGroups => "describe group:g | describe cluster",
         DeleteGroups => "delete group:gone",
-        DescribeAcls | DescribeLogDirs | ListPartitionReassignments | DescribeUserScramCredentials => {
-            "describe cluster"
-        }
+        DescribeAcls
+        | DescribeLogDirs
+        | DescribeQuorum
+        | ListPartitionReassignments
+        | DescribeUserScramCredentials => "describe cluster",
         CreateAcls
         | DeleteAcls
         | ElectLeaders
         | AlterPartitionReassignments
         | AlterUserScramCredentials
         | UnregisterBroker => "alter cluster",
-        DescribeClientQuotas => "describe-configs cluster",
+        DescribeClientQuotas | ListConfigResources => "describe-configs cluster",
         AlterClientQuotas => "alter-configs cluster",
     }
 }
@@ -169,7 +171,7 @@ fn of_grpc(method: &str) -> (&'static str, Vec<u8>) {
         "CreateTopic" => (of_kafka(Api::CreateTopics), request!(CreateTopicRequest, name: "t")),
         "DeleteRecords" => ("delete topic:t", request!(DeleteRecordsRequest, topic: "t")),
         "HoldHeartbeat" => ("read group:g", request!(HoldHeartbeatRequest, group: "g")),
-        "DeleteTopic" => ("delete topic:gone", request!(DeleteTopicRequest, name: "gone")),
+        "DeleteTopic" => (of_kafka(Api::DeleteTopics), request!(DeleteTopicRequest, name: "gone")),
         "AlterTopic" => ("alter-configs topic:t", request!(AlterTopicRequest, name: "t")),
         "AddPartitions" => ("alter topic:t", request!(AddPartitionsRequest, name: "t")),
         "ListConsumerGroups" => (of_kafka(Api::ListGroups), Vec::new()),
