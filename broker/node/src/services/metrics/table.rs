@@ -175,7 +175,7 @@ pub(crate) const METRICS: [MetricKey; 86] = [
         "raftline_memory_budget_used_bytes",
         Gauge,
         &["budget"],
-        "Held for batches on their way to a quorum (produce), large requests that arrive (kafka_frames), shards (inboxes), other brokers (peers) and consumers (reads). A batch may count in several.",
+        "Held for batches on their way to a quorum (produce), incoming requests (kafka_frames, grpc_messages, grpc_read_ahead, http_bodies), shards (inboxes), other brokers (peers) and consumers (reads). A batch may count in several.",
     ),
     key(
         "raftline_memory_budget_max_bytes",
