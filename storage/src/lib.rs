@@ -33,6 +33,7 @@ pub mod log;
 mod map;
 mod memberships;
 mod mend;
+mod mounts;
 mod outline;
 pub mod read;
 pub mod real;

@@ -3,6 +3,7 @@
 use crate::bytes_in_memory::BytesInMemory;
 use crate::disk::{BadSector, DirHold, Disk, DiskFile, SHORTAGE, is_bad_sector};
 use crate::map::{Map, begin_write_back};
+use crate::mounts;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustix::buffer::spare_capacity;
@@ -40,7 +41,7 @@ impl RealDisk {
     pub fn new(data_dir: &Path) -> io::Result<Self> {
         let directory = File::open(data_dir).map_err(|error| named(data_dir, &error))?;
         // Older kernels tell syncfs of no error of the past, so there it proves nothing.
-        let (own, tells) = (has_own_filesystem(data_dir)?, syncfs_tells_errors());
+        let (own, tells) = (mounts::is_dedicated(data_dir), syncfs_tells_errors());
         let own_filesystem = (own && tells).then(|| Arc::new(directory));
         Ok(Self {
             own_filesystem,
@@ -381,22 +382,6 @@ const PARTS_MAX: usize = 1024;
 
 /// A larger write gets a larger piece of page cache, and each small write and sync there walks through all its blocks.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
-
-/// Whether `dir` or its parent is a mount point other than the root: then the file system is taken to be Raftline's
-/// own, and `syncfs` pays for nobody else's writes.
-fn has_own_filesystem(dir: &Path) -> io::Result<bool> {
-    let dir = dir.canonicalize().map_err(|error| named(dir, &error))?;
-    let device = |path: &Path| std::fs::metadata(path).map(|facts| facts.dev()).map_err(|e| named(path, &e));
-    let own = device(&dir)?;
-    for path in dir.ancestors().take(2) {
-        if let Some(parent) = path.parent()
-            && device(parent)? != own
-        {
-            return Ok(true);
-        }
-    }
-    Ok(false)
-}
 
 /// Whether `syncfs` tells of write-back errors: since Linux 5.8.
 fn syncfs_tells_errors() -> bool {
