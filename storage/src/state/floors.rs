@@ -64,6 +64,8 @@ pub(super) struct Floors<D: Disk> {
     /// FloorSlot 0, and one for each group; `None` for those that are gone.
     slots: Vec<Option<FloorSlot>>,
     places: BTreeMap<GroupId, usize>,
+    /// The slots of removed groups, for new groups to reuse.
+    free: Vec<usize>,
     /// The slots that changed since they were written.
     changed: BTreeSet<usize>,
     /// A group begins anew here. What was written of its floor before is to be gone, though the machine dies: the next file is another one.
@@ -128,6 +130,7 @@ impl<D: Disk> Floors<D> {
             birth: 0,
             slots: vec![Some(FloorSlot::Journal(journal, 0))],
             places: BTreeMap::new(),
+            free: Vec::new(),
             changed: BTreeSet::new(),
             is_outdated: false,
             stale,
@@ -169,18 +172,19 @@ impl<D: Disk> Floors<D> {
 
     /// Has the file that is there forget the groups that are gone, durably. That takes neither room nor a descriptor.
     fn erase(&self, file: &D::File) -> io::Result<()> {
-        let places = (0..file.len()?).step_by(SLOT_BYTES).zip(&self.slots);
-        for (at, _) in places.filter(|(_, slot)| slot.is_none()) {
-            file.write_at(&[IoSlice::new(&[0; SLOT_BYTES])], at)?;
-        }
+        // All slots are written: on disk, one that was reused may still name the removed group.
+        let slots = usize::try_from(file.len()?).map_err(io::Error::other)? / SLOT_BYTES;
+        file.write_at(&[IoSlice::new(&self.encode(0, slots.min(self.slots.len())))], 0)?;
         file.sync_data()
     }
 
     /// Takes note of a group's floor.
     pub(super) fn note(&mut self, group: GroupId, floor: Position) {
         let place = *self.places.entry(group).or_insert_with(|| {
-            self.slots.push(None);
-            self.slots.len() - 1
+            self.free.pop().unwrap_or_else(|| {
+                self.slots.push(None);
+                self.slots.len() - 1
+            })
         });
         self.put(place, Some(FloorSlot::Floor(group, floor)));
     }
@@ -189,6 +193,7 @@ impl<D: Disk> Floors<D> {
     pub(super) fn forget(&mut self, group: GroupId) {
         if let Some(place) = self.places.remove(&group) {
             self.put(place, None);
+            self.free.push(place);
             self.stale.insert(group);
             self.is_outdated |= self.stale.len() > STALE_MAX;
         }

@@ -282,8 +282,8 @@ struct Records {
     recovery: StateRecovery,
 }
 
-/// Takes the records up to the first bad one. That one, or its slot's number, is the error if it was vouched for: by the
-/// file elsewhere, or by `vouched_through`.
+/// Reads the records up to the first bad slot. Returns that slot's number as an error if it was corrupted after it was written, or if it is
+/// known to have been synced: by a later record, or by `vouched_through`.
 fn read_records(
     slots: &[[u8; SLOT_BYTES]],
     header: &Header,
@@ -295,7 +295,8 @@ fn read_records(
     let unused = slots.rchunks_exact(64).take_while(|page| *page == [[0; SLOT_BYTES]; 64]).count() * 64;
     let slots = &slots[..slots.len() - unused];
     for (slot, bytes) in (0..).zip(slots) {
-        match SlotRecord::decode(bytes, record::short(header.generation), header.first + slot) {
+        let (generation, sequence) = (record::short(header.generation), header.first + slot);
+        match SlotRecord::decode(bytes, generation, sequence) {
             Ok(record) => {
                 vouched_through = vouched_through.max(record.synced_through);
                 if first_bad.is_some() {
@@ -315,6 +316,12 @@ fn read_records(
                     StateChange::Mark => {}
                     StateChange::Followed(through) => followed = super::followed_after(followed, through),
                 }
+            }
+            // It may have been synced and acted on, although a power cut took every later note that said so.
+            Err(reason @ SlotError::Crc { .. })
+                if first_bad.is_none() && record::is_corrupted(bytes, generation, sequence) =>
+            {
+                return Err((slot, reason));
             }
             Err(reason) => {
                 recovery.records_cut += u64::from(reason != SlotError::Empty);

@@ -514,4 +514,6 @@ fn followed_body(followed: Index) -> Option<StateChange> {
 }
 
 #[cfg(test)]
+mod corruption_tests;
+#[cfg(test)]
 mod tests;

@@ -219,6 +219,19 @@ impl SlotRecord {
     }
 }
 
+/// Returns true if a slot that fails its checksum was once the complete record `sequence`, and was corrupted later.
+///
+/// A slot never crosses a sector, so a power cut leaves it complete or unwritten. A failed write may leave its first bytes only, without the
+/// generation at its end.
+pub(super) fn is_corrupted(slot: &[u8; SLOT_BYTES], generation: u32, sequence: u64) -> bool {
+    if u32_at(slot, 60) == generation {
+        return slot[4..6] == RECORD_MAGIC.to_le_bytes() || u64_at(slot, 8) == sequence;
+    }
+    let mut restored = *slot;
+    restored[60..].copy_from_slice(&generation.to_le_bytes());
+    check(&restored).is_ok()
+}
+
 const KIND_STATE: u8 = 1;
 const KIND_REMOVED: u8 = 2;
 const KIND_MARK: u8 = 3;

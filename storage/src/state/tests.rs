@@ -2,28 +2,28 @@ use super::*;
 use crate::sim::{Rng, Rot, SimDisk};
 use raftline_proto::ids::{NodeId, Term};
 
-const SHARD: u32 = 3;
+pub(super) const SHARD: u32 = 3;
 
-fn dir() -> PathBuf {
+pub(super) fn dir() -> PathBuf {
     PathBuf::from("/data/shard-3")
 }
 
-fn disk() -> SimDisk {
+pub(super) fn disk() -> SimDisk {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
     disk.sync_dir(Path::new("/")).unwrap();
     disk
 }
 
-fn open(disk: &SimDisk) -> StateFile<SimDisk> {
+pub(super) fn open(disk: &SimDisk) -> StateFile<SimDisk> {
     StateFile::open(disk.clone(), &dir(), SHARD).unwrap()
 }
 
-fn vote(term: u64, node: u32) -> HardState {
+pub(super) fn vote(term: u64, node: u32) -> HardState {
     HardState { term: Term(term), voted_for: Some(NodeId(node)), ..HardState::default() }
 }
 
-fn flush(state: &mut StateFile<SimDisk>, lazy: Lazy) -> bool {
+pub(super) fn flush(state: &mut StateFile<SimDisk>, lazy: Lazy) -> bool {
     let Some(ticket) = state.begin_sync(lazy).unwrap() else { return false };
     ticket.run().unwrap();
     state.done(ticket);
