@@ -79,6 +79,8 @@ pub struct Config {
     pub values: Values,
     /// What becomes of a data directory that was copied.
     pub copies: Copies,
+    /// The token of the one copy that may be adopted.
+    pub copy_token: Option<String>,
     /// Every timeout.
     pub timings: Timings,
     /// What consumer groups are held to.
@@ -280,6 +282,7 @@ fn resolve(values: &Values, cores: usize) -> Result<Config, ConfigError> {
         default_segment_bytes: reader.size("default-segment-bytes", 4 << 10, 1 << 30)?,
         default_topic_configs: reader.topic_config_defaults()?,
         copies,
+        copy_token: reader.optional("adopt-copy-token", "a token", |text| Some(text.to_owned()))?,
         disk_reserve_bytes: reader.size("disk-reserve", 0, 1 << 50)?,
         metrics_series_max: reader.number("metrics-series-max", 0, 10_000)?,
         trace_every: reader.number("trace-every", 0, 1_000_000_000)?,

@@ -5,12 +5,17 @@
 //! an emptied or swapped disk never speaks as the one it replaced. A peer's incarnation is trusted on first use and
 //! on stable storage before anything that the peer says counts.
 
+pub(crate) mod checked_line;
+mod conflict;
+mod copy_token;
 mod error;
 mod file;
 mod permissions;
 mod start;
 pub(crate) mod witness;
 
+pub(crate) use copy_token::copy_token;
+pub(crate) use file::is_from_first_release;
 pub(crate) use permissions::keep_others_out;
 
 use crate::ballast;
@@ -99,6 +104,7 @@ impl Identity {
     ) -> Result<Self, IdentityError> {
         permissions::create(directory).map_err(|error| io_error("create", directory, error))?;
         let lock = lock(directory)?;
+        conflict::check(directory)?;
         ballast::drop_if_tight(directory).map_err(|error| io_error("make room in", directory, error))?;
         let (mut facts, is_copy, formatted) = match file::read(directory)? {
             Some(found) => (found.facts, found.is_copy, false),

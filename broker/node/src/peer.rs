@@ -19,6 +19,7 @@ mod inflow_queue;
 mod known;
 mod outbox;
 mod outflow;
+mod second_cluster;
 #[cfg(test)]
 mod tests;
 mod wire;

@@ -39,6 +39,7 @@ use tokio_util::sync::CancellationToken;
 
 mod joining;
 mod listeners;
+mod preflight;
 mod readmitting;
 mod serving;
 
@@ -84,6 +85,15 @@ pub enum ServeError {
     /// The cluster's metadata cannot be read here.
     #[error("this node's copy of the cluster's metadata (group 0) cannot be used: {reason}")]
     Coordinator { reason: String },
+    /// The data directory is a copy, which this token would adopt.
+    #[error("{reason}: start with --adopt-copy-token {token}")]
+    Copy { reason: String, token: String },
+    /// Peers run the first release, from which there is no rolling upgrade.
+    #[error(
+        "Not started, and the data directory is unchanged: the first release of Raftline is running on {peers}, and this version cannot talk \
+         to it. To upgrade, stop all brokers, then start all of them with this version. To keep the old version, start this broker with it again"
+    )]
+    OldPeers { peers: String },
     /// The cluster does not want this node.
     #[error("refused by the cluster: {0}")]
     Unwanted(String),
@@ -132,6 +142,19 @@ pub async fn serve_behind(
     // The parents of what is made are synced up to the directory's own parent, which a relative path does not name.
     config.data_dir = std::path::absolute(&config.data_dir)
         .map_err(|error| io("resolve the data directory's path", error))?;
+    preflight::refuse_old_peers(&config).await?;
+    config.copies = preflight::copy_policy(&config);
+    let data_dir = config.data_dir.clone();
+    let served = Box::pin(open_and_run(gate, config, asked, ready)).await;
+    served.map_err(|error| preflight::with_copy_token(error, &data_dir))
+}
+
+async fn open_and_run(
+    gate: Arc<dyn Gate>,
+    mut config: Config,
+    asked: Stop,
+    ready: impl FnOnce(&Ready) + Send + 'static,
+) -> Result<(), ServeError> {
     let clock = Clock::start();
     let security = Arc::new(prepare(&config).await?);
     let _reloading = security.keep_current().map_err(ServeError::Signals)?;
@@ -339,10 +362,14 @@ async fn run(
             Ok(())
         })
     };
+    let registering = async {
+        preflight::wait_for_former_members(config, own.identity).await;
+        registration::register(cluster, &addresses).await
+    };
     let ended = tokio::select! {
         () = asked.in_order.cancelled() => Ok(()),
         message = peers.unwanted() => Err(ServeError::Unwanted(message)),
-        message = registration::register(cluster, &addresses) => Err(ServeError::Unwanted(message)),
+        message = registering => Err(ServeError::Unwanted(message)),
         Err(error) = Box::pin(arriving) => Err(error),
         error = learn_cluster(own.identity, engine.view()) => Err(error.into()),
         error = witness::until_gone(own.identity) => Err(error.into()),

@@ -42,7 +42,7 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
         None => lines.push("nothing is written: this was a dry run".to_owned()),
         Some(to) => {
             restore.write(&to)?;
-            lines.push("The new cluster has another id. Start its brokers, with --adopt-copy once where a directory was moved to another disk:".to_owned());
+            lines.push("The new cluster has another id. Start its brokers. One whose directory was moved to another disk prints an --adopt-copy-token to add:".to_owned());
             let peers: Vec<String> =
                 restore.nodes.keys().map(|node| format!("--peer {node}=HOST:PORT")).collect();
             let (name, peers) = (&restore.cluster_name, peers.join(" "));

@@ -122,8 +122,13 @@ pub const KEYS: &[Key] = &[
         default: Some("false"),
         dev_default: None,
         arity: Arity::Switch,
-        help: "Take a data directory that was copied, with the broker stopped and the original not started since: once",
+        help: "Accept any copied data directory. This disables the copy check while it is set: prefer adopt-copy-token",
     },
+    unset(
+        "adopt-copy-token",
+        "TOKEN",
+        "Accept one copied data directory, once. The broker prints the token when it refuses the copy",
+    ),
     one(
         "grpc",
         "[SCHEME://]HOST:PORT",

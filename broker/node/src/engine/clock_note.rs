@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use crate::clock::Clock;
 use crate::engine::view::NodeView;
+use crate::identity::checked_line;
 use crate::limits;
 use raftline_shard::ClockDoubt;
 
@@ -34,7 +35,7 @@ struct Noted {
 impl Noted {
     /// One line: the machine's start, the distance or `?`, and a word if the clock is doubted.
     fn decode(text: &str, machine_start: &str) -> Option<Self> {
-        let mut words = text.split_whitespace();
+        let mut words = checked_line::decode(text)?.split_whitespace();
         let (start, right) = (words.next()?, words.next()?);
         let right = if right == "?" { None } else { Some(right.parse().ok()?) };
         let right = right.filter(|_| start == machine_start && !start.is_empty());
@@ -44,7 +45,7 @@ impl Noted {
     fn encode(&self, machine_start: &str) -> String {
         let right = self.right.map_or_else(|| "?".to_owned(), |right| right.to_string());
         let doubted = if self.is_doubted { DOUBTED } else { "" };
-        format!("{machine_start} {right} {doubted}\n")
+        checked_line::encode(&format!("{machine_start} {right} {doubted}"))
     }
 
     fn is_worth_noting_after(&self, before: &Self) -> bool {
@@ -153,7 +154,9 @@ mod tests {
         assert_eq!(off(&next, 5000 - 8 * DAY), Some(Some(-8 * DAY)));
         let file = directory.path().join(NAME);
         let text = std::fs::read_to_string(&file).unwrap();
-        for other in ["", "5000", "another-start 5000\n", &text.replace("5000", "x")] {
+        for other in
+            ["", "5000", "another-start 5000\n", &text.replace("5000", "x"), &text.replace(" 5000", " 7000")]
+        {
             std::fs::write(&file, other).unwrap();
             assert_eq!(off(&ClockNote::read(directory.path()), 8 * DAY), None, "{other:?}");
         }

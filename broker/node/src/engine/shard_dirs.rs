@@ -59,7 +59,7 @@ pub enum ShardDirsError {
     #[error(
         "{file} is a copy, in a directory that is none: a part of it was put back, and what the node has acknowledged since is \
          missing there. Put the original back. If the broker was stopped when the copy was made, and was never started since, \
-         start once with --adopt-copy"
+         the copy can be adopted"
     )]
     Copied { file: PathBuf },
     /// A state file is older than the directory's identity knows.

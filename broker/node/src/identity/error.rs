@@ -64,7 +64,7 @@ pub enum IdentityError {
     /// There is data, but nothing that says whose.
     #[error(
         "the data directory {} has data (`{entry}`) but no identity file: put a copy of `{file}` back that was \
-         made since the broker's last start, and start once with --adopt-copy; for a new broker choose an empty directory",
+         made since the broker's last start, and adopt it with --adopt-copy-token; for a new broker choose an empty directory",
         directory.display(),
         file = file::NAME
     )]
@@ -76,7 +76,7 @@ pub enum IdentityError {
     /// The identity file is not what was written.
     #[error(
         "the identity file {} is damaged ({reason}): put a copy back that was made since the broker's last \
-         start, and start once with --adopt-copy. Without one, empty the data directory, and run `raftline cluster replace NODE`",
+         start, and adopt it with --adopt-copy-token. Without one, empty the data directory, and run `raftline cluster replace NODE`",
         path.display()
     )]
     Damaged {
@@ -122,7 +122,7 @@ pub enum IdentityError {
     #[error(
         "the data directory {} is a copy: its identity file is not the one that was written here. What the node has \
          acknowledged since the copy was made is not in it: put the original back. If the broker was stopped when the copy was made, and \
-         the original was never started since, start once with --adopt-copy",
+         the original was never started since, the copy can be adopted",
         directory.display()
     )]
     Copied { directory: PathBuf },
@@ -140,7 +140,7 @@ pub enum IdentityError {
     #[error(
         "the data directory {} is not as its broker left it: `{note}` is {what}. It was written over by a copy, or has lost a \
          part, and what the node has acknowledged since that copy was made is not in it: put the right one back. If the broker \
-         was stopped when the copy was made, and was never started since, start once with --adopt-copy",
+         was stopped when the copy was made, and was never started since, the copy can be adopted",
         directory.display(),
         note = witness::NAME
     )]
@@ -163,6 +163,12 @@ pub enum IdentityError {
         /// What is there.
         found: u64,
     },
+    /// It started a new cluster where the brokers of an existing one expect their member.
+    #[error(
+        "{reason} If this directory is meant to be a separate cluster, stop the old cluster's brokers or use other addresses, then delete {}",
+        file.display()
+    )]
+    SecondCluster { file: PathBuf, reason: String },
     /// The broker is stopping and has let go of the directory.
     #[error("the broker is stopping")]
     Released,

@@ -29,7 +29,7 @@
 //!
 //! The checksum is the CRC-32 of the format (four bytes, little-endian; not in the formats before 3) and of everything after
 //! the first line. The file is replaced whole: temporary file, sync,
-//! rename, directory sync.
+//! rename, directory sync. No peer holds a copy of it, so a single flipped bit is corrected from the checksum when the file is read.
 
 use super::{IdentityError, Start, io_error};
 use raftline_proto::ids::{BootId, ClusterId, Incarnation, Index, NodeId, Term};
@@ -143,7 +143,12 @@ pub(super) fn read(directory: &Path) -> Result<Option<FactsRead>, IdentityError>
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(io_error("read", &path, error)),
     };
-    match decode(&bytes) {
+    let decoded = decode(&bytes).or_else(|flaw| {
+        let corrected = correct_one_bit(bytes).ok_or(flaw)?;
+        tracing::warn!(file = %path.display(), "corrected a flipped bit in the identity file: check the disk");
+        Ok(corrected)
+    });
+    match decoded {
         Ok((facts, recorded)) => {
             let is_copy = recorded.is_some_and(|recorded| !recorded.is(&birth));
             Ok(Some(FactsRead { facts, is_copy }))
@@ -151,6 +156,24 @@ pub(super) fn read(directory: &Path) -> Result<Option<FactsRead>, IdentityError>
         Err(Flaw::Newer(found)) => Err(IdentityError::Newer { path, found, known: FORMAT }),
         Err(Flaw::Damaged(reason)) => Err(IdentityError::Damaged { path, reason }),
     }
+}
+
+/// Returns true if the directory was last used by the first release, which wrote format 1 and did not count starts.
+pub(crate) fn is_from_first_release(directory: &Path) -> bool {
+    read(directory).is_ok_and(|found| found.is_some_and(|found| found.facts.starts == 0))
+}
+
+/// Finds the one bit whose inversion makes the file valid. CRC-32 gives each single-bit error a different checksum, so there is at most one.
+fn correct_one_bit(mut bytes: Vec<u8>) -> Option<(Facts, Option<Birth>)> {
+    if bytes.len() > CORRECTED_BYTES_MAX {
+        return None;
+    }
+    (0..bytes.len() * 8).find_map(|bit| {
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        let decoded = decode(&bytes).ok();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        decoded
+    })
 }
 
 /// Replaces the directory's identity; it is on stable storage when this returns.
@@ -353,6 +376,9 @@ fn damaged(reason: &str) -> Flaw {
 pub(super) const NAME: &str = "identity";
 
 const MAGIC: &str = "raftline identity, format ";
+
+/// The search for a flipped bit is quadratic, and takes seconds at this size. The file of the largest cluster is smaller.
+const CORRECTED_BYTES_MAX: usize = 128 << 10;
 
 /// The newest format. Those before it are read.
 const FORMAT: u32 = 6;

@@ -99,7 +99,7 @@ fn every_damaged_byte_of_the_file_is_noticed() {
     let good = std::fs::read(&path).unwrap();
     for at in 0..good.len() {
         let mut bad = good.clone();
-        bad[at] ^= 0x01;
+        bad[at] ^= 0x03;
         std::fs::write(&path, bad).unwrap();
         let found = claim(directory.path());
         let refused = matches!(found, Err(IdentityError::Damaged { .. } | IdentityError::Newer { .. }));
@@ -114,6 +114,37 @@ fn every_damaged_byte_of_the_file_is_noticed() {
 }
 
 #[test]
+fn every_single_flipped_bit_of_the_file_is_corrected() {
+    let directory = tempfile::tempdir().unwrap();
+    claim(directory.path()).unwrap().meet(NodeId(2), Incarnation(7), START).unwrap();
+    let path = directory.path().join(file::NAME);
+    let (good, facts) = (std::fs::read(&path).unwrap(), file::read(directory.path()).unwrap().unwrap().facts);
+    for bit in 0..good.len() * 8 {
+        let mut bad = good.clone();
+        bad[bit / 8] ^= 1 << (bit % 8);
+        std::fs::OpenOptions::new().write(true).open(&path).unwrap().write_all(&bad).unwrap();
+        let found = file::read(directory.path()).unwrap().unwrap();
+        assert_eq!((&found.facts, found.is_copy), (&facts, false), "bit {bit}");
+    }
+}
+
+#[test]
+fn no_flipped_bit_in_the_record_count_refuses_the_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    claim(directory.path()).unwrap().note_shards(vec![1], 812).unwrap();
+    let path = directory.path().join(witness::NAME);
+    let good = std::fs::read(&path).unwrap();
+    assert_eq!(witness::read(directory.path(), true).unwrap(), Note::Own(812));
+    for bit in 0..good.len() * 8 {
+        let mut bad = good.clone();
+        bad[bit / 8] ^= 1 << (bit % 8);
+        std::fs::OpenOptions::new().write(true).open(&path).unwrap().write_all(&bad).unwrap();
+        assert_eq!(witness::read(directory.path(), true).unwrap(), Note::Unreadable, "bit {bit}");
+    }
+    claim(directory.path()).unwrap().note_shards(vec![2], 812).unwrap();
+}
+
+#[test]
 fn a_copy_is_refused_by_name_and_taken_when_told_so_once() {
     let directory = tempfile::tempdir().unwrap();
     drop(claim(directory.path()).unwrap());
@@ -124,7 +155,7 @@ fn a_copy_is_refused_by_name_and_taken_when_told_so_once() {
     drop(claim(directory.path()).unwrap());
     std::fs::rename(&aside, &path).unwrap();
     let text = refusal(claim(directory.path()));
-    assert!(text.contains("is a copy") && text.contains("--adopt-copy"), "{text}");
+    assert!(text.contains("is a copy") && text.contains("can be adopted"), "{text}");
     let taken = Identity::claim_even(directory.path(), NodeId(1), "test", DISK, Copies::Taken).unwrap();
     assert_eq!(taken.starts(), 2);
     drop(taken);
@@ -236,7 +267,7 @@ fn a_copy_that_was_written_over_the_right_files_is_refused_as_is_a_lost_note() {
     drop(identity);
     let right = std::fs::read(&note).unwrap();
 
-    let words = ["is not as its broker left it", "start once with --adopt-copy"];
+    let words = ["is not as its broker left it", "can be adopted"];
     let refused = |what: &str| {
         let text = refusal(claim(directory.path()));
         assert!(text.contains(what) && words.iter().all(|word| text.contains(word)), "{text}");

@@ -9,7 +9,7 @@
 //! what it counts was on stable storage before.
 
 use super::file::Birth;
-use super::{Identity, IdentityError, io_error};
+use super::{Identity, IdentityError, checked_line, io_error};
 use crate::limits;
 use std::fs::File;
 use std::io::{self, Write};
@@ -21,7 +21,7 @@ use std::sync::Arc;
 pub(super) enum Note {
     /// It is not there.
     Missing,
-    /// The power went before it was on the disk.
+    /// It is corrupt, or the power failed before it was on the disk.
     Unreadable,
     /// It was copied from somewhere.
     Copied(u64),
@@ -38,7 +38,7 @@ pub(super) fn read(directory: &Path, is_certain: bool) -> Result<Note, IdentityE
         Err(error) if error.kind() == io::ErrorKind::InvalidData => return Ok(Note::Unreadable),
         Err(error) => return Err(io_error("read", &path, error)),
     };
-    let mut words = text.split_whitespace();
+    let mut words = checked_line::decode(&text).unwrap_or_default().split_whitespace();
     let Some(recorded) = words.next().and_then(|number| number.parse().ok()) else {
         return Ok(Note::Unreadable);
     };
@@ -58,7 +58,7 @@ pub(super) fn write(directory: &Path, recorded: u64, is_synced: bool) -> io::Res
     let aside = directory.join(format!("{NAME}.new"));
     let mut file = File::create(&aside)?;
     let Birth { inode, born } = Birth::of(&file)?;
-    file.write_all(format!("{recorded} {inode} {born}\n").as_bytes())?;
+    file.write_all(checked_line::encode(&format!("{recorded} {inode} {born}")).as_bytes())?;
     if is_synced {
         file.sync_all()?;
     }

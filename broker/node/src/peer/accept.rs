@@ -24,6 +24,7 @@ use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{
     Batch, CoordinateReply, CoordinateRequest, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason,
 };
+use raftline_proto::time::Monotonic;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Event, FailureCause};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -194,9 +195,11 @@ impl PeerService {
                 format!("node {} refuses node {}: {why}", self.shared.local.identity.node(), hello.from_node);
             return Ok(Err(Refusal { reason: RefusalReason::Certificate.into(), message }));
         }
-        let shared = Arc::clone(&self.shared);
+        let (shared, uptime) = (Arc::clone(&self.shared), self.clock.monotonic().since(Monotonic::ZERO));
+        let judge =
+            move || shared.local.judge(&hello).inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime));
         // The first meeting is written to the disk.
-        let judged = tokio::task::spawn_blocking(move || shared.local.judge(&hello)).await;
+        let judged = tokio::task::spawn_blocking(judge).await;
         judged.map_err(|error| Status::internal(error.to_string()))
     }
 

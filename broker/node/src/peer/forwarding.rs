@@ -263,6 +263,16 @@ impl OtherBroker {
     }
 }
 
+/// Returns true if a broker of the first release answers at `address`. That release has neither TLS nor the `Forwarding` service.
+pub(crate) async fn runs_first_release(address: &str, cluster_name: String) -> bool {
+    let ask = async {
+        let broker = OtherBroker::connect(&PeerConnector::default(), address, cluster_name).await.ok()?;
+        broker.read_ends(&[]).await.err()
+    };
+    let refusal = tokio::time::timeout(CONNECT_TIMEOUT, ask).await;
+    refusal.is_ok_and(|status| status.is_some_and(|status| status.code() == Code::Unimplemented))
+}
+
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The same of a broker that does not know the service, for as long as a cluster is upgraded: by the public API, marked so that

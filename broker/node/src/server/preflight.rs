@@ -1,0 +1,70 @@
+//! Checks that run before a start changes the data directory, or before a new cluster accepts records.
+
+use super::ServeError;
+use crate::config::Config;
+use crate::engine::EngineError;
+use crate::engine::shard_dirs::ShardDirsError;
+use crate::identity::{self, Copies, Identity, IdentityError};
+use crate::limits;
+use crate::peer::forwarding::runs_first_release;
+use std::path::Path;
+use tokio::task::JoinSet;
+
+/// Refuses to convert a directory of the first release while peers still run that release. This version cannot talk to them, and the first
+/// release cannot open the converted directory.
+pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> {
+    if !identity::is_from_first_release(&config.data_dir) {
+        return Ok(());
+    }
+    let mut probes = JoinSet::new();
+    for (node, address) in config.peers.clone().into_iter().filter(|(node, _)| *node != config.node) {
+        let cluster = config.cluster_name.clone();
+        probes.spawn(async move {
+            runs_first_release(&address, cluster).await.then(|| format!("node {node} at {address}"))
+        });
+    }
+    let mut old: Vec<String> = probes.join_all().await.into_iter().flatten().collect();
+    old.sort();
+    if old.is_empty() { Ok(()) } else { Err(ServeError::OldPeers { peers: old.join(", ") }) }
+}
+
+/// Decides from `--adopt-copy` and `--adopt-copy-token` whether this start accepts a copied directory.
+pub(super) fn copy_policy(config: &Config) -> Copies {
+    if config.copies == Copies::Taken {
+        tracing::warn!(
+            "--adopt-copy disables the check for outdated copies of the data directory, which can lose acknowledged records. Remove it \
+             after this start, or use --adopt-copy-token, which works only once"
+        );
+        return Copies::Taken;
+    }
+    match &config.copy_token {
+        Some(token) if *token == identity::copy_token(&config.data_dir) => Copies::Taken,
+        Some(_) => {
+            tracing::info!(
+                "--adopt-copy-token does not match this data directory, or was already used, and has no effect"
+            );
+            Copies::Refused
+        }
+        None => Copies::Refused,
+    }
+}
+
+/// Adds the token to an error that adopting the copy would resolve.
+pub(super) fn with_copy_token(error: ServeError, data_dir: &Path) -> ServeError {
+    match error {
+        ServeError::Identity(IdentityError::Copied { .. } | IdentityError::WrittenOver { .. })
+        | ServeError::Resharding(ShardDirsError::Copied { .. })
+        | ServeError::Engine(EngineError::ShardDirs(ShardDirsError::Copied { .. })) => {
+            ServeError::Copy { reason: error.to_string(), token: identity::copy_token(data_dir) }
+        }
+        other => other,
+    }
+}
+
+/// Delays the first start of a single-broker cluster until the members of an existing cluster, if there is one, have had time to dial it.
+/// No topic can be created before the broker registers, so a second cluster stops before it acknowledges a record.
+pub(super) async fn wait_for_former_members(config: &Config, identity: &Identity) {
+    if identity.formatted() && !config.dev && config.join.is_empty() && config.peers.len() <= 1 {
+        tokio::time::sleep(limits::PEER_BACKOFF_MAX.mul_f32(1.25)).await;
+    }
+}
