@@ -59,6 +59,12 @@ impl<D: Disk> Scrub<D> {
         Self { disk, groups_dir, groups: None, place: ScrubPoint::default() }
     }
 
+    /// Like [`Scrub::new`], but the first pass reads the log of this group only.
+    #[must_use]
+    pub fn of_group(disk: D, groups_dir: PathBuf, group: GroupId) -> Self {
+        Self { groups: Some([group].into()), ..Self::new(disk, groups_dir) }
+    }
+
     /// Looks at the next `bytes_max` of one file, or at one entry if that is larger.
     ///
     /// # Errors

@@ -24,6 +24,7 @@ pub mod payload;
 pub mod preallocator;
 pub mod pulse;
 pub mod readmission;
+mod recovery_log;
 mod refusals;
 mod relay;
 mod reports;

@@ -458,6 +458,7 @@ fn services(
         metrics,
         budgets: Budgets::default(),
         survey: <_>::default(),
+        scrubs: <_>::default(),
         settings: config.values.clone(),
         stop: stop.clone(),
     });

@@ -161,6 +161,9 @@ impl Replica {
     /// Ends a batch of events: what it brought leaves now.
     pub fn end_turn<P>(&mut self, feature_level: u32, turn: &mut Turn<'_, P>) {
         self.group.follow_recovery(turn);
+        if let Some(partition) = self.kind.partition() {
+            self.group.request_verification(partition, turn);
+        }
         if let Some((voters, term, wish)) = self.group.pursue(turn)
             && let Some((id, index)) = self.kind.partition()
         {

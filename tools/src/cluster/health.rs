@@ -75,7 +75,11 @@ impl Health {
         let warnings = [few_voters(sight), uneven(sight), unfinished(sight)];
         let told = sight.nodes.iter().flat_map(|(node, status)| {
             let own = status.iter().flat_map(|status| &status.health).flat_map(|health| &health.warnings);
-            own.map(move |warning| format!("node {node}: {warning}"))
+            let slow = status
+                .iter()
+                .filter(|it| !it.condition.as_ref().is_some_and(|it| it.disk_slow))
+                .filter_map(slow_sync);
+            own.cloned().chain(slow).map(move |warning| format!("node {node}: {warning}"))
         });
         Self { problems, warnings: warnings.into_iter().flatten().chain(told).collect() }
     }
@@ -138,7 +142,7 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if free < reserve {
         let reserve = output::bytes(reserve);
         problems.push(format!(
-            "{}, less than its reserve of {reserve}: it takes no records until there is room: \
+            "{}, less than its reserve of {reserve}: it takes no records from producers, and below half the reserve it stops copying them from leaders: \
                                delete topics, lower their retention.bytes, or free some of the disk",
             left()
         ));
@@ -169,13 +173,8 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
              if it is, and there are no two others to confirm it, `raftline cluster trust-clock {node}` does"
         ));
     }
-    if status.slow_sync_ms > 0 {
-        let seconds = status.slow_sync_ms / 1000;
-        problems.push(format!(
-            "node {node}: its disk is slow, a sync of the last minute took {seconds} s: look \
-                               for what else uses it, or whether it fails"
-        ));
-    }
+    problems
+        .extend(slow_sync(status).filter(|_| condition.disk_slow).map(|text| format!("node {node}: {text}")));
     let (open, max) = (status.descriptors_open, status.descriptors_max);
     if status.descriptors_short {
         problems.push(format!(
@@ -209,6 +208,14 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
         problems.push(format!("node {node} has raised {raised} since its start{last}"));
     }
     problems
+}
+
+/// One slow fsync is a warning. It is a problem once the broker finds its disk slow for several seconds.
+fn slow_sync(status: &NodeStatus) -> Option<String> {
+    let seconds = (status.slow_sync_ms > 0).then_some(status.slow_sync_ms / 1000)?;
+    Some(format!(
+        "its disk is slow, an fsync in the last minute took {seconds} s: check for other load on the disk, or a failure"
+    ))
 }
 
 /// What it says of others; of one that does not answer here either, that alone is told.
@@ -415,176 +422,4 @@ fn uneven(sight: &Sight) -> Option<String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use raftline_client::descriptions::{
-        AlarmStatus, BrokerInfo, ClusterMetadata, Condition, PeerStatus, TopicInfo,
-    };
-
-    /// Three nodes, three partitions of three replicas each, one led by each node.
-    fn healthy() -> Sight {
-        let partition = |partition: u32| {
-            PartitionInfo::default()
-                .partition(partition)
-                .group(u64::from(partition) + 1)
-                .leader_node(Some(partition + 1))
-                .replicas(vec![1, 2, 3])
-                .in_sync(vec![1, 2, 3])
-        };
-        let topic = TopicInfo::default().name("t".into()).partitions((0..3).map(partition).collect());
-        let metadata =
-            ClusterMetadata::default().cluster_id("1".into()).coordinator_node(Some(1)).topics(vec![topic]);
-        let status = |node: u32| {
-            NodeStatus::default()
-                .node(node)
-                .disk_free_bytes(200)
-                .disk_reserve_bytes(100)
-                .descriptors_open(50)
-                .descriptors_max(100)
-                .replicas(
-                    (1..=3)
-                        .map(|group: u32| {
-                            ReplicaStatus::default()
-                                .group(group.into())
-                                .topic("t".into())
-                                .partition(group - 1)
-                                .role(if group == node { "leader".into() } else { "follower".into() })
-                                .term(1)
-                                .commit_index(5000)
-                                .last_index(5000)
-                                .voters(vec![1, 2, 3])
-                        })
-                        .collect(),
-                )
-        };
-        Sight { metadata, nodes: (1..=3).map(|node| (node, Ok(status(node)))).collect() }
-    }
-
-    fn of(change: impl FnOnce(&mut Sight, &mut NodeStatus)) -> Health {
-        let mut sight = healthy();
-        let mut status = sight.nodes[&1].clone().expect("up");
-        change(&mut sight, &mut status);
-        if sight.nodes[&1].is_ok() {
-            sight.nodes.insert(1, Ok(status));
-        }
-        Health::of(&sight)
-    }
-
-    fn check(change: impl FnOnce(&mut Sight, &mut NodeStatus), named: &str) {
-        let problems = of(change).problems;
-        assert!(problems.len() == 1 && problems[0].contains(named), "{problems:?} should name `{named}`");
-    }
-
-    #[test]
-    fn voters_of_the_coordinator_count_once_the_change_is_committed() {
-        let change = |voters: &[u32], before: &[u32]| {
-            let (voters, voters_before) = (voters.to_vec(), before.to_vec());
-            move |sight: &mut Sight, status: &mut NodeStatus| {
-                let wanted = |node| BrokerInfo::default().node(node).voter(true);
-                sight.metadata.brokers = (1..=3).map(wanted).collect();
-                status.replicas.push(ReplicaStatus::default().voters(voters).voters_before(voters_before));
-            }
-        };
-        check(change(&[1], &[]), "voters change from 1 to 1,2,3");
-        check(change(&[1, 2, 3], &[1]), "voters change from 1 to 1,2,3");
-        assert_eq!(of(change(&[1, 2, 3], &[])), Health::default());
-    }
-
-    #[test]
-    fn one_voter_among_three_brokers_is_warned_of() {
-        let broker = |node| BrokerInfo::default().node(node).voter(node == 3);
-        let health = of(|sight, _| sight.metadata.brokers = (1..=3).map(broker).collect());
-        assert!(
-            health.problems.is_empty() && health.warnings[0].contains("only node 3 may vote"),
-            "{health:?}"
-        );
-        assert_eq!(of(|sight, _| sight.metadata.brokers = (2..=3).map(broker).collect()), Health::default());
-    }
-
-    #[test]
-    fn every_ill_is_named() {
-        assert_eq!(Health::of(&healthy()), Health::default());
-        check(|sight, _| sight.metadata.cluster_id.clear(), "not formed");
-        check(|sight, _| sight.metadata.coordinator_node = None, "coordinator");
-        check(|sight, _| sight.metadata.topics[0].partitions[0].leader_node = None, "t/0 has no leader");
-        let leaderless = |sight: &mut Sight, _: &mut NodeStatus| {
-            for partition in &mut sight.metadata.topics[0].partitions {
-                partition.leader_node = None;
-            }
-        };
-        check(leaderless, "t/0, t/1, t/2 have no leader: a majority of nodes 1,2,3");
-        check(|_, status| status.disk_free_bytes = 99, "it takes no records");
-        check(|_, status| status.disk_free_bytes = 149, "any more");
-        check(|_, status| status.replicas[0].failure = "bad sector".into(), "closed t/0: bad sector");
-        check(|_, status| status.replicas[1].role = "joining".into(), "node 1 does not vote in t/1 yet");
-        let untold = |role: &str| ReplicaStatus::default().group(2).role(role.into());
-        check(|_, status| status.replicas[1] = untold("opening"), "node 1 has not opened group 2 yet");
-        check(|_, status| status.descriptors_open = 91, "91 of 100 descriptors");
-        check(|_, status| status.slow_sync_ms = 3200, "took 3 s");
-        check(|_, status| status.descriptors_short = true, "logs waited for a descriptor");
-        check(
-            |_, status| (status.files_free, status.files_max) = (8, 90),
-            "its disk takes 8 more files, of 90",
-        );
-        check(|_, status| status.connections_refused = true, "no place for some connections");
-        let clock = Condition::default().clock_off(true);
-        check(|_, status| status.condition = Some(clock), "wall clock");
-        let stuck = Condition::default().stuck_shards(vec![2]);
-        check(
-            |_, status| (status.condition, status.replicas[1]) = (Some(stuck), untold("stuck")),
-            "shard 2 does not go on",
-        );
-        let alarm = AlarmStatus::default().group(2).topic("t".into()).partition(1).text("Odd".into());
-        check(
-            |_, status| (status.alarm_count, status.alarms) = (4, vec![alarm]),
-            "4 alarms since its start, the last one in t/1: Odd",
-        );
-        let peer = PeerStatus::default().node(2).address("b:9".into());
-        check(|_, status| status.peers = vec![peer.clone()], "does not hear node 2 at b:9");
-        // One that nobody hears is one line, as long as nobody lacks it.
-        let down = AdminError::NodeSilent { node: 2, reason: "refused".into() };
-        check(
-            |sight, status| {
-                sight.nodes.insert(2, Err(down));
-                status.peers = vec![peer];
-            },
-            "node 2 does not answer",
-        );
-    }
-
-    #[test]
-    fn replicas_are_judged_by_what_they_say_themselves() {
-        check(|_, status| status.replicas[1].last_index = 3999, "node 1 is 1001 entries behind in t/1");
-        assert_eq!(of(|_, status| status.replicas[1].last_index = 4000).problems, Vec::<String>::new());
-        // Behind by little, and for long: its leader does not count it in sync.
-        check(
-            |sight, _| {
-                for partition in &mut sight.metadata.topics[0].partitions {
-                    partition.in_sync = vec![2, 3];
-                }
-            },
-            "node 1 is not in sync in t/0, t/1, t/2",
-        );
-        let closed = of(|sight, status| {
-            sight.metadata.topics[0].partitions[0].in_sync = vec![2, 3];
-            status.replicas[0].failure = "bad sector".into();
-        });
-        assert_eq!(closed.problems, ["node 1 has closed t/0: bad sector"], "said once");
-    }
-
-    #[test]
-    fn leaders_on_one_node_are_a_warning() {
-        let mut sight = healthy();
-        for (node, status) in &mut sight.nodes {
-            for replica in &mut status.as_mut().expect("up").replicas {
-                replica.role = if *node == 1 { "leader".into() } else { "follower".into() };
-            }
-        }
-        let health = Health::of(&sight);
-        assert_eq!(health.problems, Vec::<String>::new());
-        assert!(
-            health.warnings.len() == 1 && health.warnings[0].contains("node 1 leads all 3"),
-            "{health:?}"
-        );
-    }
-}
+mod tests;

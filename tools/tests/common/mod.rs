@@ -7,7 +7,7 @@ use raftline_broker::free_addresses::free_addresses;
 use raftline_tools::clock::monotonic;
 use serde_json::Value;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::Duration;
 use three::PATIENCE;
@@ -117,9 +117,25 @@ impl Broker {
         self.child = command.args(["--log-level", "off"]).args(more).spawn().expect("the binary runs");
     }
 
+    /// Starts it again on its data with logins and ACLs, and does not wait.
+    pub fn start_secured(&mut self, more: &[&str]) {
+        let mut command = command(&format!("sasl://{}", self.address), self.folder.path());
+        self.child = command
+            .args(["--log-level", "error", "--acls", "enforce"])
+            .args(more)
+            .spawn()
+            .expect("the binary runs");
+    }
+
     /// Starts it on its data, which does not work; what it says.
     pub fn refuses_to_start(&self) -> String {
+        self.refuses_to_start_with(&[])
+    }
+
+    /// The same with more flags.
+    pub fn refuses_to_start_with(&self, more: &[&str]) -> String {
         let mut command = command(&self.address, self.folder.path());
+        command.args(more);
         let mut child =
             command.args(["--log-level", "error"]).stderr(Stdio::piped()).spawn().expect("the binary runs");
         let began = monotonic();
@@ -229,4 +245,14 @@ fn command(address: &str, folder: &Path) -> Command {
         .arg(folder.join("data"))
         .stdin(Stdio::null());
     command
+}
+
+/// Lists the files in a directory and its subdirectories, sorted.
+pub fn files_below(directory: &Path) -> Vec<PathBuf> {
+    let paths =
+        std::fs::read_dir(directory).expect("a directory").map(|entry| entry.expect("readable").path());
+    let mut files: Vec<PathBuf> =
+        paths.flat_map(|path| if path.is_dir() { files_below(&path) } else { vec![path] }).collect();
+    files.sort();
+    files
 }

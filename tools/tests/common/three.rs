@@ -38,9 +38,7 @@ impl Three {
 
     /// The same, with more flags for each.
     pub fn start_all_with(partitions: usize, more: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let addresses = free_addresses(3).expect("free ports");
-        let mut three = Self { folder, addresses, brokers: vec![None, None, None] };
+        let mut three = Self::unstarted();
         for node in 1..=3 {
             three.start_one(node, more);
         }
@@ -49,6 +47,12 @@ impl Three {
         three.run(&["topic", "create", "t", "--partitions", &partitions, "--replication", "3"]);
         three.until_healthy();
         three
+    }
+
+    /// Reserves a folder and three addresses.
+    pub fn unstarted() -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        Self { folder, addresses: free_addresses(3).expect("free ports"), brokers: vec![None, None, None] }
     }
 
     /// Starts one of the three that the cluster begins with.

@@ -5,6 +5,7 @@ use crate::limits::ENDS_MAX;
 use crate::peer::{coordinate, forwarding, group_requests};
 use crate::services::audit::{self, changes};
 use crate::services::broker::Broker;
+use crate::services::inspection::OTHER_VERSION;
 use raftline_machines::consumer_groups::types::{GroupError, ListGroups};
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::peer::forwarding_server::Forwarding;
@@ -97,8 +98,7 @@ impl Forwarding for ForwardingService {
     async fn inspect(&self, request: Request<InspectRequest>) -> Result<Response<InspectReply>, Status> {
         let InspectRequest { cluster_name, inquiry } = request.into_inner();
         self.check(&cluster_name)?;
-        let inquiry = serde_json::from_str(&inquiry)
-            .map_err(|_| Status::invalid_argument("it is of another version"))?;
+        let inquiry = serde_json::from_str(&inquiry).map_err(|_| Status::invalid_argument(OTHER_VERSION))?;
         let (answer, batches) = self.0.answer_inquiry(inquiry).await;
         Ok(Response::new(InspectReply { answer, batches }))
     }
@@ -153,7 +153,8 @@ impl Forwarding for ForwardingService {
         let DescribeMembersRequest { cluster_name, node } = request.into_inner();
         self.check(&cluster_name)?;
         let image = self.0.view.image();
-        if image.cluster.is_none() {
+        // A broker that joined before any founder has registered would refuse the founders as strangers.
+        if image.cluster.is_none() || image.brokers.is_empty() {
             return Err(Status::unavailable(
                 "the cluster has not formed yet: a majority of its brokers has to be up once",
             ));

@@ -106,9 +106,11 @@ pub struct Executor<D: Disk> {
     forgotten: Vec<GroupId>,
     /// All of these, and those whose directories are being renamed.
     departures: BTreeMap<GroupId, Departure>,
-    /// Groups whose logs could not be opened for want of a descriptor, and when to try again.
+    /// Groups whose logs could not be opened, for want of a descriptor or because of another I/O error, and when to retry.
     short: Vec<GroupId>,
     short_until: Option<Monotonic>,
+    /// The groups with another I/O error. Their replicas are closed until a retry succeeds.
+    unopened: BTreeSet<GroupId>,
     /// Groups whose logs were cut and wait for room to go on.
     owing: BTreeSet<GroupId>,
     /// Events whose entries wait for room.
@@ -208,6 +210,7 @@ impl<D: Disk> Executor<D> {
             departures: BTreeMap::new(),
             short: Vec::new(),
             short_until: None,
+            unopened: BTreeSet::new(),
             owing: BTreeSet::new(),
             held_back: HeldBack::default(),
             late_reads: LateReads::default(),
@@ -478,6 +481,8 @@ impl<D: Disk> Executor<D> {
             Effect::Accept { group, entries, skip_bytes, payload } => {
                 self.accept(group, &entries, skip_bytes, &payload);
             }
+            Effect::RefuseAppends { group } => self.refuse_appends(group),
+            Effect::VerifyCopies(check) => answers.extend(outside.verify_copies(*check)),
             Effect::Truncate { group, from } => {
                 self.change(group, outside, answers, |log| log.truncate(from));
             }

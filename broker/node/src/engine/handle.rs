@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use raftline_proto::ids::GroupId;
 use raftline_shard::types::{Event, FetchRequest, LogRead, ProduceRequest, RequestId, SnapshotWrite};
+use raftline_storage::Suspect;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::engine::counts::ShardSizes;
@@ -124,6 +125,13 @@ impl Shards {
             sizes.extend(told.await);
         }
         sizes
+    }
+
+    /// Has a log examine a place where a scrub stopped. Returns true if the log is open and has no corruption there.
+    pub(crate) async fn is_intact_at(&self, suspect: Suspect) -> bool {
+        let (sender, verdict) = oneshot::channel();
+        self.notify(self.shard_of(suspect.group), Completion::Examine(suspect, sender));
+        verdict.await.unwrap_or(false)
     }
 
     /// Submits an event that wants no answer. Goes to the shard of its group; node-level events go to shard 0, and
@@ -401,6 +409,7 @@ fn route(event: &Event<Payload>) -> Route {
         | Event::CompactionFailed { group }
         | Event::Trimmed { group, .. }
         | Event::Appraised { group, .. }
+        | Event::CopiesVerified { group, .. }
         | Event::TrimHeld { group, .. } => Route::Group(*group),
         Event::Drain
         | Event::DiskSpace(_)

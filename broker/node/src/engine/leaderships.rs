@@ -56,6 +56,11 @@ impl Leaderships {
         }
     }
 
+    /// Returns true if this node's replica of the group has been opened, and not closed since.
+    pub fn has_own(&self, group: GroupId) -> bool {
+        self.own.contains_key(&group)
+    }
+
     /// The latest term that is known to have had a leader: all that others are told. A later one may be a candidate's alone:
     /// 1. a replica campaigns for term 3, and a client hears of that term;
     /// 2. its broker stops before any other replica has heard of it, and the leader of term 2 goes on;

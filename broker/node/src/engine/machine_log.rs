@@ -45,6 +45,7 @@ pub fn event(
                     bytes_max,
                     deadline,
                     served_by: ServedBy::Leader,
+                    known_term: None,
                 })
             })
         }

@@ -1,24 +1,29 @@
-//! What this node's partitions have the coordinator decide: written by the shards' threads, and delivered by `services/reporting.rs`.
+//! Queues from the shard threads to the services that talk to other brokers for them: `services/reporting.rs` and `services/copy_checks.rs`.
 
 use parking_lot::Mutex;
-use raftline_shard::types::CoordinatorCommand;
 use tokio::sync::Notify;
 
-/// Those that nobody has taken on yet.
-#[derive(Debug, Default)]
-pub(crate) struct Reports {
-    waiting: Mutex<Vec<CoordinatorCommand>>,
+/// The items that no service has taken yet.
+#[derive(Debug)]
+pub(crate) struct Reports<T> {
+    waiting: Mutex<Vec<T>>,
     news: Notify,
 }
 
-impl Reports {
-    pub(crate) fn add(&self, report: CoordinatorCommand) {
+impl<T> Default for Reports<T> {
+    fn default() -> Self {
+        Self { waiting: Mutex::default(), news: Notify::new() }
+    }
+}
+
+impl<T> Reports<T> {
+    pub(crate) fn add(&self, report: T) {
         self.waiting.lock().push(report);
         self.news.notify_one();
     }
 
-    /// All of them, as soon as there is one.
-    pub(crate) async fn take(&self) -> Vec<CoordinatorCommand> {
+    /// Waits for an item, and takes all.
+    pub(crate) async fn take(&self) -> Vec<T> {
         loop {
             let taken = std::mem::take(&mut *self.waiting.lock());
             if !taken.is_empty() {

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
-use raftline_proto::metadata::UnsafeRecovery;
 use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Role;
 use raftline_shard::Shard;
@@ -21,7 +20,7 @@ use raftline_shard::config::ShardConfig;
 use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::JOURNAL_LEVEL;
 use raftline_shard::shard::Counters;
-use raftline_shard::types::{CoordinatorCommand, Effect, Event, RequestId, ShardAlarm};
+use raftline_shard::types::{CoordinatorCommand, CopyCheck, Effect, Event, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, Listing, RealDisk, Suspect};
 use tokio::sync::{mpsc, oneshot};
 
@@ -39,6 +38,7 @@ use crate::engine::inbox::Receiver;
 use crate::engine::payload::{OutReply, Payload, PeerMessage, PeerSender, SendOutcome};
 use crate::engine::preallocator::Allocations;
 use crate::engine::pulse::ShardActivity;
+use crate::engine::recovery_log::log_recoveries;
 use crate::engine::relay::{self, After, Turns};
 use crate::engine::sinks::TurnReplies;
 use crate::engine::sync_pool::SyncPool;
@@ -69,6 +69,8 @@ pub(crate) enum Completion {
     FilesDone(Box<FileWorkDone<RealDisk>>),
     /// A place that a log of this shard has to examine.
     Suspect(Suspect),
+    /// The same, with the verdict of [`Executor::examine`] sent back.
+    Examine(Suspect, oneshot::Sender<bool>),
     /// The files that the logs of all shards have.
     Listed(Arc<Listing>),
     /// Other brokers have told their terms.
@@ -222,6 +224,9 @@ impl<S: PeerSender> ShardThread<S> {
                 Completion::Suspect(suspect) => {
                     self.executor.examine(suspect, &mut self.world, &mut self.answers);
                 }
+                Completion::Examine(suspect, verdict) => {
+                    let _ = verdict.send(self.executor.examine(suspect, &mut self.world, &mut self.answers));
+                }
                 Completion::Listed(listing) => {
                     self.executor.check_listed(&listing, &mut self.world, &mut self.answers);
                 }
@@ -312,31 +317,6 @@ impl<S: PeerSender> Turns for ShardThread<S> {
 
     fn leave(&self, next: Thread) -> bool {
         self.inbox.leave(next)
-    }
-}
-
-/// Every broker tells of each recovery, also one that was away then; and at its start, of the last one of each group.
-fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
-    if image.recoveries > before.recoveries {
-        tracing::warn!(
-            epoch = image.recoveries,
-            "unsafe recovery: the metadata went on without a majority, and changes may be lost"
-        );
-    }
-    for topic in image.topics.changed_since(&before.topics).into_iter().filter_map(|id| image.topics.get(id))
-    {
-        for (index, partition) in topic.partitions.iter().enumerate() {
-            let Some(UnsafeRecovery { epoch, .. }) = partition.recovery() else { continue };
-            let known = before.topics.get(topic.id).and_then(|known| known.partitions.get(index)?.recovery());
-            if known.is_none_or(|known| known.epoch < epoch) {
-                let partition = format!("{}/{index}", topic.name);
-                tracing::warn!(
-                    partition,
-                    epoch,
-                    "unsafe recovery: the partition went on without a majority, and records may be lost"
-                );
-            }
-        }
     }
 }
 
@@ -450,6 +430,11 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         self.links.view.reports.add(command);
     }
 
+    fn verify_copies(&mut self, check: CopyCheck) -> Option<Event<Payload>> {
+        self.links.view.copy_checks.add(check);
+        None
+    }
+
     fn sync_failed(&mut self, error: &io::Error) {
         tracing::error!(
             %error,
@@ -540,6 +525,14 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         self.links.view.set_repaired(group);
     }
 
+    fn group_reopened(&mut self, group: GroupId) {
+        tracing::info!(
+            partition = self.links.view.place_of(group),
+            "replica opened after an earlier failure"
+        );
+        self.links.view.set_repaired(group);
+    }
+
     fn group_readmitted(&mut self, group: GroupId) {
         tracing::info!(partition = self.links.view.place_of(group), "replica readmitted");
         self.links.view.set_repaired(group);
@@ -578,6 +571,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         tracing::debug!(%group, "replica deleted with its topic");
         self.links.view.remove_group(group);
         self.links.view.counts.leaderless.lock().remove(&group);
+        self.links.view.counts.set_behind(group, Vec::new());
     }
 
     fn drained(&mut self) {

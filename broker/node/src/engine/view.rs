@@ -22,8 +22,7 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::Role;
 use raftline_shard::ClockDoubt;
 use raftline_shard::image::{MetadataImage, TopicImage};
-use raftline_shard::types::Condition;
-use raftline_shard::types::LivenessChange;
+use raftline_shard::types::{Condition, CoordinatorCommand, CopyCheck, LivenessChange};
 use tokio::sync::watch;
 
 /// The node as its shards last described it. May lag a little behind them; never decides anything.
@@ -63,7 +62,9 @@ pub struct NodeView {
     /// What was dropped without an answer.
     pub(crate) drops: Drops,
     /// What the coordinator is to decide for partitions here.
-    pub(crate) reports: Reports,
+    pub(crate) reports: Reports<CoordinatorCommand>,
+    /// The verifications that partitions led here wait for.
+    pub(crate) copy_checks: Reports<CopyCheck>,
     /// Whether this node's own wall clock cannot be trusted.
     clock_doubt: Mutex<Option<ClockDoubt>>,
     /// The longest sync that was too long, of late.
@@ -128,6 +129,7 @@ impl Default for NodeView {
             window: Arc::default(),
             drops: Drops::default(),
             reports: Reports::default(),
+            copy_checks: Reports::default(),
             clock_doubt: Mutex::default(),
             slow_sync: RwLock::default(),
             short_of_descriptors: RwLock::default(),

@@ -131,6 +131,8 @@ pub(super) fn start(
     tasks.spawn(audit::writer::write_all(Arc::clone(broker)));
     tasks.spawn(second_hand::keep_metadata(Arc::clone(broker)));
     tasks.spawn(Arc::clone(broker).catch_up());
+    tasks.spawn(Arc::clone(broker).run_copy_checks());
+    tasks.spawn(Arc::clone(broker).forget_deleted_traffic());
     tasks.spawn(reporting::deliver_all(Arc::clone(&broker.cluster)));
     let (catching_up, stocked) = (Arc::clone(view), Arc::clone(&broker.cluster));
     tasks.spawn(async move {

@@ -72,6 +72,8 @@ pub struct Broker {
     pub budgets: Budgets,
     /// What all who watch the console share.
     pub(crate) survey: super::inspection::survey::SurveyCache,
+    /// The scrubs that leaders have requested before they delete other copies.
+    pub(crate) scrubs: super::copy_checks::RequestedScrubs,
     /// Its configuration as it was given.
     pub(crate) settings: Values,
     /// Cancelled when the process stops.

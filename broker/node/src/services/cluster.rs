@@ -307,10 +307,9 @@ impl Cluster {
     /// # Errors
     /// [`NoTopic`] says whether there is none, or whether this broker cannot say.
     pub(crate) fn find(&self, name: &str) -> Result<Arc<TopicImage>, NoTopic> {
-        self.topic(name).ok_or_else(|| {
-            let may_be_there = self.view.may_lack_topics(self.identity.node());
-            if may_be_there { NoTopic::PerhapsThere } else { NoTopic::Unknown }
-        })
+        // Asked first: the missing metadata may arrive between the two.
+        let may_be_there = self.view.may_lack_topics(self.identity.node());
+        self.topic(name).ok_or(if may_be_there { NoTopic::PerhapsThere } else { NoTopic::Unknown })
     }
 
     /// Makes a topic with the defaults, unless somebody else does.

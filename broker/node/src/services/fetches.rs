@@ -7,7 +7,7 @@ use crate::engine::handle::{Busy, ReplySink};
 use crate::engine::payload::{FetchedBatches, OutReply};
 use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
-use raftline_proto::ids::{GroupId, NodeId, Offset};
+use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{FetchError, RequestId, ServedBy};
@@ -22,6 +22,8 @@ pub(crate) struct PartitionFetch {
     pub(crate) from: Offset,
     pub(crate) bytes_max: u64,
     pub(crate) route: ReadRoute,
+    /// The leader epoch that the client sent.
+    pub(crate) known_term: Option<Term>,
     /// What was read; `None` before that.
     pub(crate) found: Option<Result<FetchedBatches, FetchError>>,
 }
@@ -222,7 +224,8 @@ impl<'a> Asking<'a> {
             ReadRoute::Follower(_) => (ServedBy::Leader, 1),
         };
         let (group, from) = (read.group, read.found_up_to().unwrap_or(read.from));
-        let fetch = Fetch { group, from, bytes_min, bytes_max, deadline, served_by };
+        let fetch =
+            Fetch { group, from, bytes_min, bytes_max, deadline, served_by, known_term: read.known_term };
         match self.partitions.begin_fetch(fetch, sink) {
             Ok(request) => {
                 self.out.insert(tag, (group, request));

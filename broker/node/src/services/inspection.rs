@@ -1,4 +1,4 @@
-//! What any broker says of itself, its replicas and its records, for the console of this one. Nothing is decided by it.
+//! Questions that one broker asks another about itself, its replicas and its records: for the console, and for the checks before data is deleted.
 //!
 //! In reading order: this file (the questions), [`survey`] (all brokers at a glance), [`excerpts`] (records), [`recent`] (shared answers).
 
@@ -11,12 +11,13 @@ use crate::engine::payload::OutReply;
 use crate::limits::console::{INQUIRY_WAIT, ROWS_MAX};
 use bytes::Bytes;
 use excerpts::BrowseFrom;
-use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_shard::types::Event;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// Its names are part of the protocol between brokers.
@@ -31,7 +32,23 @@ pub(crate) enum Inquiry {
         places: Vec<(u64, BrowseFrom)>,
         records_max: u64,
     },
+    /// Answered with a [`super::copy_checks::ScrubState`].
+    Scrub {
+        group: u64,
+        assignment: u64,
+    },
+    /// By group. Answered with a [`super::recovery_checks::CopyState`].
+    Copy(u64),
+    /// For the controller. Answered with its reason to refuse this recovery, or null.
+    Recovery {
+        topic: String,
+        partition: u32,
+        survivor: u32,
+    },
 }
+
+/// The error for a broker that does not know an inquiry, or whose answer is not understood.
+pub(crate) const OTHER_VERSION: &str = "it is of another version";
 
 /// What a replica says of its log. `last`, `commit` and `durable` are indexes of entries, `start` and `end` offsets.
 #[derive(Debug, Serialize, Deserialize)]
@@ -47,6 +64,25 @@ pub(crate) fn json_text(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("it has no map whose keys are not strings")
 }
 
+impl Inquiry {
+    const fn timeout(&self) -> Duration {
+        match self {
+            // These wait for the disk, or for further brokers.
+            Self::Excerpts { .. } | Self::Recovery { .. } => crate::limits::FORWARD_TIMEOUT,
+            Self::Broker | Self::Replicas(_) | Self::Scrub { .. } | Self::Copy(_) => INQUIRY_WAIT,
+        }
+    }
+}
+
+async fn decoded<T: DeserializeOwned>(
+    timeout: Duration,
+    asked: impl Future<Output = Result<(String, Vec<Bytes>), String>>,
+) -> Result<(T, Vec<Bytes>), String> {
+    let (answer, batches) =
+        tokio::time::timeout(timeout, Box::pin(asked)).await.map_err(|_| "no answer came in time")??;
+    Ok((serde_json::from_str(&answer).map_err(|_| OTHER_VERSION)?, batches))
+}
+
 impl Broker {
     /// Asks a broker, which may be this one. Gives its answer with the batches that were read; or why there is none, for people.
     pub(crate) async fn inquire<T: DeserializeOwned>(
@@ -54,26 +90,27 @@ impl Broker {
         node: NodeId,
         inquiry: Inquiry,
     ) -> Result<(T, Vec<Bytes>), String> {
-        // Records may have to come from the disk.
-        let wait = if matches!(inquiry, Inquiry::Excerpts { .. }) {
-            crate::limits::FORWARD_TIMEOUT
-        } else {
-            INQUIRY_WAIT
-        };
+        if node != self.identity.node() {
+            return self.inquire_remote(node, &inquiry).await;
+        }
+        decoded(inquiry.timeout(), async { Ok(self.answer_inquiry(inquiry).await) }).await
+    }
+
+    /// Like [`Broker::inquire`], for another broker.
+    pub(super) async fn inquire_remote<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        inquiry: &Inquiry,
+    ) -> Result<(T, Vec<Bytes>), String> {
         let asked = async {
-            if node == self.identity.node() {
-                return Ok(self.answer_inquiry(inquiry).await);
-            }
             if !self.view.is_alive(node) {
                 return Err("it is down".to_owned());
             }
             let other = self.forwarder.connection(node).await.map_err(|_| "it cannot be reached")?;
-            let answer = self.forwarder.unless_down(node, other.inspect(json_text(&inquiry))).await;
+            let answer = self.forwarder.unless_down(node, other.inspect(json_text(inquiry))).await;
             answer.ok_or("it is down")?.map_err(|status| status.message().to_owned())
         };
-        let (answer, batches) =
-            tokio::time::timeout(wait, Box::pin(asked)).await.map_err(|_| "no answer came in time")??;
-        Ok((serde_json::from_str(&answer).map_err(|_| "it is of another version")?, batches))
+        decoded(inquiry.timeout(), asked).await
     }
 
     /// Side by side. Each question is a step of its own for a caller that is paced.
@@ -102,6 +139,15 @@ impl Broker {
             Inquiry::Excerpts { places, records_max } => {
                 let (excerpts, batches) = self.own_excerpts(&places, records_max).await;
                 (json_text(&excerpts), batches)
+            }
+            Inquiry::Scrub { group, assignment } => {
+                (json_text(&self.scrub_state(GroupId(group), assignment).await), Vec::new())
+            }
+            Inquiry::Copy(group) => (json_text(&self.own_copy_state(GroupId(group)).await), Vec::new()),
+            Inquiry::Recovery { topic, partition, survivor } => {
+                let objection =
+                    self.objection_to_recovery(&topic, PartitionIndex(partition), NodeId(survivor)).await;
+                (json_text(&objection), Vec::new())
             }
         }
     }

@@ -109,13 +109,19 @@ impl Broker {
     /// Whom clients are sent to as a partition's leader, if there is anybody, and the latest term that is known of it. The term
     /// never goes back; 0 if nothing was heard of the partition since the start.
     pub(crate) fn leader_told(&self, outlook: &Outlook, record: &PartitionRecord) -> (Option<NodeId>, Term) {
-        let Some((leader, epoch)) = self.view.leader_and_epoch(record.group) else { return (None, Term(0)) };
-        let leader = leader.filter(|node| outlook.tells(*node) && !outlook.is_gone(*node));
+        let (leader, epoch) = self.known_leader(outlook, record);
         let leader = leader.or_else(|| {
+            self.view.leader(record.group)?;
             let last = self.view.last_leader(record.group);
             outlook.where_led_out_of_reach(&record.replicas, last, self.clock.monotonic())
         });
         (leader, epoch)
+    }
+
+    /// Like [`Broker::leader_told`], but never guesses a leader among the unreachable brokers.
+    pub(crate) fn known_leader(&self, outlook: &Outlook, record: &PartitionRecord) -> (Option<NodeId>, Term) {
+        let (leader, epoch) = self.view.leader_and_epoch(record.group).unwrap_or_default();
+        (leader.filter(|node| outlook.tells(*node) && !outlook.is_gone(*node)), epoch)
     }
 }
 

@@ -82,6 +82,8 @@ pub(crate) struct Fetch {
     pub(crate) bytes_max: u64,
     pub(crate) deadline: Monotonic,
     pub(crate) served_by: ServedBy,
+    /// See [`FetchRequest::known_term`].
+    pub(crate) known_term: Option<Term>,
 }
 
 /// What an offset was asked by has led to.
@@ -333,8 +335,8 @@ fn found_offset(reply: OutReply) -> Result<FoundOffset, FetchError> {
 }
 
 fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
-    let Fetch { group, from, bytes_min, bytes_max, deadline, served_by } = fetch;
-    Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline, served_by })
+    let Fetch { group, from, bytes_min, bytes_max, deadline, served_by, known_term } = fetch;
+    Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline, served_by, known_term })
 }
 
 /// What became of an append.

@@ -1,15 +1,18 @@
-//! Brokers that are down: clients are no longer told of them after a while, and at once when they are back.
+//! Brokers that are down: clients are no longer told of them after a while, and at once when they are back. Fetches that outlast their
+//! leader epoch are fenced.
 
-use crate::client::{Connection, kafka_address, text};
-use crate::common::{PATIENCE, Running, configured, create};
+use crate::client::{Connection, fetch, kafka_address, only_fetched, text};
+use crate::common::{PATIENCE, Running, batch, configured, create};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{
-    CreateTopicsRequest, DescribeClusterRequest, FindCoordinatorRequest, MetadataRequest, MetadataResponse,
+    CreateTopicsRequest, DescribeClusterRequest, FetchRequest, FindCoordinatorRequest, MetadataRequest,
+    MetadataResponse,
 };
 use raftline_broker::free_addresses::free_addresses;
 use raftline_proto::api;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use tokio::time::timeout;
 
 /// Three brokers that may be stopped and started again.
@@ -38,7 +41,7 @@ impl Three {
         let id = node.to_string();
         let mut args = vec!["--cluster", "test", "--node-id", &id, "--workers", "1"];
         args.extend(["--kafka", "127.0.0.1:0", "--data-dir", self.directories[node - 1].to_str().unwrap()]);
-        args.extend(["--broker-session-timeout-ms", self.session_timeout_ms]);
+        args.extend(["--broker-session-timeout-ms", self.session_timeout_ms, "--rack", &id]);
         args.extend(self.peers.iter().map(String::as_str));
         self.brokers[node - 1] = Some(Running::start(configured(&args)).await);
     }
@@ -225,5 +228,44 @@ async fn a_broker_that_has_just_started_tells_of_those_that_it_has_not_heard_of(
     let of_third = |told: BTreeSet<String>| told.into_iter().find(|broker| broker.starts_with("3="));
     assert_eq!(of_third(told(&answer)), of_third(all), "at its last address");
     assert_eq!(answer.brokers.len(), 3);
+    three.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
+    const FENCED_LEADER_EPOCH: i16 = 74;
+    let directory = tempfile::tempdir().unwrap();
+    let mut three = Three::start(directory.path(), "9000").await;
+    three.listed(1, &[1, 2, 3]).await;
+    create(&mut three.client(1), "t", 1, &[]).await;
+    let led = three.connect(1).await.described("t").await.partitions.remove(0);
+    let leader = usize::try_from(led.leader_id.0).unwrap();
+    let follower = leader % 3 + 1;
+    let (mut consumer, mut producer) = (three.connect(follower).await, three.connect(follower).await);
+    let mut request = fetch("t", &[(0, 0, i32::MAX)]).with_rack_id(text(&follower.to_string()));
+    request.topics[0].partitions[0].current_leader_epoch = led.leader_epoch;
+    let serves = async {
+        while only_fetched(consumer.ask(12, &request.clone().with_max_wait_ms(0)).await).error_code != 0 {}
+    };
+    timeout(PATIENCE, serves).await.expect("the follower serves its rack");
+    let waiting = consumer.send(12, &request.with_min_bytes(1).with_max_wait_ms(30_000)).await;
+    assert!(consumer.is_silent_for(Duration::from_millis(50)).await);
+
+    three.stop_one(leader).await;
+    let written = async {
+        loop {
+            let now = usize::try_from(producer.described("t").await.partitions[0].leader_id.0);
+            if let Some(now) = now.ok().filter(|now| *now != leader)
+                && three.connect(now).await.produce(9, "t", 0, batch(0, &["a"])).await.error_code == 0
+            {
+                break;
+            }
+        }
+    };
+    timeout(PATIENCE, written).await.expect("another broker leads");
+    let answer = only_fetched(consumer.answer::<FetchRequest>(12, waiting).await);
+    assert_eq!(answer.error_code, FENCED_LEADER_EPOCH, "{answer:?}");
+    assert!(answer.records.is_none_or(|records| records.is_empty()));
+    assert!(answer.current_leader.leader_epoch > led.leader_epoch);
     three.stop().await;
 }

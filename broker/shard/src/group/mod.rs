@@ -12,6 +12,7 @@ pub(crate) mod outputs;
 pub(crate) mod parking;
 mod reads;
 mod shipping;
+mod shrinking;
 pub(crate) mod status;
 pub(crate) mod tail;
 
@@ -39,6 +40,7 @@ use raftline_raft::config::{Config, FirstCampaign};
 use raftline_raft::types::{LogStart, Message, Output, Recovered, Role, Urgency};
 use reads::Barrier;
 use shipping::Shipment;
+use shrinking::Shrinking;
 use status::RaftStatus;
 use tail::Tail;
 
@@ -73,6 +75,8 @@ pub(crate) struct Group {
     /// The wish that the coordinator waits to hear of: see [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
     wish: Option<u64>,
     recovery: Option<UnsafeRecovery>,
+    /// While this is set, the leader makes no step towards `wanted`.
+    shrinking: Option<Box<Shrinking>>,
     /// The term in which this replica reported that it is.
     reported: Option<Term>,
     /// Reads that wait, the oldest first. Invariant: none unless the group is open.
@@ -162,6 +166,7 @@ impl Group {
             wanted: None,
             wish: None,
             recovery: None,
+            shrinking: None,
             barriers: Vec::new(),
             reported: None,
             id,
@@ -212,6 +217,7 @@ impl Group {
         if is_news {
             (self.wanted, self.wish) = (wanted, wish);
             self.reported = None;
+            self.shrinking = Shrinking::of(partition);
         }
         is_news || is_another
     }

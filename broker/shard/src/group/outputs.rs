@@ -3,10 +3,10 @@
 
 use super::tail::{TailEntry, TailError};
 use super::{Group, Stage, Turn};
-use crate::types::{Effect, ShardAlarm};
+use crate::types::{DiskSpace, Effect, ShardAlarm};
 use alloc::boxed::Box;
 use alloc::vec::Vec;
-use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo};
+use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, EntryKind};
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Offset, Term};
 use raftline_raft::Pursuit;
 use raftline_raft::types::{
@@ -61,6 +61,9 @@ impl Group {
         else {
             return None;
         };
+        if self.shrinking.is_some() {
+            return None;
+        }
         let is_there = raft.pursue(turn.now.monotonic, wanted, turn.outputs) == Pursuit::Settled;
         let wish = self.wish.filter(|_| is_there)?;
         (self.reported.replace(term) != Some(term)).then(|| (wanted.voters.clone(), term, wish))
@@ -249,8 +252,23 @@ impl Group {
             }
         }
         let entries: Vec<EntryHeader> = taken.iter().map(|entry| entry.header).collect();
+        if entries.iter().any(|entry| entry.kind == EntryKind::Data) && self.must_spare_disk(turn) {
+            turn.effects.push(Effect::RefuseAppends { group: self.id });
+        }
         turn.effects.push(Effect::Accept { group: self.id, entries, skip_bytes, payload });
         OutputNews::None
+    }
+
+    /// Returns true if this follower must stop copying records, to keep the last half of its disk reserve for metadata and votes.
+    ///
+    /// It still copies from a leader whose disk is full too. That leader accepts no new records, and its last ones must commit before
+    /// retention or a new leader's first entry can.
+    fn must_spare_disk<P>(&self, turn: &Turn<'_, P>) -> bool {
+        matches!(turn.admission.disk, DiskSpace::Low { free_bytes, reserve_bytes } if free_bytes < reserve_bytes / 2)
+            && self
+                .status()
+                .and_then(|status| status.leader())
+                .is_some_and(|leader| turn.peers.has_room(leader))
     }
 
     /// The disk kept nothing after `last`: what was to follow was never durable and never sent.

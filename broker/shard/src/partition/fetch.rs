@@ -234,6 +234,9 @@ impl Partition {
 
 /// A follower never calls an offset out of range: it may lack what the leader has, and the consumer would lose its place.
 fn may_serve(want: &FetchRequest, status: &RaftStatus<'_>, tail: &Tail) -> bool {
+    if want.known_term.is_some_and(|known| known < status.term()) {
+        return false;
+    }
     let is_within = (tail.start_offset()..=tail.end_offset()).contains(&want.from);
     if status.leads() {
         // One that has waited here since before the election was not put to the leader's questions.

@@ -191,6 +191,9 @@ impl Shard {
                     partition.compaction_failed(context);
                 });
             }
+            Event::CopiesVerified { group, assignment } => {
+                self.touch(now, group, effects, |replica, _| replica.group.copies_verified(assignment));
+            }
             Event::DiskSpace(disk) => self.disk_space(now, disk, effects),
             Event::Image(image) => self.follow_image(now, image, effects),
             Event::GroupsKnown { followed } => {

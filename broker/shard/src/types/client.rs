@@ -81,6 +81,9 @@ pub struct FetchRequest {
     /// Answer with what there is by then, be it nothing.
     pub deadline: Monotonic,
     pub served_by: ServedBy,
+    /// The leader epoch that the client knows. Once the replica is in a later term the fetch is refused, even if it is already waiting: the
+    /// client would take records of that term for a sign of truncation.
+    pub known_term: Option<Term>,
 }
 
 /// Which replicas may answer a fetch. Each serves only what it knows to be committed.

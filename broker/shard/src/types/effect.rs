@@ -12,7 +12,9 @@ use alloc::string::String;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use raftline_proto::entry::{EntryHeader, EntryInfo};
-use raftline_proto::ids::{GroupId, HardState, Index, Membership, NodeId, Offset, Term};
+use raftline_proto::ids::{
+    GroupId, HardState, Index, Membership, NodeId, Offset, PartitionIndex, Term, TopicId,
+};
 use raftline_proto::time::Timestamp;
 use raftline_raft::types::{LogStart, Message, Role, Urgency};
 
@@ -177,6 +179,11 @@ pub enum Effect<P> {
     FirstCommit { group: GroupId, term: Term },
     /// This node is stopping, and takes no more records for a group that it leads. For people.
     HandingOver { group: GroupId },
+    /// Fails this turn's further appends to the log as a full disk would. Answered by [`Event::AppendFailed`].
+    RefuseAppends { group: GroupId },
+    /// This replica leads a partition that is to lose copies. Before it does, the logs on `nodes` must be read in full and found intact.
+    /// Answered by [`Event::CopiesVerified`], unless the assignment or the leader changes first.
+    VerifyCopies(Box<CopyCheck>),
     /// The replica was closed: its log failed, or something impossible happened.
     Closed { group: GroupId, reason: String },
     /// This replica leads the group, and these replicas are in sync now, itself among them (`partition/in_sync.rs`).
@@ -195,4 +202,17 @@ pub enum Effect<P> {
     Alarm { group: GroupId, alarm: ShardAlarm },
     /// Answer to [`Event::Drain`]: nothing here leads any more and no request is parked, or waiting longer is useless.
     Drained,
+}
+
+/// The copies that remain after a partition's replication factor is lowered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CopyCheck {
+    pub group: GroupId,
+    pub topic: TopicId,
+    pub index: PartitionIndex,
+    /// The epoch of the assignment that lowers it: see [`raftline_proto::metadata::ReplicaChanges::wish`].
+    pub assignment: u64,
+    /// The term in which the asking replica leads.
+    pub term: Term,
+    pub nodes: Vec<NodeId>,
 }

@@ -201,6 +201,8 @@ pub enum Event<P> {
         /// The first entry that would have been left.
         up_to: Index,
     },
+    /// Answer to [`Effect::VerifyCopies`]: the copies that remain under this assignment epoch are intact.
+    CopiesVerified { group: GroupId, assignment: u64 },
     /// Free space on the data directory's disk crossed the reserve.
     DiskSpace(DiskSpace),
     /// Shard 0 published a new image (sent to the other shards).

@@ -21,7 +21,7 @@ pub use coordinator::{
     ConfigFault, CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning, RebuildStep, Removal,
     ReplicaFate, SchemaChange, Shown,
 };
-pub use effect::Effect;
+pub use effect::{CopyCheck, Effect};
 pub use event::{Event, FailureCause};
 pub use side::{Assurance, RepairOrder, RepairOutcome, SegmentChunk, ShipOrder, SideMessage};
 pub use storage::{

@@ -4,7 +4,7 @@ use crate::node::Answer;
 use crate::world::{N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
 use raftline_proto::time::Timestamp;
-use raftline_shard::types::{Event, FetchError, OffsetQuery, Reply};
+use raftline_shard::types::{Event, FetchError, FetchRequest, OffsetQuery, Reply, ServedBy};
 use std::time::Duration;
 
 const LONG: Duration = Duration::from_secs(5);
@@ -275,4 +275,43 @@ fn a_follower_that_starts_with_its_clock_off_lets_nothing_go() {
     world.run_for(Duration::from_secs(2 * 3600));
     assert_eq!(start_on(&mut world, leader, group), Offset(3), "in its time");
     world.assert_no_alarms();
+}
+
+#[test]
+fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
+    // The follower becomes the leader, or follows another.
+    for heir in [0, 1] {
+        let (mut world, group) = World::with_topic();
+        world.produce(group, "a").expect("written");
+        world.converged(group);
+        let leader = world.leader(group);
+        let followers: Vec<_> = world.running().into_iter().filter(|node| *node != leader).collect();
+        let known_term = Some(world.describe(leader, group).expect("there").term);
+        let (deadline, served_by) = (world.deadline(Duration::from_secs(20)), ServedBy::AnyReplica);
+        let (from, bytes_min, bytes_max) = (Offset(1), 1, 1 << 20);
+        let waiting = world.ask(followers[0], |request| {
+            Event::Fetch(FetchRequest {
+                request,
+                group,
+                from,
+                bytes_min,
+                bytes_max,
+                deadline,
+                served_by,
+                known_term,
+            })
+        });
+        world.ask(leader, |request| Event::Transfer {
+            request,
+            group: Some(group),
+            to: Some(followers[heir]),
+        });
+        world.until("the new leader", |world| (world.leader(group) == followers[heir]).then_some(()));
+        world.produce(group, "b").expect("written");
+        let answer = world.fetched(waiting);
+        assert!(
+            matches!(answer, Err(FetchError::NotLeader { term, .. }) if Some(term) > known_term),
+            "{answer:?}"
+        );
+    }
 }

@@ -125,3 +125,18 @@ fn nobody_hands_over_where_nobody_has_room() {
     world.node(N3).submit(Event::DiskSpace(DiskSpace::Enough));
     world.until("who has room", |world| (world.leader(groups[0]) == N3).then_some(()));
 }
+
+#[test]
+fn a_follower_stops_copying_records_below_half_its_reserve() {
+    let (mut world, group) = World::with_topic();
+    let leader = world.leader(group);
+    let follower = if leader == N3 { N2 } else { N3 };
+    let mut copied_with = |free_bytes| {
+        world.node(follower).submit(Event::DiskSpace(DiskSpace::Low { free_bytes, reserve_bytes: 100 }));
+        world.produce(group, "a").expect("the others are a majority");
+        world.run_for(Duration::from_secs(5));
+        world.describe(follower, group).expect("there").end_offset.get()
+    };
+    assert_eq!([50, 49, 0, 70].map(&mut copied_with), [1, 1, 1, 4]);
+    world.assert_no_alarms();
+}

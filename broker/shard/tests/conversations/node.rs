@@ -153,6 +153,7 @@ impl Node {
             | Event::Trimmed { group, .. }
             | Event::Appraised { group, .. }
             | Event::TrimHeld { group, .. }
+            | Event::CopiesVerified { group, .. }
             | Event::DeleteRecords { group, .. }
             | Event::Surveyed { group, .. }
             | Event::Repaired { group, .. }
@@ -466,6 +467,10 @@ impl Node {
             | Effect::FirstCommit { .. }
             | Effect::HandingOver { .. }
             | Effect::Behind { .. } => {}
+            Effect::RefuseAppends { group } => drop(failed.insert(group)),
+            Effect::VerifyCopies(check) => {
+                self.submit(Event::CopiesVerified { group: check.group, assignment: check.assignment })
+            }
             Effect::Report(report) => out.reports.push(*report),
             Effect::Alarm { group, alarm } => out.alarms.push((group, alarm)),
             Effect::Drained => out.drained += 1,

@@ -499,6 +499,7 @@ impl World {
                 bytes_max,
                 deadline,
                 served_by: ServedBy::Leader,
+                known_term: None,
             })
         })
     }

@@ -21,6 +21,8 @@ pub struct Consumer {
     leader: Option<NodeId>,
     /// The leader's term of the last record read.
     epoch: Option<Term>,
+    /// The latest term that a refusal named. It is sent with each fetch, and no answer may hold records of a later one.
+    known_term: Option<Term>,
     /// Whom it may go on reading from without asking first.
     validated: Option<NodeId>,
     under_way: Option<FetchUnderWay>,
@@ -57,6 +59,7 @@ impl Consumer {
             next: Offset::ZERO,
             leader: None,
             epoch: None,
+            known_term: None,
             validated: None,
             under_way: None,
             next_tag: 0,
@@ -108,6 +111,7 @@ impl Consumer {
         let ask = Ask::Fetch {
             group: self.group,
             from: self.next,
+            known_term: self.known_term,
             bytes_min: around.rng.between(1, 400),
             bytes_max,
             wait: around.rng.span(Duration::ZERO, WAIT),
@@ -131,6 +135,9 @@ impl Consumer {
         self.under_way = None;
         self.ask_at = around.backoff();
         wishes.wake_at(self.ask_at);
+        if let Some(OutReply::Shard(Reply::Fetched(Err(FetchError::NotLeader { term, .. })))) = &reply {
+            self.known_term = self.known_term.max(Some(*term));
+        }
         match reply {
             Some(OutReply::Fetched(fetched)) => self.read(&fetched.batches, wishes),
             Some(OutReply::Shard(Reply::Fetched(Ok(_)))) => {}
@@ -167,6 +174,14 @@ impl Consumer {
                     Ok((length, header)) => {
                         self.next = self.next.max(header.next_offset());
                         let epoch = u64::try_from(header.leader_epoch).ok().map(Term);
+                        if let Some((served, known)) =
+                            epoch.zip(self.known_term).filter(|(served, known)| served > known)
+                        {
+                            wishes.outrage = Some(format!(
+                                "a consumer of group {} that knows leader epoch {known} was served records of epoch {served}",
+                                self.group
+                            ));
+                        }
                         self.epoch = self.epoch.max(epoch);
                         rest = rest.slice(length..);
                     }

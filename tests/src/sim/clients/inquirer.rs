@@ -57,7 +57,14 @@ impl Inquirer {
 
     fn read(&self, from: Offset, around: &mut Around<'_>) -> Ask {
         let bytes_max = around.rng.between(1, 4096);
-        Ask::Fetch { group: self.group, from, bytes_min: 0, bytes_max, wait: Duration::ZERO }
+        Ask::Fetch {
+            group: self.group,
+            from,
+            known_term: None,
+            bytes_min: 0,
+            bytes_max,
+            wait: Duration::ZERO,
+        }
     }
 
     pub(super) fn answered(&mut self, reply: Option<OutReply>) {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use raftline_broker::engine::payload::OutReply;
 use raftline_machines::consumer_groups::types::{Answer, GroupRequest};
 use raftline_proto::entry::BatchInfo;
-use raftline_proto::ids::{GroupId, NodeId, Offset};
+use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::Schemas;
 use raftline_shard::types::{CoordinatorCommand, DeleteUpTo, Durability, OffsetQuery};
@@ -42,6 +42,8 @@ pub enum Ask {
         group: GroupId,
         /// The first offset wanted.
         from: Offset,
+        /// The leader epoch that the client knows.
+        known_term: Option<Term>,
         /// Answer once this much is there.
         bytes_min: u64,
         /// At most this much.

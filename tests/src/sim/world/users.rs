@@ -413,7 +413,7 @@ impl World {
                 let event = Event::Produce { produce, payload };
                 (self.shard_of(group), asked, event)
             }
-            Ask::Fetch { group, from, bytes_min, bytes_max, wait } => {
+            Ask::Fetch { group, from, known_term, bytes_min, bytes_max, wait } => {
                 let deadline = clocks.monotonic + wait;
                 // Every other consumer goes on reading from a replica that does not lead, or not any more.
                 let served_by =
@@ -426,6 +426,7 @@ impl World {
                     bytes_max,
                     deadline,
                     served_by,
+                    known_term,
                 });
                 (self.shard_of(group), Asked::Fetch { group, from, served_by }, event)
             }

@@ -13,6 +13,7 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::broker_configs::{CORDONED_LOG_DIRS, LEADER_PRIORITY};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply, Pinning, Removal};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 pub(super) async fn create_topic(
     broker: &Broker,
@@ -127,7 +128,7 @@ pub(super) async fn prioritize_broker(
 }
 
 pub(super) async fn recover_partition(
-    broker: &Broker,
+    broker: &Arc<Broker>,
     request: RecoverPartitionRequest,
     deadline: Option<Monotonic>,
 ) -> AdminReply {
@@ -138,7 +139,8 @@ pub(super) async fn recover_partition(
         term: Term(request.term),
         wish: request.change,
     };
-    execute(broker, Ok(command), deadline).await
+    let checked = broker.check_recovery(&command).await.map_err(Error::from);
+    execute(broker, checked.map(|()| command), deadline).await
 }
 
 pub(super) async fn recover_metadata(

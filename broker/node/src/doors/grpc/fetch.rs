@@ -201,6 +201,7 @@ async fn read(
         bytes_max,
         deadline: broker.clock.after(wait),
         served_by: if freshness == Consistency::Default { ServedBy::Leader } else { ServedBy::AnyReplica },
+        known_term: None,
     };
     let found = tokio::select! {
         found = broker.partitions.fetch(fetch) => found,

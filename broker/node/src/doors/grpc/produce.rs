@@ -400,6 +400,7 @@ mod tests {
             metrics,
             budgets: Budgets::default(),
             survey: <_>::default(),
+            scrubs: <_>::default(),
             settings: <_>::default(),
             stop: CancellationToken::new(),
         })

@@ -15,7 +15,7 @@ use raftline_kafka::fetch::{
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_kafka::uuid::Uuid;
 use raftline_proto::access::{Operation, QuotaKind};
-use raftline_proto::ids::TopicId;
+use raftline_proto::ids::{Term, TopicId};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::FetchError;
@@ -188,6 +188,7 @@ impl PartitionRead {
             from: wanted.fetch_offset.ok_or(ErrorCode::OffsetOutOfRange)?,
             bytes_max: u64::try_from(wanted.bytes_max).unwrap_or(0).min(bytes_max).max(1),
             route: listener.broker.read_route(record, rack),
+            known_term: wanted.current_leader_epoch.and_then(|epoch| u64::try_from(epoch).ok()).map(Term),
             found: None,
         })
     }
@@ -198,10 +199,16 @@ impl PartitionRead {
             Ok(PartitionFetch { route: ReadRoute::Follower(node), .. }) => Some(metadata::node_id(node)),
             _ => None,
         };
-        let found = self.fetch.and_then(|fetch| match fetch.found {
-            Some(found) => found.map_err(|found| errors::fetch(&found)),
-            // The broker is stopping: another will lead.
-            None => Err(ErrorCode::NotLeaderOrFollower),
+        let found = self.fetch.and_then(|fetch| {
+            if let Some(record) = &self.record {
+                // The leader may have changed while the fetch waited.
+                metadata::check_epoch(listener, record, self.wanted.current_leader_epoch)?;
+            }
+            match fetch.found {
+                Some(found) => found.map_err(|found| errors::fetch(&found)),
+                // The broker is stopping: another will lead.
+                None => Err(ErrorCode::NotLeaderOrFollower),
+            }
         });
         match found {
             Ok(found) => FetchPartitionAnswer {
@@ -215,8 +222,8 @@ impl PartitionRead {
             },
             // Whoever leads is told with it (KIP-951).
             Err(error @ (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)) => {
-                let leader = self.record.as_ref().map(|record| metadata::leader(listener, record));
-                let current_leader = leader.filter(|leader| leader.id >= 0);
+                let current_leader =
+                    self.record.as_ref().and_then(|record| metadata::leader_hint(listener, record));
                 FetchPartitionAnswer { current_leader, ..FetchPartitionAnswer::of_error(index, error) }
             }
             Err(error) => FetchPartitionAnswer::of_error(index, error),

@@ -277,6 +277,13 @@ pub(super) fn leader(listener: &ListenerState, record: &PartitionRecord) -> Lead
     leader_by(listener, &listener.broker.outlook(), record)
 }
 
+/// Returns the leader to name beside an error (KIP-951). A client keeps such a hint until it sees a later epoch, so this is only a broker that
+/// is known to lead in that epoch. [`leader`] may guess, to help clients reach brokers that this one cannot.
+pub(super) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) -> Option<Leader> {
+    let (node, term) = listener.broker.known_leader(&listener.broker.outlook(), record);
+    node.map(|node| Leader { id: node_id(node), epoch: epoch(term) })
+}
+
 fn leader_by(listener: &ListenerState, outlook: &Outlook, record: &PartitionRecord) -> Leader {
     let (leader, term) = listener.broker.leader_told(outlook, record);
     // Epoch 0 is before any leader: a client that knows a later one keeps what it knows. An epoch of -1 would have it forget

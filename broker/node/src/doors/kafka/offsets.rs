@@ -93,6 +93,8 @@ async fn end_of_epoch(
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let Ok(term) = u64::try_from(wanted.leader_epoch) else { return Ok(None) };
     let found = listener.broker.partitions.end_of_term(record.group, Term(term)).await;
+    // The leader may have changed while the request waited.
+    metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     match found.map_err(errors::overloaded)? {
         Ok(TermEnd::At(term, end)) => Ok(Some((metadata::epoch(term), end))),
         // The reader has to begin where the log does.
@@ -144,6 +146,8 @@ async fn one(
         _ => return Err(ErrorCode::UnsupportedVersion),
     };
     let found = listener.broker.partitions.offset(record.group, query).await;
+    // The leader may have changed while the request waited.
+    metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let found = found.map_err(errors::overloaded)?.map_err(|found| errors::fetch(&found))?;
     let epoch = metadata::leader(listener, record).epoch;
     Ok(match found {

@@ -259,7 +259,7 @@ fn appended(index: i32, times: TimestampType, produced: &Produced) -> ProducePar
 }
 
 fn not_leader(listener: &ListenerState, index: i32, record: &PartitionRecord) -> ProducePartitionAnswer {
-    let current_leader = Some(metadata::leader(listener, record)).filter(|leader| leader.id >= 0);
+    let current_leader = metadata::leader_hint(listener, record);
     ProducePartitionAnswer {
         current_leader,
         ..ProducePartitionAnswer::of_error(index, ErrorCode::NotLeaderOrFollower)

@@ -67,6 +67,14 @@ impl<D: Disk> Executor<D> {
         self.stage(group);
     }
 
+    /// Writes the buffered entries, then drops the group's further appends of this turn.
+    pub(super) fn refuse_appends(&mut self, group: GroupId) {
+        self.write(group);
+        if self.groups.get_mut(&group).is_some_and(|open| !std::mem::replace(&mut open.refused, true)) {
+            self.refused.push(group);
+        }
+    }
+
     fn stage(&mut self, group: GroupId) {
         if let Some(open) = self.groups.get_mut(&group)
             && !open.unwritten

@@ -169,6 +169,7 @@ impl<D: Disk> Executor<D> {
         self.state.remove(group, followed);
         self.voteless.groups.remove(&group);
         self.torn.remove(&group);
+        self.unopened.remove(&group);
         if let Some(departure) = self.departures.get_mut(&group) {
             // It has come back, and goes again before it was there.
             departure.opens_again = None;

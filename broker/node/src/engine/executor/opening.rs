@@ -9,7 +9,7 @@ use raftline_proto::ids::{GroupId, Index, Position};
 use raftline_proto::payload::decode_membership;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
-use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup};
+use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup, RepairOutcome};
 use raftline_storage::{Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector, is_shortage, mend};
 
 use super::{Executor, Group, Outside, log_options};
@@ -59,6 +59,12 @@ impl<D: Disk> Executor<D> {
             return;
         }
         let Some(config) = self.being_opened.remove(&group) else { return };
+        if !matches!(result, Err(OpenError::Io { .. })) && self.unopened.remove(&group) {
+            // The shard has closed the replica, and opens the log again when it replaces it. Only this attempt saw a torn tail.
+            self.torn.extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
+            outside.group_reopened(group);
+            return answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
+        }
         match result {
             Ok(mut log) => {
                 log.configure(log_options(config));
@@ -106,7 +112,16 @@ impl<D: Disk> Executor<D> {
             }
             Err(error) => {
                 let cause = cause_of(&error, self.state.get(group).floor);
-                self.fail(group, cause, error.to_string(), outside, answers);
+                let may_pass = matches!(error, OpenError::Io { .. }) && cause == FailureCause::Other;
+                let is_retry = self.unopened.contains(&group);
+                if may_pass || is_retry {
+                    self.unopened.insert(group);
+                    self.being_opened.insert(group, config);
+                    self.short.push(group);
+                }
+                if !is_retry {
+                    self.fail(group, cause, error.to_string(), outside, answers);
+                }
             }
         }
     }
@@ -123,7 +138,7 @@ impl<D: Disk> Executor<D> {
             None if self.short.is_empty() && self.owing.is_empty() => {}
             None => {
                 self.short_until = Some(now + limits::SHORTAGE_INTERVAL);
-                if let Some(first) = self.short.first() {
+                if let Some(first) = self.short.iter().find(|group| !self.unopened.contains(group)) {
                     self.lacks.descriptors = true;
                     self.tell_short(*first, self.short.len(), now);
                 }

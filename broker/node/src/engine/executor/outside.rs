@@ -7,7 +7,7 @@ use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
 use raftline_raft::types::Role;
 use raftline_shard::image::MetadataImage;
-use raftline_shard::types::{CoordinatorCommand, RequestId, ShardAlarm};
+use raftline_shard::types::{CoordinatorCommand, CopyCheck, Event, RequestId, ShardAlarm};
 use raftline_storage::{Allocation, Disk};
 
 use super::compacting::CompactionJob;
@@ -17,7 +17,7 @@ use super::opening::OpenJob;
 use super::round::SyncRound;
 use super::trash::Trash;
 use crate::engine::fetch_budget::FetchShare;
-use crate::engine::payload::{OutReply, PeerMessage, SendOutcome};
+use crate::engine::payload::{OutReply, Payload, PeerMessage, SendOutcome};
 
 /// The world around an executor: threads and sockets in production, one event heap in the simulator. Nothing here
 /// blocks.
@@ -105,6 +105,9 @@ pub trait Outside<D: Disk> {
     /// A damaged log is about to be opened again.
     fn group_repaired(&mut self, _group: GroupId) {}
 
+    /// A log that failed to open is readable now, and its replica is about to be opened.
+    fn group_reopened(&mut self, _group: GroupId) {}
+
     /// A replica that had lost its votes is about to be opened.
     fn group_readmitted(&mut self, _group: GroupId) {}
 
@@ -123,6 +126,11 @@ pub trait Outside<D: Disk> {
 
     /// The coordinator is to decide this, and is asked until it has.
     fn report(&mut self, command: CoordinatorCommand);
+
+    /// Starts verifying the copies, and later submits [`Event::CopiesVerified`]. An environment without other brokers returns that event at once.
+    fn verify_copies(&mut self, check: CopyCheck) -> Option<Event<Payload>> {
+        Some(Event::CopiesVerified { group: check.group, assignment: check.assignment })
+    }
 
     /// A log let go of its oldest records: these offsets, the second of them the first that is left, and so many bytes.
     fn let_go(

@@ -173,13 +173,13 @@ impl<D: Disk> Executor<D> {
         let _ = send(outside, urgency, to, PeerMessage { group, body });
     }
 
-    /// Has a log look at a place where a scrub could not go on.
+    /// Has a log examine a place where a scrub stopped, and closes it if it is corrupt. Returns true if it is open and intact there.
     pub fn examine(
         &mut self,
         suspect: Suspect,
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
-    ) {
+    ) -> bool {
         let Suspect { group, sequence, at } = suspect;
         // Most often the file's entries end there. That is no use of the log, and keeps none from its rest.
         if self.groups.get(&group).is_some_and(|open| open.log.has_written(sequence, at))
@@ -187,7 +187,9 @@ impl<D: Disk> Executor<D> {
             && let Err(error) = open.log.examine(sequence, at)
         {
             self.read_failed(group, &error, outside, answers);
+            return false;
         }
+        self.groups.contains_key(&group)
     }
 
     /// Closes the logs of which a file has gone.

@@ -93,6 +93,7 @@ impl Broker {
                 bytes_max: guess.clamp(1, BROWSED_BYTES - size(&batches)),
                 deadline: self.clock.monotonic(),
                 served_by: ServedBy::Leader,
+                known_term: None,
             };
             let found = match self.partitions.peek(fetch).await {
                 Ok(found) => found.batches,

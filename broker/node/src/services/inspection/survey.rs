@@ -125,10 +125,7 @@ impl Broker {
                 disk.free_bytes < self.reserve_bytes + self.reserve_bytes / 2,
                 "its disk is at its reserve, or near it",
             ),
-            (
-                self.view.slow_sync(now, TROUBLE_KEPT).is_some(),
-                "a sync of the last minute took over a second",
-            ),
+            (self.view.condition(self.identity.node()).slow, "its disk is slow"),
             (!self.view.closed().is_empty(), "it has closed replicas"),
             (self.view.is_clock_doubted(), "it doubts its clock"),
             (self.view.alarms().count > 0, "it has raised an alarm"),
@@ -140,11 +137,17 @@ impl Broker {
         ];
         let mut problems = self.not_ready();
         problems.extend(troubles.into_iter().filter(|(is_so, _)| *is_so).map(|(_, what)| what.to_owned()));
+        let mut warnings = self.warnings();
+        warnings.extend(
+            self.view
+                .slow_sync(now, TROUBLE_KEPT)
+                .map(|_| "an fsync in the last minute took over a second".to_owned()),
+        );
         let [_, received_bytes, _, sent_bytes] = self.partitions.traffic.total();
         json!({
             "version": env!("CARGO_PKG_VERSION"), "uptime_ms": now.0 / 1000, "disk_free_bytes": disk.free_bytes,
             "received_bytes": received_bytes, "sent_bytes": sent_bytes,
-            "problems": problems, "warnings": self.warnings(), "not_safe_to_stop": self.stop_verdict(now),
+            "problems": problems, "warnings": warnings, "not_safe_to_stop": self.stop_verdict(now),
         })
     }
 

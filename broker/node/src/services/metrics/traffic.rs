@@ -4,13 +4,14 @@
 use crate::clock::Clock;
 use crate::engine::counts::Count;
 use crate::engine::latency::{PartitionLatency, TopicLatency};
+use crate::services::broker::Broker;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
 use raftline_proto::batch;
 use raftline_proto::ids::{GroupId, Offset, TopicId};
 use raftline_shard::image::MetadataImage;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
 /// What went in and out of each partition since the process began.
@@ -91,26 +92,35 @@ impl Traffic {
         change(self.flows.write().entry(group).or_default())
     }
 
-    /// By topic; what belongs to deleted ones is forgotten.
+    /// Sums the partitions of each topic.
     pub(super) fn by_topic(&self, image: &MetadataImage) -> BTreeMap<TopicId, Volume> {
-        let (mut found, mut known) = (BTreeMap::new(), HashSet::new());
-        let flows = self.flows.read();
+        let (mut found, flows) = (BTreeMap::new(), self.flows.read());
         for topic in image.topics.iter() {
-            for partition in &topic.partitions {
-                if let Some(flow) = flows.get(&partition.group) {
-                    known.insert(partition.group);
-                    let total: &mut Volume = found.entry(topic.id).or_default();
-                    flow.counts.iter().zip(total).for_each(|(count, total)| *total += count.get());
-                }
+            for flow in topic.partitions.iter().filter_map(|partition| flows.get(&partition.group)) {
+                let total: &mut Volume = found.entry(topic.id).or_default();
+                flow.counts.iter().zip(total).for_each(|(count, total)| *total += count.get());
             }
         }
-        let has_gone = known.len() < flows.len();
-        drop(flows);
-        if has_gone {
-            self.flows.write().retain(|group, _| known.contains(group));
-            self.latencies.write().retain(|topic, _| image.topics.get(*topic).is_some());
-        }
         found
+    }
+
+    fn forget_deleted(&self, image: &MetadataImage) {
+        self.flows.write().retain(|group, _| !image.deleted_groups.contains(*group));
+        self.latencies.write().retain(|topic, _| image.topics.get(*topic).is_some());
+    }
+}
+
+impl Broker {
+    /// Frees the counters and histograms of deleted topics, whether or not the metrics are ever scraped.
+    pub(crate) async fn forget_deleted_traffic(self: Arc<Self>) {
+        let (mut changes, mut known) = (self.view.changes(), self.view.image());
+        while changes.changed().await.is_ok() {
+            let image = self.view.image();
+            if image.applied != known.applied && image.deleted_groups != known.deleted_groups {
+                self.partitions.traffic.forget_deleted(&image);
+            }
+            known = image;
+        }
     }
 }
 
@@ -159,6 +169,17 @@ impl TrafficShares {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_counters_of_a_deleted_topic_are_freed() {
+        let (traffic, mut image) = (Traffic::default(), MetadataImage::default());
+        traffic.received((TopicId(1), GroupId(7)), 1, 10, Clock::start());
+        traffic.received((TopicId(2), GroupId(8)), 1, 30, Clock::start());
+        image.deleted_groups.insert(GroupId(7));
+        traffic.forget_deleted(&image);
+        assert_eq!(traffic.total(), [1, 30, 0, 0]);
+        assert!(!traffic.latencies.read().contains_key(&TopicId(1)));
+    }
 
     #[test]
     fn no_counter_goes_back_when_another_topic_becomes_busier() {

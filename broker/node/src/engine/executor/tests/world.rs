@@ -330,6 +330,7 @@ pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Eff
         bytes_max,
         deadline,
         served_by: ServedBy::Leader,
+        known_term: None,
     };
     Effect::Read(LogRead { fetch, up_to: Offset(up_to), force: false, start_offset: Offset::ZERO })
 }

@@ -1,0 +1,167 @@
+//! Verifies the copies that remain before a partition's replication factor is lowered.
+//!
+//! The partition's leader asks each remaining broker to scrub its log. A corrupt replica closes and repairs itself from the copies that are
+//! about to be deleted, and is then scrubbed again. The move continues once every remaining broker that is up reports an intact log.
+
+use super::broker::Broker;
+use super::inspection::{Inquiry, OTHER_VERSION};
+use parking_lot::Mutex;
+use raftline_proto::ids::{GroupId, NodeId};
+use raftline_raft::types::Role;
+use raftline_shard::types::{CopyCheck, Event};
+use raftline_storage::{RealDisk, Scrub, Suspect, logs_dir};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Semaphore, watch};
+use tokio::task::{JoinSet, spawn_blocking};
+use tokio::time::{sleep, timeout};
+
+/// The state of one requested scrub. The names are part of the protocol between brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum ScrubState {
+    Running,
+    Intact,
+    /// The replica is closed, corrupt or unreadable. The next request starts another scrub.
+    Failed,
+}
+
+/// The scrubs that leaders have requested from this broker.
+pub(crate) struct RequestedScrubs {
+    /// By group and assignment epoch.
+    states: Mutex<BTreeMap<(GroupId, u64), watch::Receiver<ScrubState>>>,
+    /// Allows one scrub at a time.
+    disk: Semaphore,
+}
+
+impl Default for RequestedScrubs {
+    fn default() -> Self {
+        Self { states: Mutex::default(), disk: Semaphore::new(1) }
+    }
+}
+
+impl Broker {
+    /// Runs the verifications that the partitions led here request.
+    pub(crate) async fn run_copy_checks(self: Arc<Self>) {
+        let (mut running, requests) = (JoinSet::new(), Arc::new(Semaphore::new(REQUESTS_MAX)));
+        loop {
+            for check in self.view.copy_checks.take().await {
+                running.spawn(Arc::clone(&self).verify_copies(check, Arc::clone(&requests)));
+            }
+            while running.try_join_next().is_some() {}
+        }
+    }
+
+    async fn verify_copies(self: Arc<Self>, check: CopyCheck, requests: Arc<Semaphore>) {
+        let CopyCheck { group, assignment, .. } = check;
+        let (mut unverified, mut pause) = (check.nodes.clone(), PAUSE_MIN);
+        while self.is_awaited(&check) {
+            let permit = requests.acquire().await;
+            for node in std::mem::take(&mut unverified) {
+                match self.inquire(node, Inquiry::Scrub { group: group.0, assignment }).await {
+                    Ok((ScrubState::Intact, _)) => {}
+                    // Moves have to keep working during a rolling upgrade.
+                    Err(why) if why == OTHER_VERSION => {
+                        tracing::warn!(%node, partition = self.view.place_of(group), "the broker is too old to verify its copy");
+                    }
+                    Ok(_) | Err(_) => unverified.push(node),
+                }
+            }
+            drop(permit);
+            let is_down = |node: &NodeId| *node != self.identity.node() && !self.view.is_alive(*node);
+            if unverified.len() * 2 < check.nodes.len() && unverified.iter().all(is_down) {
+                // This fails only when the broker is stopping.
+                let _ = self.shards.submit_when_room(Event::CopiesVerified { group, assignment }).await;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Returns true while this broker leads the partition in the same term, and the same move is unfinished.
+    fn is_awaited(&self, check: &CopyCheck) -> bool {
+        let image = self.view.image();
+        let partition =
+            image.topics.get(check.topic).and_then(|topic| topic.partitions.get(check.index.0 as usize));
+        let changes = partition
+            .filter(|partition| partition.is_moving())
+            .and_then(|partition| partition.changes.as_deref());
+        changes.is_some_and(|changes| changes.wish == check.assignment)
+            && self
+                .view
+                .leader(check.group)
+                .is_some_and(|known| known.role == Role::Leader && known.term == check.term)
+    }
+
+    /// Starts a scrub of this broker's replica unless one is known for this assignment, and waits briefly for its result.
+    pub(super) async fn scrub_state(self: &Arc<Self>, group: GroupId, assignment: u64) -> ScrubState {
+        if self.view.failure(group).is_some() {
+            return ScrubState::Failed;
+        }
+        let key = (group, assignment);
+        let mut state = self.scrubs.states.lock().entry(key).or_insert_with(|| self.start_scrub(key)).clone();
+        let finished = timeout(RESULT_WAIT, state.wait_for(|state| *state != ScrubState::Running)).await;
+        finished.map_or(ScrubState::Running, |state| state.map_or(ScrubState::Failed, |state| *state))
+    }
+
+    fn start_scrub(self: &Arc<Self>, key @ (group, _): (GroupId, u64)) -> watch::Receiver<ScrubState> {
+        let ((sender, state), broker) = (watch::channel(ScrubState::Running), Arc::clone(self));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
+            match broker.scrub(group).await {
+                Ok(true) => {
+                    sender.send_replace(ScrubState::Intact);
+                    sleep(RESULT_KEPT).await;
+                }
+                Ok(false) => {}
+                Err(error) => tracing::warn!(partition = broker.view.place_of(group), %error, "failed to scrub the replica"),
+            }
+            broker.scrubs.states.lock().remove(&key);
+        }));
+        state
+    }
+
+    /// Reads the whole log. Returns false if it is corrupt or not open.
+    async fn scrub(&self, group: GroupId) -> io::Result<bool> {
+        let _turn = self.scrubs.disk.acquire().await;
+        let directory = self.identity.directory().to_owned();
+        let open =
+            move || RealDisk::new(&directory).map(|disk| Scrub::of_group(disk, logs_dir(&directory), group));
+        let mut scrub = spawn_blocking(open).await??;
+        loop {
+            let (returned, step) = spawn_blocking(move || {
+                let step = scrub.step(STEP_BYTES);
+                (scrub, step)
+            })
+            .await?;
+            let step = step?;
+            scrub = returned;
+            // No segment has sequence 0, so the last question only asks whether the log is open.
+            let suspect = step.suspect.or(step.is_end.then_some(Suspect { group, sequence: 0, at: 0 }));
+            if let Some(suspect) = suspect
+                && !self.shards.is_intact_at(suspect).await
+            {
+                return Ok(false);
+            }
+            if step.is_end {
+                return Ok(true);
+            }
+        }
+    }
+}
+
+/// Partitions for which a leader asks other brokers at the same time.
+const REQUESTS_MAX: usize = 16;
+
+const PAUSE_MIN: Duration = Duration::from_millis(100);
+const PAUSE_MAX: Duration = Duration::from_secs(2);
+
+/// Shorter than the timeout of an inquiry.
+const RESULT_WAIT: Duration = Duration::from_millis(300);
+
+/// Long enough for a leader with thousands of partitions to ask again.
+const RESULT_KEPT: Duration = Duration::from_secs(600);
+
+/// The most that one blocking call reads.
+const STEP_BYTES: u64 = 4 << 20;

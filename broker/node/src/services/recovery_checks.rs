@@ -1,0 +1,166 @@
+//! The controller's check before a partition is recovered without a majority.
+//!
+//! The operator's tool chooses the surviving copy among the brokers that it can reach. The controller may reach more, and refuses a recovery
+//! that would delete a live partition or a more complete copy.
+
+use super::audit::{self, changes};
+use super::broker::Broker;
+use super::inspection::{Inquiry, OTHER_VERSION};
+use super::replicas::ReplicaReport;
+use crate::engine::coordinator::Refused;
+use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
+use raftline_raft::types::Role;
+use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// What a broker knows of its own copy of a partition. The names are part of the protocol between brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum CopyState {
+    /// There is none, or it is closed.
+    Unusable,
+    /// It is being opened, or its shard does not answer.
+    Unknown,
+    /// The broker runs a version that cannot be asked.
+    Unsupported,
+    Readable {
+        /// The term and the index of its last entry.
+        last: (u64, u64),
+        leads: bool,
+    },
+}
+
+impl Broker {
+    /// Has the controller check a recovery, and writes a refusal to the audit log. Other commands pass.
+    ///
+    /// # Errors
+    /// The controller objects, or cannot be asked.
+    pub(crate) async fn check_recovery(
+        self: &Arc<Self>,
+        command: &CoordinatorCommand,
+    ) -> Result<(), Refused> {
+        let CoordinatorCommand::RecoverPartition { name, index, survivor, .. } = command else {
+            return Ok(());
+        };
+        let Err(refused) = self.ask_controller(name, *index, *survivor).await else { return Ok(()) };
+        audit::recorded(|| changes::of_command(command), async { Err(refused) }, changes::decided)
+            .await
+            .map(drop)
+    }
+
+    async fn ask_controller(
+        self: &Arc<Self>,
+        topic: &str,
+        index: PartitionIndex,
+        survivor: NodeId,
+    ) -> Result<(), Refused> {
+        // A broker that has just started may know an earlier controller.
+        self.cluster.confirmed_image(None).await?.ok_or(CoordinatorError::Busy)?;
+        let controller = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
+        let controller = controller.ok_or(CoordinatorError::NotLeader { leader: None })?;
+        let inquiry = Inquiry::Recovery { topic: topic.to_owned(), partition: index.0, survivor: survivor.0 };
+        let objection = match self.inquire::<Option<String>>(controller, inquiry).await {
+            Ok((objection, _)) => objection,
+            Err(why) if why == OTHER_VERSION => self.objection_to_recovery(topic, index, survivor).await,
+            Err(_) => return Err(CoordinatorError::Busy.into()),
+        };
+        objection.map_or(Ok(()), |why| Err(CoordinatorError::InvalidRecovery { why }.into()))
+    }
+
+    /// Asks every replica's broker that this one hears. Returns the reason to refuse, if there is one.
+    pub(super) async fn objection_to_recovery(
+        self: &Arc<Self>,
+        topic: &str,
+        index: PartitionIndex,
+        survivor: NodeId,
+    ) -> Option<String> {
+        let record = self.cluster.topic(topic)?.partitions.get(index.0 as usize)?.clone();
+        let mut copies = BTreeMap::new();
+        for &node in record.replicas.iter().filter(|node| !record.witnesses().contains(node)) {
+            if node == self.identity.node() {
+                copies.insert(node, self.own_copy_state(record.group).await);
+            } else if self.view.is_alive(node) {
+                let answer = self.inquire_remote(node, &Inquiry::Copy(record.group.0)).await;
+                copies.insert(
+                    node,
+                    match answer {
+                        Ok((state, _)) => state,
+                        Err(_) if self.view.is_closed_on(node, record.group) => CopyState::Unusable,
+                        Err(why) if why == OTHER_VERSION => CopyState::Unsupported,
+                        Err(_) => CopyState::Unknown,
+                    },
+                );
+            }
+        }
+        // A replica that an unfinished recovery has given up may still win elections among its former peers.
+        let is_recovering = record.recovery().is_some_and(|recovery| recovery.survivor.is_some());
+        let leader = copies.iter().find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
+        let reason = match leader.filter(|_| !is_recovering) {
+            Some((node, _)) => format!("node {node} leads it"),
+            None => better_copy(&copies, survivor)?,
+        };
+        Some(format!(
+            "{topic}/{index} was not recovered, because {reason}. The controller reaches that broker: check that this machine can, \
+             then run the command again"
+        ))
+    }
+
+    pub(super) async fn own_copy_state(&self, group: GroupId) -> CopyState {
+        if let Some(Some(log)) = self.view.waiting_logs.read().get(&group) {
+            return CopyState::Readable { last: (log.last.term.0, log.last.index.0), leads: false };
+        }
+        // Asked first: while its log is replayed, a replica describes only the part that was read.
+        let is_open = self.view.leaderships().has_own(group);
+        match self.replica(group).await {
+            _ if self.view.failure(group).is_some() => CopyState::Unusable,
+            ReplicaReport::Open(replica) if is_open => CopyState::Readable {
+                last: (replica.last.term.0, replica.last.index.0),
+                leads: replica.role == Role::Leader,
+            },
+            ReplicaReport::Open(_) | ReplicaReport::Opening | ReplicaReport::Stuck | ReplicaReport::Busy => {
+                CopyState::Unknown
+            }
+        }
+    }
+}
+
+/// Names a copy that holds more than the survivor's, or may do so.
+fn better_copy(copies: &BTreeMap<NodeId, CopyState>, survivor: NodeId) -> Option<String> {
+    let kept = match copies.get(&survivor) {
+        Some(CopyState::Readable { last, .. }) => *last,
+        // Recoveries have to keep working during a rolling upgrade.
+        Some(CopyState::Unsupported) => return None,
+        Some(CopyState::Unknown | CopyState::Unusable) | None => (0, 0),
+    };
+    copies.iter().find_map(|(node, copy)| match copy {
+        CopyState::Readable { last, .. } => {
+            (*last > kept).then(|| format!("node {node} has a more complete copy"))
+        }
+        CopyState::Unknown => {
+            Some(format!("node {node} is still opening its copy, or hangs and must be stopped first"))
+        }
+        CopyState::Unsupported => (kept == (0, 0)).then(|| format!("node {node} has an open copy")),
+        CopyState::Unusable => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_recovery_must_keep_the_most_complete_copy() {
+        let readable = |term, index| CopyState::Readable { last: (term, index), leads: false };
+        let blamed = |copies: &[CopyState], survivor| {
+            let copies = (1..).map(NodeId).zip(copies.iter().copied()).collect();
+            better_copy(&copies, NodeId(survivor)).map(|reason| reason[..6].to_owned())
+        };
+        assert_eq!(blamed(&[readable(2, 5), readable(1, 9), CopyState::Unsupported], 1), None);
+        assert_eq!(blamed(&[readable(2, 5), readable(1, 9)], 2).as_deref(), Some("node 1"));
+        assert_eq!(blamed(&[CopyState::Unusable, readable(0, 0)], 9), None);
+        assert_eq!(blamed(&[CopyState::Unusable, readable(1, 1)], 9).as_deref(), Some("node 2"));
+        assert_eq!(blamed(&[readable(2, 5), CopyState::Unknown], 1).as_deref(), Some("node 2"));
+        assert_eq!(blamed(&[CopyState::Unsupported], 9).as_deref(), Some("node 1"));
+    }
+}
