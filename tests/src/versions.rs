@@ -1,5 +1,5 @@
 //! An upgrade as people do it: brokers are replaced by newer ones, one after the other and under load, and back again; then it is
-//! finalized, and the older version is refused. No acknowledged record is lost, doubled or out of order.
+//! finalized, and the older version is refused if it does not know the new feature level. No acknowledged record is lost, doubled or out of order.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,6 +37,8 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
     client.admin().create_topic(&topic).await?;
     cluster.wait_until_ready(&client, &[TOPIC]).await;
 
+    let raises_level = client.admin().node_status(NodeId(1)).await?.feature_level_max < FEATURE_LEVEL_MAX;
+
     let (stop, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let load = tokio::spawn(write_on(client.clone(), Arc::clone(&stop), Arc::clone(&written)));
     // Forth, back and forth again; each broker is the first to go once.
@@ -50,19 +52,26 @@ pub async fn versions(program: &Path, before: &Path) -> anyhow::Result<()> {
             wait_for("the load", async || (written.load(Ordering::Relaxed) >= enough).then_some(())).await;
             groups(&client, written.load(Ordering::Relaxed)).await?;
             println!("broker {node} runs {}", next.display());
-            if next == before || node.0 != order[2] {
+            if raises_level && (next == before || node.0 != order[2]) {
                 let finalized = client.admin().finalize_upgrade(Some(FEATURE_LEVEL_MAX)).await;
                 ensure!(finalized.is_err(), "finalized with an older broker in the cluster");
             }
         }
     }
     // Until the last one has said what it knows, there is nothing to finalize.
-    let finalize = async || client.admin().finalize_upgrade(None).await.ok().filter(|level| *level > 1);
+    let finalize =
+        async || client.admin().finalize_upgrade(None).await.ok().filter(|level| *level == FEATURE_LEVEL_MAX);
     let level = wait_for("the upgrade to be finalized", finalize).await;
     println!("finalized: feature level {level}");
 
-    refuse(&mut cluster, NodeId(3), before).await?;
-    cluster.run(program);
+    if raises_level {
+        refuse(&mut cluster, NodeId(3), before).await?;
+        cluster.run(program);
+    } else {
+        println!("both versions have this feature level, so a broker can still go back");
+        cluster.stop(NodeId(3));
+        cluster.run(before);
+    }
     cluster.start_all();
     whole(&cluster, &client, NodeId(3)).await;
     stop.store(true, Ordering::Relaxed);
