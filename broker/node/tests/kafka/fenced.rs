@@ -269,3 +269,20 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     assert!(answer.current_leader.leader_epoch > led.leader_epoch);
     three.stop().await;
 }
+
+/// One broker of three cannot learn what was committed, as a lone broker cannot while its disk is slow or full.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_broker_that_may_lack_metadata_calls_no_topic_unknown() {
+    const NOT_LEADER_OR_FOLLOWER: i16 = 6;
+    let directory = tempfile::tempdir().unwrap();
+    let mut three = Three::start(directory.path(), "9000").await;
+    three.listed(1, &[1, 2, 3]).await;
+    for node in 1..=3 {
+        three.stop_one(node).await;
+    }
+    three.start_one(1).await;
+    let mut connection = three.connect(1).await;
+    assert_eq!(connection.produce(9, "young", 0, batch(0, &["a"])).await.error_code, NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(connection.fetch(11, "young", 0, 0).await.error_code, NOT_LEADER_OR_FOLLOWER);
+    three.stop().await;
+}

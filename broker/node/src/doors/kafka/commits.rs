@@ -50,7 +50,9 @@ pub(super) async fn commit(
         offsets: offsets.collect(),
     };
     let answer = listener.groups.ask(GroupRequest::OffsetCommit(asked)).await;
-    let is_refused = answer.is_err();
+    // Until this broker has all metadata it cannot say that a partition is unknown.
+    let is_refused =
+        answer.is_err() && !listener.broker.view.may_lack_topics(listener.broker.identity.node());
     let mut codes = codes(answer);
     let topics = request.topics.into_iter().map(|topic| {
         // A refusal as a whole is about the partitions that there are.

@@ -63,7 +63,7 @@ async fn one(
 ) -> Result<Offset, ErrorCode> {
     let missing = match is_internal(name) {
         true => ErrorCode::InvalidTopicException,
-        false => ErrorCode::UnknownTopicOrPartition,
+        false => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
     };
     let topic = topic.ok_or(missing)?;
     let writable = Writable::of(topic).ok_or(ErrorCode::InvalidTopicException)?;

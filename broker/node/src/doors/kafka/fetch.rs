@@ -107,12 +107,15 @@ fn readable<'a>(
     let (name, found) = match topic {
         TopicKey::Name(name) => (name.as_str(), image.topics.named(name)),
         TopicKey::Id(id) => {
-            let found = image.topics.get(TopicId(id.as_u128())).ok_or(ErrorCode::UnknownTopicId)?;
+            let found = image
+                .topics
+                .get(TopicId(id.as_u128()))
+                .ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicId))?;
             (found.name.as_str(), Some(found))
         }
     };
     listener.demand_topic(call, Operation::Read, name)?;
-    Ok(found.ok_or(ErrorCode::UnknownTopicOrPartition)?)
+    Ok(found.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?)
 }
 
 /// The whole answer, its partitions by topic.
@@ -172,7 +175,9 @@ impl PartitionRead {
         let (record, fetch) = match listener.broker.partitions.find(topic, wanted.index) {
             Ok(record) => (Some(record), Self::begin(listener, record, (wanted, bytes_max, rack))),
             Err(NotHere::Elsewhere(record)) => (Some(record), Err(ErrorCode::NotLeaderOrFollower)),
-            Err(NotHere::Unknown) => (None, Err(ErrorCode::UnknownTopicOrPartition)),
+            Err(NotHere::Unknown) => {
+                (None, Err(listener.missing_partition(ErrorCode::UnknownTopicOrPartition)))
+            }
         };
         Self { wanted, record: record.cloned(), fetch }
     }

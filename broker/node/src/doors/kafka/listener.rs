@@ -6,6 +6,7 @@ use crate::log_limit::{LogLimit, OnceEach};
 use crate::security::ListenerSecurity;
 use crate::services::broker::Broker;
 use crate::services::groups::GroupCoordinators;
+use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -33,6 +34,19 @@ pub(crate) struct ListenerState {
     /// For those that came to the wrong door.
     pub(super) signposts: Arc<Signposts>,
     pub(super) stop: CancellationToken,
+}
+
+impl ListenerState {
+    /// Returns the error for a topic or partition that this broker does not know: `unknown` once it has read all metadata that was
+    /// committed before its start, and `retriable` until then.
+    pub(super) fn missing(&self, unknown: ErrorCode, retriable: ErrorCode) -> ErrorCode {
+        if self.broker.view.may_lack_topics(self.broker.identity.node()) { retriable } else { unknown }
+    }
+
+    /// [`ListenerState::missing`] for a request to a partition's leader.
+    pub(super) fn missing_partition(&self, unknown: ErrorCode) -> ErrorCode {
+        self.missing(unknown, ErrorCode::NotLeaderOrFollower)
+    }
 }
 
 /// A text of ours, for an answer.

@@ -159,7 +159,8 @@ async fn one(
                 Ok(()) => describe(listener, version, topic),
                 Err(error) => refused(None, error).with_topic_id(wanted.topic_id),
             },
-            None => refused(None, ErrorCode::UnknownTopicId).with_topic_id(wanted.topic_id),
+            None => refused(None, listener.missing(ErrorCode::UnknownTopicId, ErrorCode::LeaderNotAvailable))
+                .with_topic_id(wanted.topic_id),
         };
     };
     if check_topic_name(&name).is_err() {
@@ -251,9 +252,9 @@ pub(super) fn here<'a>(
     topic: Option<&'a TopicImage>,
     index: i32,
 ) -> Result<&'a PartitionRecord, ErrorCode> {
-    let topic = topic.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let topic = topic.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?;
     listener.broker.partitions.find(topic, index).map_err(|why| match why {
-        NotHere::Unknown => ErrorCode::UnknownTopicOrPartition,
+        NotHere::Unknown => listener.missing_partition(ErrorCode::UnknownTopicOrPartition),
         NotHere::Elsewhere(_) => ErrorCode::NotLeaderOrFollower,
     })
 }

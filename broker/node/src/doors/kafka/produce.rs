@@ -138,7 +138,9 @@ async fn begin(
             ..ProducePartitionAnswer::of_error(index, error)
         }))
     };
-    let Some(topic) = topic else { return refused(unknown(terms.version), String::new()) };
+    let Some(topic) = topic else {
+        return refused(listener.missing_partition(unknown(terms.version)), String::new());
+    };
     let Some(writable) = Writable::of(topic) else {
         let why = format!("{} is written by brokers alone", topic.name);
         return refused(ErrorCode::InvalidTopicException, why);
@@ -146,7 +148,9 @@ async fn begin(
     let (record, is_here) = match listener.broker.partitions.find(topic, index) {
         Ok(record) => (record, true),
         Err(NotHere::Elsewhere(record)) => (record, false),
-        Err(NotHere::Unknown) => return refused(ErrorCode::UnknownTopicOrPartition, String::new()),
+        Err(NotHere::Unknown) => {
+            return refused(listener.missing_partition(ErrorCode::UnknownTopicOrPartition), String::new());
+        }
     };
     if terms.transactional {
         return refused(ErrorCode::InvalidRequest, NO_TRANSACTIONS.into());

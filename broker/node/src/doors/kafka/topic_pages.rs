@@ -56,8 +56,11 @@ pub(super) async fn describe(
         }
         let Some(topic) = image.topics.named(name) else {
             let is_valid = check_topic_name(name).is_ok();
-            let error =
-                if is_valid { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopicException };
+            let error = if is_valid {
+                listener.missing(ErrorCode::UnknownTopicOrPartition, ErrorCode::LeaderNotAvailable)
+            } else {
+                ErrorCode::InvalidTopicException
+            };
             answer.topics.push(refused(name, error));
             continue;
         };
