@@ -139,3 +139,16 @@ fn diagnostics_have_no_colours_where_nobody_sees_them() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(said.contains("DEBUG") && !said.contains('\x1b'), "{said:?}");
 }
+
+#[test]
+fn the_version_names_the_commit_of_a_git_checkout() {
+    let text = |program: &str, arguments: &[&str]| {
+        let output = std::process::Command::new(program).args(arguments).output().ok()?;
+        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    };
+    let is_checkout = text("git", &["rev-parse", "--show-prefix"]).is_some_and(|prefix| prefix == "tools/");
+    let commit = text("git", &["rev-parse", "--short=8", "HEAD"]).filter(|_| is_checkout);
+    let suffix = commit.map(|commit| format!(" ({commit})")).unwrap_or_default();
+    let expected = format!("raftline {}{suffix}", env!("CARGO_PKG_VERSION"));
+    assert_eq!(text(env!("CARGO_BIN_EXE_raftline"), &["--version"]), Some(expected));
+}

@@ -24,7 +24,7 @@ use std::time::Duration;
 pub use kafka_settings::TopicConfigDefaults;
 pub use keys::{Arity, KEYS, Key};
 pub use listeners::KafkaListener;
-pub use sources::{Origin, Values, command};
+pub use sources::{Origin, VERSION, Values, command};
 
 /// A broker's configuration, every value checked.
 #[derive(Clone, Debug, PartialEq, Eq)]

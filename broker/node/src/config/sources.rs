@@ -13,6 +13,9 @@ use std::ffi::OsString;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+/// The text of `--version`: the release, and the commit if it is known.
+pub const VERSION: &str = env!("RAFTLINE_BUILD_VERSION");
+
 /// Where a value came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
@@ -98,7 +101,7 @@ impl Values {
 /// The command line's grammar.
 pub fn command(name: &'static str) -> Command {
     let mut command = Command::new(name)
-        .version(env!("CARGO_PKG_VERSION"))
+        .version(VERSION)
         .about("Raftline's broker: a replicated log and message queue, one Raft group a partition")
         .after_help(
             "Every key can also be set as RAFTLINE_<KEY> in the environment or as <key> in the TOML file;\n\

@@ -101,7 +101,7 @@ async fn cluster_id(State(broker): BrokerState) -> Answer<Value> {
 }
 
 async fn server_version() -> Answer<Value> {
-    Answer(json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": "unknown" }))
+    Answer(json!({ "version": env!("CARGO_PKG_VERSION"), "commitId": env!("RAFTLINE_BUILD_COMMIT") }))
 }
 
 async fn types() -> Answer<Vec<&'static str>> {
