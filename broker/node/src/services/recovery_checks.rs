@@ -44,9 +44,7 @@ impl Broker {
             return Ok(());
         };
         let Err(refused) = self.ask_controller(name, *index, *survivor).await else { return Ok(()) };
-        audit::recorded(|| changes::of_command(command), async { Err(refused) }, changes::decided)
-            .await
-            .map(drop)
+        audit::recorded(|| changes::of_command(command), async { Err(refused) }, changes::decided).await
     }
 
     async fn ask_controller(
