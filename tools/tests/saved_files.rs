@@ -152,7 +152,7 @@ fn schemas_are_read_whatever_their_encoding_and_errors_name_the_file() {
     }
     for command in ["schema register s", "schema check bom.proto"] {
         run_on(&broker, command, "broken.proto", PROTOBUF.replace("1;", "1"))
-            .says(1, &["broken.proto", "';'"]);
+            .says(1, &["broken.proto", "line 4", "column", "';'"]);
     }
     let register = |name: &str, bytes: &[u8]| run_on(&broker, "schema register s", name, bytes);
     register("order.json", AVRO.as_bytes())

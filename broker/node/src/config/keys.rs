@@ -369,8 +369,18 @@ pub const KEYS: &[Key] = &[
     unset("oauth-issuer", "ISSUER", "What a token's iss has to be"),
     Key {
         arity: Arity::Many,
-        ..unset("oauth-audience", "AUDIENCE", "What a token's aud has to name; of several, one")
+        ..unset(
+            "oauth-audience",
+            "AUDIENCE",
+            "Audiences of which a token must name one; * accepts any audience, or none",
+        )
     },
+    one(
+        "oauth-audience-claim",
+        "CLAIM",
+        "aud",
+        "The claim that holds the audience; client_id for Amazon Cognito",
+    ),
     one("oauth-user-claim", "CLAIM", "sub", "The claim of a token that names its user"),
     one("oauth-clock-skew-ms", "MS", "30000", "How far the issuer's clock may be from this broker's"),
     one(

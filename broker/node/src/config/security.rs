@@ -147,7 +147,7 @@ impl Reader<'_> {
                 .split(',')
                 .map(|audience| audience.trim().to_owned())
                 .collect(),
-            audience_claim: self.text("oauth-audience-claim")?.unwrap_or_else(|| "aud".to_owned()),
+            audience_claim: needed("oauth-audience-claim")?,
             clock_skew: self.duration("oauth-clock-skew-ms", 0, 3_600_000)?,
             user_claim: needed("oauth-user-claim")?,
         };

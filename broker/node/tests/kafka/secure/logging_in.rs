@@ -291,3 +291,15 @@ async fn an_emptied_jwks_revokes_every_key() {
     }
     secured.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_token_may_name_its_audience_in_another_claim_but_not_a_reserved_user() {
+    // The setup's tokens have the issuer `i`, which stands in for a client id here.
+    let secured = Secured::start("--oauth-audience-claim=iss --oauth-audience=i").await;
+    for (user, expected) in [("ann", 0), ("ANONYMOUS", 58), ("*", 58)] {
+        let token = secured.issuer.sign(&format!(r#"{{"iss": "i", "sub": "{user}", "exp": 99999999999}}"#));
+        let response = stranger(&secured).await.show_token(&format!("Bearer {token}")).await;
+        assert_eq!(response.error_code, expected, "{user}");
+    }
+    secured.stop().await;
+}
