@@ -6,9 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 /// What helps against damage of a log.
-pub const PUT_IT_BACK: &str = "Look at the disk. A replica heals by itself while the other replicas are a \
-                               majority, and no move of its partition waits. If this one stays closed: stop the broker, put the file back as it was, and start it. If most \
-     replicas stay closed, see `raftline partition recover`";
+pub const PUT_IT_BACK: &str = "Check the disk. A replica is repaired automatically if the other replicas form a majority and its \
+ partition is not being reassigned. If this one stays closed: stop the broker, put the file back as it \
+ was, and start it. If most replicas stay closed, see `raftline partition recover`";
 
 /// Why a log was not opened. Nothing on the disk was changed.
 #[derive(Debug, thiserror::Error)]
@@ -51,8 +51,9 @@ pub enum OpenError {
         known: u16,
     },
     /// The directory belongs to another group: it was moved or copied.
-    #[error("{}: this segment belongs to group {found}, not to group {expected}: the directory was moved or mixed up. Stop the broker and put the right one back; \
-             or move this one away, and the replica is copied anew from the others", file.display())]
+    #[error("{}: this segment belongs to group {found}, not to group {expected}: the directory was moved \
+             or mixed up. Stop the broker and put the right one back; or move this one away, and the \
+             replica is rebuilt from the others", file.display())]
     WrongGroup {
         file: PathBuf,
         /// The group that was asked for.
@@ -233,7 +234,7 @@ pub enum AdoptError {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// The log starts later.
-    #[error("the log starts after entry {previous} at offset {offset}: what was asked for was trimmed away")]
+    #[error("the log starts after entry {previous} at offset {offset}: the requested data was trimmed away")]
     Trimmed {
         /// The entry before the log's first.
         previous: EntryId,

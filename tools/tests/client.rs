@@ -189,7 +189,7 @@ async fn no_offset_of_a_deleted_topic_counts_for_its_successor() {
 
     alone.resume("t", PartitionIndex(0)).unwrap();
     assert!(matches!(alone.next().await, Err(ConsumeError::TopicReplaced { .. })));
-    assert!(member.commit().await.unwrap_err().to_string().contains("made anew"));
+    assert!(member.commit().await.unwrap_err().to_string().contains("deleted and recreated"));
     assert_eq!(timeout(PATIENCE, member.next()).await.unwrap().unwrap().offset, Offset(0));
     member.close().await.unwrap();
 }

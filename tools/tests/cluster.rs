@@ -111,7 +111,11 @@ fn topics_are_made_changed_and_deleted() {
     let level = levels["feature_level"].as_u64().expect("a level");
     assert!(level >= 2 && levels["brokers"][0]["feature_level_max"] == level, "{levels}");
     assert_eq!(broker.json(&["cluster", "upgrade", "finalize"], b"")["feature_level"], level);
-    assert!(broker.refused(&["cluster", "upgrade", "finalize", "--to", "1"], b"").contains("it stays"));
+    assert!(
+        broker
+            .refused(&["cluster", "upgrade", "finalize", "--to", "1"], b"")
+            .contains("cannot be downgraded")
+    );
     let beyond = (level + 1).to_string();
     assert!(
         broker.refused(&["cluster", "upgrade", "finalize", "--to", &beyond], b"").contains("run a newer")

@@ -60,7 +60,7 @@ fn a_state_file_is_put_back() {
     let file = broker.data().join("data/shard-0/state");
     let kept = aside(&file);
     std::fs::remove_file(&file).expect("there");
-    says(&broker, &["is missing", "put it back as it was"]);
+    says(&broker, &["is missing", "restore the file"]);
     let mut bytes = std::fs::read(&kept).expect("readable");
     bytes.truncate(bytes.len() / 2 - 1);
     std::fs::write(&file, bytes).expect("written");

@@ -198,7 +198,7 @@ fn a_new_cluster_is_restored_from_directories_of_different_moments() {
     flip(&three, 3, "groups/0/0000000000000001.segment", |_| Some(20));
     let said = three.text(&restore);
     assert!(said.contains("--node-id 3") && said.contains("COPY OF NODE 3 IS DAMAGED"), "{said}");
-    assert!(three.text(&restore).contains("is there already"));
+    assert!(three.text(&restore).contains("already exists"));
     for node in 1..=3 {
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
         std::fs::rename(folder.path().join(format!("node-{node}")), three.data_dir(node)).expect("moved");
@@ -425,7 +425,7 @@ fn a_broker_that_has_not_heard_of_a_partition_lets_no_disk_of_it_go() {
     [1, 2, 4].into_iter().for_each(|node| three.kill(node));
     let logged = three.log(3).len();
     three.start_one(3, &[]);
-    until_said("it tells clients of topics as it knew them", || three.log(3).split_off(logged));
+    until_said("clients may receive outdated topic metadata", || three.log(3).split_off(logged));
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let client = Client::connect([three.addresses[2].clone()], ClientConfig::default());
     let admin = runtime.block_on(client).expect("it is up").admin();

@@ -375,7 +375,7 @@ fn a_broker_whose_directory_is_emptied_ends_and_says_what_to_do() {
     }
     three.start_one(2, &[]);
     until_said(
-        "has been emptied. Put back what it held. If that is lost, run `raftline cluster replace",
+        "has been emptied. Restore its contents. If they are lost, run `raftline cluster replace",
         || three.log(2),
     );
 }

@@ -300,10 +300,16 @@ impl fmt::Display for NotServed {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Api { key, version } => {
-                write!(formatter, "API {key} (version {version}) is not served: ask ApiVersions for what is")
+                write!(
+                    formatter,
+                    "API {key} (version {version}) is not supported: send ApiVersions to list the supported APIs"
+                )
             }
             Self::Version { api, version, first, last } => {
-                write!(formatter, "{api} version {version} is not served: {first} to {last} are")
+                write!(
+                    formatter,
+                    "{api} version {version} is not supported: use a version from {first} to {last}"
+                )
             }
         }
     }

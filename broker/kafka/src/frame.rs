@@ -56,7 +56,10 @@ pub struct FrameError {
 impl fmt::Display for FrameError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { found, max } = self;
-        write!(formatter, "a request of {found} bytes: 0 to {max} are taken (is this a Kafka client?)")
+        write!(
+            formatter,
+            "invalid request size of {found} bytes: the limit is {max} (is this a Kafka client?)"
+        )
     }
 }
 

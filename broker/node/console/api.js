@@ -47,7 +47,7 @@ export async function watch(view, query, signal, show) {
       showTrouble(
         error.status
           ? error.message
-          : "This broker does not answer, and what is shown is old. Every other broker has a console, too.",
+          : "This broker is not responding, so the data is outdated. Try the console of another broker.",
       );
       if (error.status < 500) return;
       await new Promise((go) => setTimeout(go, RETRY_MS));

@@ -76,7 +76,7 @@ export async function decoded(data) {
           : it;
     return [read ? JSON.stringify(read(definition, new Reader(rest)), bounded) : readable(rest), `${language} schema ${id}`];
   } catch {
-    return [readable(data), `not read by schema ${id}`];
+    return [readable(data), `cannot be decoded with schema ${id}`];
   }
 }
 

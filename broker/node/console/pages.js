@@ -39,7 +39,7 @@ export function overview(signal) {
     sentence.className = `sentence ${told.healthy ? "good" : "bad"}`;
     update(sentence, told.sentence);
     const brokers = told.brokers.map(({ node, address, up, leads, replicas, report }) => [
-      node === told.coordinator ? `${node} (coordinator)` : node,
+      node === told.coordinator ? `${node} (controller)` : node,
       up ? badge("good", "up") : badge("bad", "down"),
       address,
       report?.version,
@@ -152,8 +152,8 @@ function partitions(signal, name) {
     "Leader",
     "Term",
     "Commit",
-    "Replicas, on disk through entry",
-    "First offset",
+    "Replicas (last durable entry)",
+    "Log start offset",
     "End offset",
     "Size",
     "Leadership",
@@ -197,7 +197,7 @@ function topicConfigs(signal, name) {
 
 export function brokerConfigs(signal) {
   return [
-    element("p", {}, `Of broker ${session.node}, as it was started. Topics have theirs on their pages.`),
+    element("p", {}, `Startup settings of broker ${session.node}. Topic configs are on each topic's page.`),
     live("broker-configs", {}, signal, (told) => configs(told.rows)),
   ];
 }
@@ -214,8 +214,8 @@ export function groups(signal) {
     also: (told) =>
       update(
         remark,
-        !told.is_whole && "Some groups have no coordinator now, and are missing. ",
-        !told.has_lags && "For lags, narrow the list or open a group.",
+        !told.is_whole && "Groups without an available coordinator are not listed. ",
+        !told.has_lags && "To see lag, narrow the filter or open a group.",
       ),
   });
   return [list, remark];
@@ -298,7 +298,7 @@ export function acls(signal) {
     filter: "Principal or resource contains",
     headings: ["Principal", "Permission", "Operation", "Resource", "Name", "Pattern", "From"],
     cells: (it) => [it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.hosts],
-    also: (told) => update(remark, !told.enforced && "Nothing is refused until the brokers run with --acls enforce."),
+    also: (told) => update(remark, !told.enforced && "ACLs are not enforced until the brokers run with --acls enforce."),
   });
   return [remark, list];
 }

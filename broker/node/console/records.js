@@ -12,7 +12,7 @@ export function records(signal, name) {
   const fields = [
     field("Partition", element("input", { name: "partition", type: "number", min: 0, placeholder: "all" })),
     field("Key contains", element("input", { name: "filter" })),
-    field("Values as", choice("format", ["auto", "text", "json", "hex"])),
+    field("Value format", choice("format", ["auto", "text", "json", "hex"])),
   ];
   const small = (encoded) => (encoded == null ? null : readable(fromBase64(encoded)));
   async function cells(it, { format }) {
@@ -86,7 +86,7 @@ function browser(signal, name, fields, headings, cells) {
     if (wasAtBottom && (follow.ariaPressed === "true" || query.from === "latest")) list.scrollTop = list.scrollHeight;
     update(
       status,
-      [...told.remarks, !told.is_at_end ? "There is more." : told.remarks.length ? "" : "That is all for now."].join(" "),
+      [...told.remarks, !told.is_at_end ? "More records are available." : told.remarks.length ? "" : "That is all for now."].join(" "),
     );
   }
 

@@ -28,7 +28,7 @@ const NAME: &str = "ballast";
 pub fn drop_if_tight(directory: &Path) -> io::Result<()> {
     let (disk, path) = (RealDisk::new(directory)?, directory.join(NAME));
     if disk.free_bytes(directory)? < BALLAST_BYTES && path.exists() {
-        tracing::warn!(directory = %directory.display(), "the disk is full: using the room kept for a start");
+        tracing::warn!(directory = %directory.display(), "the disk is full: using the space reserved for startup");
         disk.remove(&path)?;
     }
     Ok(())

@@ -214,10 +214,11 @@ pub fn variables_that_nobody_reads() -> Vec<String> {
     let line = |(name, nearest): (String, Option<String>)| match nearest {
         Some(nearest) => {
             format!(
-                "the environment sets {name}, which nobody reads: did you mean {nearest}? Unset it if not"
+                "the environment sets {name}, which is not a known setting: did you mean {nearest}? Unset \
+                 it if not"
             )
         }
-        None => format!("the environment sets {name}, which nobody reads: unset it"),
+        None => format!("the environment sets {name}, which is not a known setting: unset it"),
     };
     keys::unknown_variables(names).into_iter().map(line).collect()
 }
@@ -418,7 +419,8 @@ impl Reader<'_> {
         }
         if !peers.contains_key(&node) {
             let expected = format!(
-                "this broker (node-id {node}) among them; one that comes later has join instead, with the address of any broker"
+                "a list that includes this broker (node-id {node}); to add a broker to an existing \
+                 cluster, use --join with the address of any broker"
             );
             return Err(self.invalid("peer", &expected));
         }
@@ -431,7 +433,7 @@ impl Reader<'_> {
         if self.values.get("peer").is_some() {
             return Err(self.invalid(
                 "join",
-                "without peer: that names the brokers which a cluster begins with, and this one among them",
+                "without peer: --peer lists the initial brokers of a new cluster, including this one",
             ));
         }
         let address = |text: &String| host_port(text).filter(|address| !address.ends_with(":0"));
@@ -466,7 +468,8 @@ impl Reader<'_> {
                 if host == bound && port != listening && listening != "0" =>
             {
                 let expected = format!(
-                    "{own}, as peer names this node (peers and clients share that port), or advertise-grpc beside it"
+                    "{own}, as peer names this node (peers and clients share that port), or \
+                     --advertise-grpc as well"
                 );
                 Err(self.invalid("grpc", &expected))
             }
@@ -486,7 +489,7 @@ impl Reader<'_> {
     fn advertise_http(&self, bound: Option<&str>) -> Result<Option<String>, ConfigError> {
         let advertised = self.advertised("advertise-http", "broker1.example:9292")?;
         if advertised.is_some() && bound.is_none() {
-            return Err(self.invalid("advertise-http", "http beside it: there is no such listener"));
+            return Err(self.invalid("advertise-http", "--http to be set as well: there is no such listener"));
         }
         Ok(advertised)
     }
@@ -495,8 +498,8 @@ impl Reader<'_> {
     fn advertise_grpc(&self, bound: &str) -> Result<Option<String>, ConfigError> {
         let advertised = self.advertised("advertise-grpc", "broker1.example:9192")?;
         if advertised.is_none() && is_wildcard(bound) {
-            let expected =
-                "a certain address, or advertise-grpc beside it: clients cannot dial a wildcard address";
+            let expected = "a specific address, or --advertise-grpc HOST:PORT: clients cannot connect to a wildcard \
+                 address";
             return Err(self.invalid("grpc", expected));
         }
         Ok(advertised)

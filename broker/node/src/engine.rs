@@ -154,7 +154,7 @@ impl Engine {
             None => default_reserve(&data_dir)?,
         };
         let capacity = capacity::of_this_process(&data_dir)?;
-        tracing::info!(replicas = capacity.replicas, bound = %capacity.bound, "so many replicas fit here");
+        tracing::info!(replicas = capacity.replicas, bound = %capacity.bound, "replica capacity of this broker");
         let (senders, receivers): (Vec<_>, Vec<_>) =
             configs.iter().map(|_| inbox::inbox(InboxBounds::default())).unzip();
         let shards = Shards::new(senders);
@@ -212,17 +212,20 @@ impl Engine {
                     }
                     Finding::NoRoom => match ballast::give(&kept_in) {
                         Ok(true) => tracing::warn!(
-                            "the disk is full: using some of the room kept for a start, to go on with the cluster's metadata"
+                            "the disk is full: using part of the space reserved for startup to write \
+                             cluster metadata"
                         ),
                         Ok(false) => {}
-                        Err(error) => tracing::warn!(%error, "the room kept for a start cannot be used"),
+                        Err(error) => {
+                            tracing::warn!(%error, "failed to use the disk space reserved for startup")
+                        }
                     },
                     Finding::Space(space) => {
                         log_space(space);
                         if space == DiskSpace::Enough
                             && let Err(error) = ballast::keep(&kept_in)
                         {
-                            tracing::warn!(%error, "no room could be kept for the next start");
+                            tracing::warn!(%error, "failed to reserve disk space for the next start");
                         }
                         pulse.tell(PulseEvent::Full(space != DiskSpace::Enough));
                         // Never refused: see `Shards::submit`.
@@ -412,13 +415,13 @@ impl Engine {
 fn log_space(space: DiskSpace) {
     match space {
         DiskSpace::Enough => {
-            tracing::info!("there is room on the data directory's disk again: records are taken")
+            tracing::info!("disk space is available again: accepting records")
         }
         DiskSpace::Low { free_bytes, reserve_bytes } => tracing::warn!(
             free_bytes,
             reserve_bytes,
-            "the data directory's disk has less room than is kept in reserve: no records are taken, and others lead; make \
-             room, or see retention.bytes of the topics"
+            "free disk space is below the reserve: this broker rejects records and gives up its \
+             leaderships. Free disk space, or lower the topics' retention.bytes"
         ),
     }
 }

@@ -40,9 +40,10 @@ fn text(data_dir: &str, ready: &Ready, makes_topics: bool, security: &SecurityCo
     let brokers = if grpc == GRPC_DEFAULT { String::new() } else { format!(" --brokers {grpc}") };
     text.push_str(match security.insecure_listen {
         _ if security.tls.is_some() || security.grpc.sasl => {
-            "\nTo what follows add TLS and a login, where a listener wants them (docs/security.md).\n"
+            "\nAdd TLS and login options to the commands below if a listener requires them \
+             (docs/security.md).\n"
         }
-        true => "\nNo login is needed: whoever reaches these addresses may do everything.\n",
+        true => "\nNo login is needed: anyone who can reach these addresses has full access.\n",
         false => "\nNo login is needed, so it listens on loopback only (see --insecure-listen).\n",
     });
     text.push_str("\nTry next, in another terminal:\n");

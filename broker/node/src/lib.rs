@@ -68,7 +68,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Ok(Invocation::Print { listing, refused }) => {
             let printed = std::io::stdout().write_all(listing.as_bytes());
             if let Some(refused) = refused {
-                complain(&format_args!("a broker would not start with this: {refused}"));
+                complain(&format_args!("a broker would not start with this configuration: {refused}"));
             }
             if printed.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
         }
@@ -103,7 +103,7 @@ fn check(config: &Config) -> Result<(), Box<dyn std::error::Error>> {
 /// Does nothing where systemd has not started this process.
 fn tell_systemd(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "systemd could not be told how the broker is");
+        tracing::warn!(%error, "failed to notify systemd of the broker's status");
     }
 }
 

@@ -332,7 +332,7 @@ impl SharedPeers {
                 // The process stops.
                 Ok(Err(IdentityError::Released)) | Err(_) => return false,
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, peer = %node, "that the node has another disk now could not be noted: tried again");
+                    tracing::warn!(%error, peer = %node, "failed to record the node's new disk: retrying");
                     return false;
                 }
             }
@@ -352,7 +352,7 @@ impl SharedPeers {
         // On the disk: not for this thread. The process ends only once it is noted.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = shared.local.identity.note_refused(&message) {
-                tracing::error!(%error, "that this directory is not to be used any more could not be noted in it");
+                tracing::error!(%error, "failed to mark the data directory as rejected");
             }
             shared.refused.send_replace(Some(Unwanted { message, is_old_copy: true }));
         });
@@ -364,7 +364,9 @@ impl SharedPeers {
         match tokio::task::spawn_blocking(move || shared.local.identity.keep_heard()).await {
             // Where the process stops, that is done last of all.
             Ok(Ok(()) | Err(IdentityError::Released)) | Err(_) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "what the peers have on record could not be noted"),
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "failed to save the state that peers have recorded for this broker")
+            }
         }
     }
 

@@ -86,10 +86,10 @@ pub enum RestoreError {
     #[error("the journals in {} hold its last records, and cannot be read: {error}", directory.display())]
     Journal { directory: PathBuf, error: io::Error },
     /// Nothing is ever written over.
-    #[error("{} is there already: remove it, or restore to another place", .0.display())]
+    #[error("{} already exists: remove it, or restore to another place", .0.display())]
     Exists(PathBuf),
     /// The disk failed, or is full.
-    #[error("{} could not be written: {error}. Remove what was made, and restore again", directory.display())]
+    #[error("{} could not be written: {error}. Remove the partial output, and restore again", directory.display())]
     Io { directory: PathBuf, error: io::Error },
 }
 

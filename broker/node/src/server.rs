@@ -59,16 +59,21 @@ pub enum ServeError {
     #[error(transparent)]
     Engine(#[from] EngineError),
     /// The listener's address is not to be had.
-    #[error("cannot listen on {address}: {error}; choose another --grpc address, or stop who has it")]
+    #[error(
+        "cannot listen on {address}: {error}; choose another --grpc address, or stop the process that \
+             uses it"
+    )]
     Listen { address: String, error: std::io::Error },
     /// The Kafka listener's address is not to be had.
     #[error(
-        "cannot listen for Kafka clients on {address}: {error}; choose another --kafka address, or stop who has it"
+        "cannot listen for Kafka clients on {address}: {error}; choose another --kafka address, or stop \
+         the process that uses it"
     )]
     ListenForKafka { address: String, error: std::io::Error },
     /// The same of the HTTP listener.
     #[error(
-        "cannot listen for HTTP on {address}: {error}; choose another --http address, or stop who has it"
+        "cannot listen for HTTP on {address}: {error}; choose another --http address, or stop the process \
+         that uses it"
     )]
     ListenForHttp { address: String, error: std::io::Error },
     /// A certificate or a key cannot be used.
@@ -76,11 +81,12 @@ pub enum ServeError {
     Security(#[from] FileError),
     /// A listener would let strangers in, and nobody has said that this is meant.
     #[error(
-        "--{key} {address} is not on loopback, and whoever reaches it would be let in: write sasl+tls:// or mtls:// before it (docs/security.md), or say --insecure-listen"
+        "--{key} {address} is not on loopback and has no authentication: prefix it with sasl+tls:// or \
+         mtls:// (docs/security.md), or pass --insecure-listen"
     )]
     Exposed { key: &'static str, address: String },
     /// Nobody could ask this process to stop.
-    #[error("this process may not handle signals: {0}")]
+    #[error("failed to install signal handlers: {0}")]
     Signals(std::io::Error),
     /// The cluster's metadata cannot be read here.
     #[error("this node's copy of the cluster's metadata (group 0) cannot be used: {reason}")]
@@ -237,8 +243,8 @@ fn start_engine(
 ) -> Result<Engine, ServeError> {
     if disk.kernel_is_too_old() {
         tracing::info!(
-            "files are synced one by one, which costs more with many active partitions: before Linux 5.8 a sync of the \
-             whole file system does not tell what was lost"
+            "files are fsynced individually, which is slower with many active partitions: before Linux \
+             5.8, syncfs does not report write errors"
         );
     }
     let options = EngineOptions {
@@ -260,7 +266,7 @@ async fn stop_engine(engine: Engine) {
     match tokio::task::spawn_blocking(move || engine.stop()).await {
         Ok(Ok(())) => tracing::info!("stopped"),
         Ok(Err(error)) => {
-            tracing::warn!(%error, "stopped; the last flush failed, the next start looks longer")
+            tracing::warn!(%error, "stopped; the last flush failed, so recovery at the next start takes longer")
         }
         Err(error) => tracing::error!(%error, "the engine did not stop cleanly"),
     }
@@ -278,8 +284,12 @@ async fn leave(identity: &Arc<Identity>, is_right: bool) {
     };
     match tokio::task::spawn_blocking(keeping).await {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::warn!(%error, "what the peers have on record could not be noted"),
-        Err(error) => tracing::error!(%error, "what the peers have on record could not be noted"),
+        Ok(Err(error)) => {
+            tracing::warn!(%error, "failed to save the state that peers have recorded for this broker")
+        }
+        Err(error) => {
+            tracing::error!(%error, "failed to save the state that peers have recorded for this broker")
+        }
     }
     identity.release();
 }
@@ -507,7 +517,7 @@ async fn learn_cluster(identity: &Arc<Identity>, view: &NodeView) -> IdentityErr
                 }
                 Ok(Ok(())) => tracing::info!(feature_level = level, "the cluster's upgrade is finalized"),
                 Ok(Err(error)) => return error,
-                Err(error) => tracing::error!(%error, "the cluster's id could not be noted"),
+                Err(error) => tracing::error!(%error, "failed to save the cluster id"),
             }
         }
         if changes.changed().await.is_err() {

@@ -64,7 +64,7 @@ async fn a_broker_may_be_stopped_while_the_others_serve_on() {
     assert_eq!(json!(health.not_safe_to_stop), told["reasons"]);
     // Two of three are away: nothing can be decided.
     cluster.stop_node(2).await;
-    until_it_says(&door, "/health/ready", 503, "the coordinator has no leader").await;
+    until_it_says(&door, "/health/ready", 503, "no contact with a controller").await;
     // Each group finds out by itself that it has no majority.
     until_it_says(&door, "/metrics", 200, "\nraftline_partitions_leaderless 2\n").await;
     cluster.start_node(2).await;

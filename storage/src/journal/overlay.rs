@@ -72,7 +72,7 @@ impl<D: Disk> Overlay<D> {
 }
 
 fn refused<T>() -> io::Result<T> {
-    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "a directory is only looked at here"))
+    Err(io::Error::new(io::ErrorKind::ReadOnlyFilesystem, "the directory is open read-only"))
 }
 
 impl<D: Disk> Disk for Overlay<D> {

@@ -114,10 +114,10 @@ pub enum StateError {
     /// A record that was synced is not as it was written. It may hold a vote: this node must not take part under its
     /// old identity.
     #[error(
-        "{}: damaged at byte {at}, in a record that was synced: {reason}. It may hold a vote, \
-         so this node must not vote without it: start it while the other brokers are a majority, and it is readmitted; or \
-         put the file back as it was. If neither can be done, \
-         run `raftline cluster replace NODE`, and only if that agrees empty the data directory",
+        "{}: damaged at byte {at}, in a record that was synced: {reason}. It may hold a vote, so this node \
+         must not vote without it: start it while the other brokers are a majority, and it is readmitted; \
+         or put the file back as it was. If neither is possible, run `raftline cluster replace NODE`, and \
+         empty the data directory only if that succeeds",
         file.display()
     )]
     Damaged {
@@ -129,9 +129,9 @@ pub enum StateError {
     /// The file is not as long as it was: the votes at its end are gone.
     #[error(
         "{}: the file was shortened, to {bytes} bytes: votes at its end are gone, and this node must not \
-         vote without them: start it while the other brokers are a majority, and it is readmitted; or \
-         put the file back as it was. If neither can be done, \
-         run `raftline cluster replace NODE`, and only if that agrees empty the data directory",
+         vote without them: start it while the other brokers are a majority, and it is readmitted; or put \
+         the file back as it was. If neither is possible, run `raftline cluster replace NODE`, and empty \
+         the data directory only if that succeeds",
         file.display()
     )]
     Shortened {

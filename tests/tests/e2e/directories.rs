@@ -118,7 +118,7 @@ async fn an_older_part_that_was_copied_over_the_right_one_is_refused() {
     std::fs::rename(&right_note, &note).expect("it is there");
     // That it was refused leaves no trace that would let it pass.
     for _ in 0..2 {
-        let words = ["a part of the data directory", "is an old copy", "changes of their state"];
+        let words = ["a part of the data directory", "is an old copy", "state changes"];
         refused(&mut cluster, node, &words).await;
     }
 }

@@ -78,7 +78,8 @@ impl Story {
     /// The replica is closed by name and rebuilt, and then makes a majority with one other. The rest of its broker goes on.
     async fn ends_well(mut self) {
         let damaged = self.leader;
-        let heals = |log: String| log.contains("replica repaired") || log.contains("copied anew from");
+        let heals =
+            |log: String| log.contains("replica repaired") || log.contains("rebuilding the replica from");
         wait_for("a repair or a new copy", async || heals(self.cluster.log(damaged)).then_some(())).await;
         wait_for("the new copy to vote", async || {
             let status = self.client.admin().node_status(damaged).await.ok()?;

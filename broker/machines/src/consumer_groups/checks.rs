@@ -117,14 +117,16 @@ fn check_consumer(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
 
 fn check_consumer_join(beat: &ConsumerHeartbeat) -> Result<(), GroupError> {
     if beat.rebalance_timeout_ms < 0 {
-        return Err(GroupError::InvalidRequest("who joins must say its rebalance timeout".into()));
+        return Err(GroupError::InvalidRequest("a joining member must set its rebalance timeout".into()));
     }
     if !beat.owned.as_ref().is_some_and(|owned| owned.values().all(BTreeSet::is_empty)) {
-        return Err(GroupError::InvalidRequest("who joins must say that it owns nothing".into()));
+        return Err(GroupError::InvalidRequest(
+            "a joining member must send an empty list of owned partitions".into(),
+        ));
     }
     if beat.subscribed_topics.is_none() && beat.subscribed_regex.is_none() {
         return Err(GroupError::InvalidRequest(
-            "who joins must say its topics, by names or an expression".into(),
+            "a joining member must subscribe to topic names or a regular expression".into(),
         ));
     }
     Ok(())

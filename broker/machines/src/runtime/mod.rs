@@ -486,10 +486,10 @@ impl NotMade {
             ProduceError::DiskFull { free_bytes, reserve_bytes } => Self::Surely(format!(
                 "the disk is full: {free_bytes} bytes are free, {reserve_bytes} are to stay free"
             )),
-            ProduceError::Busy => Self::Surely("too much is waiting".into()),
-            ProduceError::TooLarge { batch_bytes, bytes_max } => {
-                Self::Surely(format!("a batch of {batch_bytes} bytes, the topic takes {bytes_max}"))
-            }
+            ProduceError::Busy => Self::Surely("too many writes are queued".into()),
+            ProduceError::TooLarge { batch_bytes, bytes_max } => Self::Surely(format!(
+                "a batch of {batch_bytes} bytes exceeds the topic's limit of {bytes_max}"
+            )),
             ProduceError::UnknownGroup
             | ProduceError::NotLeader { .. }
             | ProduceError::LeadershipLost { .. }

@@ -102,19 +102,16 @@ pub const KEYS: &[Key] = &[
         default: Some("false"),
         dev_default: None,
         arity: Arity::Switch,
-        help: "Run one node for development: node 1 of cluster \"dev\", topics made on first use",
+        help: "Run a single development broker: node 1 of cluster \"dev\", with topics created on first use",
     },
-    Key {
-        dev_default: Some("1"),
-        ..unset("node-id", "ID", "This broker's number, from 1; stays with the machine for ever")
-    },
+    Key { dev_default: Some("1"), ..unset("node-id", "ID", "Permanent id of this broker, starting at 1") },
     Key {
         dev_default: Some("dev"),
-        ..unset("cluster", "NAME", "The cluster's name, the same on all its brokers")
+        ..unset("cluster", "NAME", "Cluster name; must be the same on all brokers")
     },
     Key {
         dev_default: Some("raftline-dev"),
-        ..unset("data-dir", "DIR", "Where this broker keeps its data; formatted on first use")
+        ..unset("data-dir", "DIR", "Data directory; initialized on first use")
     },
     Key {
         name: "adopt-copy",
@@ -133,16 +130,21 @@ pub const KEYS: &[Key] = &[
         "grpc",
         "[SCHEME://]HOST:PORT",
         "127.0.0.1:9192",
-        "Where to listen for clients and peers; port 0 takes a free one. Schemes: tls, mtls, sasl, sasl+tls, sasl+mtls, each also after optional+",
+        "gRPC listener for clients and brokers; port 0 picks a free port. Schemes: tls, mtls, sasl, \
+         sasl+tls, sasl+mtls, each with an optional prefix optional+",
     ),
-    unset("advertise-grpc", "HOST:PORT", "Where clients reach that listener [default: its own address]"),
+    unset(
+        "advertise-grpc",
+        "HOST:PORT",
+        "gRPC address advertised to clients [default: the listener's address]",
+    ),
     Key {
         dev_default: Some("127.0.0.1:9092"),
         arity: Arity::Many,
         ..unset(
             "kafka",
             "[NAME=][SCHEME://]HOST:PORT",
-            "Where to listen for Kafka clients, several with names; port 0 takes a free one [default: nowhere]",
+            "Kafka listener; name each one if there are several. Port 0 picks a free port [default: none]",
         )
     },
     Key {
@@ -150,7 +152,8 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "advertise-kafka",
             "[NAME=]HOST:PORT",
-            "Where Kafka clients reach a listener; told to those that came in by one of its name [default: its own address]",
+            "Address advertised to the clients of the Kafka listener with the same name [default: the \
+             listener's address]",
         )
     },
     Key {
@@ -158,14 +161,20 @@ pub const KEYS: &[Key] = &[
         ..unset(
             "http",
             "[SCHEME://]HOST:PORT",
-            "Where to listen for HTTP: schema registry, health, metrics; port 0 takes a free one [default: nowhere]",
+            "HTTP listener for the schema registry, health checks and metrics; port 0 picks a free port \
+             [default: none]",
         )
     },
-    unset("advertise-http", "HOST:PORT", "Where HTTP clients reach that listener [default: its own address]"),
+    unset(
+        "advertise-http",
+        "HOST:PORT",
+        "HTTP address advertised to clients [default: the listener's address]",
+    ),
     unset(
         "rack",
         "NAME",
-        "The rack or zone that it stands in: replicas are spread over racks, and read from in their own",
+        "Rack or zone of this broker. Replicas are spread across racks, and consumers can fetch from their \
+         own rack",
     ),
     Key {
         name: "peer",
@@ -173,7 +182,8 @@ pub const KEYS: &[Key] = &[
         default: None,
         dev_default: None,
         arity: Arity::Many,
-        help: "One for every broker that the cluster begins with, this one among them [default: this broker alone]",
+        help: "Initial broker of the cluster; repeat for each one, including this broker [default: only this \
+         broker]",
     },
     Key {
         name: "join",
@@ -181,25 +191,31 @@ pub const KEYS: &[Key] = &[
         default: None,
         dev_default: None,
         arity: Arity::Many,
-        help: "Join the cluster that this broker is of, instead of beginning one with --peer; several for when one is down",
+        help: "Join an existing cluster through this address, instead of forming one with --peer; repeat to add \
+         fallbacks",
     },
     unset(
         "shards",
         "N",
-        "Threads that own partitions; may change at a start [default: one a core, but 1 on two cores]",
+        "Number of partition threads; can be changed on restart [default: one per core, but 1 on two cores]",
     ),
-    one("workers", "N", "2", "Threads that serve sockets"),
+    one("workers", "N", "2", "Number of network threads"),
     Key {
         dev_default: Some("true"),
-        ..one("auto-create-topics", "BOOL", "false", "Make topics that clients name and that do not exist")
+        ..one(
+            "auto-create-topics",
+            "BOOL",
+            "false",
+            "Create a topic automatically when a client first uses it",
+        )
     },
-    one("default-partitions", "N", "3", "Partitions of a new topic that does not say"),
+    one("default-partitions", "N", "3", "Default number of partitions for new topics"),
     unset(
         "default-replication",
         "N",
-        "Replicas of a new topic that does not say [default: 3, or all brokers]",
+        "Default replication factor for new topics [default: 3, or all brokers if fewer]",
     ),
-    unset("default-segment-bytes", "SIZE", "Log file size of a new topic that does not say [default: 64MiB]"),
+    unset("default-segment-bytes", "SIZE", "Default segment size for new topics [default: 64MiB]"),
     unset(
         "default-retention-ms",
         "MS",
@@ -219,7 +235,8 @@ pub const KEYS: &[Key] = &[
         "metrics-series-max",
         "N",
         "100",
-        "Topics, and consumer groups, that metrics tell of one by one; the other topics are told of together",
+        "Maximum number of topics, and of consumer groups, with their own metric series; the rest are \
+         aggregated",
     ),
     one("trace-every", "N", "0", "Trace one request in N, and at most 100 a second; 0: none"),
     unset(
@@ -230,7 +247,8 @@ pub const KEYS: &[Key] = &[
     unset(
         "disk-reserve",
         "SIZE",
-        "Free space below which no records are taken [default: 256MiB or a twentieth of the disk]",
+        "Reject new records when free disk space is below this size [default: 256MiB or a twentieth of the \
+         disk]",
     ),
     Key {
         // Whoever tries something out waits for its first record.
@@ -242,7 +260,12 @@ pub const KEYS: &[Key] = &[
             "How long an empty consumer group waits for more members before it assigns its partitions",
         )
     },
-    one("group-min-session-timeout-ms", "MS", "6000", "Shortest session that a group's member may ask for"),
+    one(
+        "group-min-session-timeout-ms",
+        "MS",
+        "6000",
+        "Shortest session timeout that a group member may request",
+    ),
     one(
         "group-max-session-timeout-ms",
         "MS",
@@ -254,19 +277,19 @@ pub const KEYS: &[Key] = &[
         "group-consumer-session-timeout-ms",
         "MS",
         "45000",
-        "Silence after which a member of the new group protocol counts as gone",
+        "Session timeout for members that use the consumer group protocol (KIP-848)",
     ),
     one(
         "group-consumer-heartbeat-interval-ms",
         "MS",
         "5000",
-        "How often members of the new group protocol show that they live",
+        "Heartbeat interval for members that use the consumer group protocol (KIP-848)",
     ),
     one(
         "group-consumer-migration-policy",
         "bidirectional|upgrade|downgrade|disabled",
         "bidirectional",
-        "Which way a consumer group with members may change between the classic and the new protocol",
+        "Directions in which a non-empty group may migrate between the classic and consumer protocols",
     ),
     one(
         "offsets-retention-minutes",
@@ -281,92 +304,101 @@ pub const KEYS: &[Key] = &[
         "4096",
         "Maximum size of the metadata that is committed with an offset",
     ),
-    one("alive-interval-ms", "MS", "100", "How often brokers show each other that they live"),
-    one("alive-lapse-ms", "MS", "1000", "Silence after which a broker counts as down"),
+    one("alive-interval-ms", "MS", "100", "Interval between broker heartbeats"),
+    one("alive-lapse-ms", "MS", "1000", "Time without a heartbeat after which a broker is considered down"),
     one(
         "broker-session-timeout-ms",
         "MS",
         "9000",
-        "How long Kafka clients are still told of a broker that counts as down",
+        "How long a broker that is down stays in the metadata returned to Kafka clients",
     ),
-    one("election-timeout-min-ms", "MS", "300", "Shortest wait before a replica without a leader campaigns"),
-    one("election-timeout-max-ms", "MS", "900", "Longest wait before a replica without a leader campaigns"),
-    one("resend-ms", "MS", "200", "Wait for a follower's answer before entries are sent again"),
+    one("election-timeout-min-ms", "MS", "300", "Minimum election timeout"),
+    one("election-timeout-max-ms", "MS", "900", "Maximum election timeout"),
+    one(
+        "resend-ms",
+        "MS",
+        "200",
+        "How long a leader waits for a follower's response before it resends entries",
+    ),
     one("cleanup-interval-ms", "MS", "30000", "How often partitions look for records to delete or compact"),
     one(
         "preferred-leader-after-ms",
         "MS",
         "30000",
-        "How long a broker has to be well before it leads again what it is preferred for; 0: never by itself",
+        "How long a broker must be healthy before it regains its preferred leaderships; 0 disables this",
     ),
     one(
         "lease-clock-drift-percent",
         "PERCENT",
         "0",
-        "Lets leaders answer by lease: how much faster one broker's clock may run than another's; 0: no leases",
+        "Maximum clock rate difference between brokers that leader leases allow for; 0 disables leases",
     ),
     one(
         "replace-voter-after-ms",
         "MS",
         "300000",
-        "How long a broker that decides about the metadata may be down before another one does instead; 0: for ever",
+        "How long a metadata voter may be down before another broker replaces it; 0 disables this",
     ),
-    one("drain-timeout-ms", "MS", "5000", "How long a stop may take to hand leadership over"),
+    one("drain-timeout-ms", "MS", "5000", "Time limit for transferring leadership during shutdown"),
     Key {
         arity: Arity::Switch,
-        ..one("insecure-listen", "", "false", "Listen beyond loopback though strangers are let in there")
+        ..one(
+            "insecure-listen",
+            "",
+            "false",
+            "Allow listeners without authentication on addresses other than loopback",
+        )
     },
     unset(
         "tls-cert",
         "FILE",
-        "This broker's certificate and its chain, in PEM; read again when it changes, and at SIGHUP",
+        "This broker's certificate chain in PEM format; reloaded when the file changes and on SIGHUP",
     ),
-    unset("tls-key", "FILE", "Its private key, which nobody else may be able to read"),
-    unset("tls-ca", "FILE", "The authorities that sign the certificates of this cluster's brokers"),
-    unset(
-        "tls-client-ca",
-        "FILE",
-        "The authorities that sign the certificates of clients [default: --tls-ca]",
-    ),
+    unset("tls-key", "FILE", "Private key for --tls-cert; must not be readable by other users"),
+    unset("tls-ca", "FILE", "CA certificates used to verify this cluster's brokers"),
+    unset("tls-client-ca", "FILE", "CA certificates used to verify clients [default: --tls-ca]"),
     unset(
         "tls-principal-rules",
         "RULES",
-        "From a certificate's subject to a user, as Kafka's ssl.principal.mapping.rules [default: the subject]",
+        "Rules that map a certificate subject to a user, like Kafka's ssl.principal.mapping.rules \
+         [default: the subject]",
     ),
     unset(
         "peer-tls",
         "plaintext|optional|required",
         "Mutual TLS between brokers [default: required where --grpc demands TLS and --tls-ca is given]",
     ),
-    unset("peer-tls-cert", "FILE", "The certificate that other brokers are shown [default: --tls-cert]"),
-    unset("peer-tls-key", "FILE", "Its private key [default: --tls-key]"),
+    unset("peer-tls-cert", "FILE", "Certificate presented to other brokers [default: --tls-cert]"),
+    unset(
+        "peer-tls-key",
+        "FILE",
+        "Private key for the certificate presented to other brokers [default: --tls-key]",
+    ),
     Key {
         arity: Arity::Many,
         ..unset(
             "sasl-mechanisms",
             "NAME,…",
-            "Of SCRAM-SHA-512, SCRAM-SHA-256, PLAIN and OAUTHBEARER [default: all; the last with --oauth-jwks]",
+            "Enabled SASL mechanisms: SCRAM-SHA-512, SCRAM-SHA-256, PLAIN, OAUTHBEARER [default: all; \
+             OAUTHBEARER needs --oauth-jwks]",
         )
     },
     one(
         "sasl-session-max-ms",
         "MS",
         "0",
-        "After how long clients log in again, as Kafka's connections.max.reauth.ms; 0: when their token expires",
+        "Time after which clients must reauthenticate, like Kafka's connections.max.reauth.ms; 0: when \
+         their token expires",
     ),
     one(
         "login-timeout-ms",
         "MS",
         "10000",
-        "How long a new connection has for its TLS handshake and its login",
+        "Time limit for a new connection's TLS handshake and authentication",
     ),
-    unset("oauth-jwks", "FILE|URL", "The public keys of whoever issues bearer tokens"),
-    unset(
-        "oauth-jwks-ca",
-        "FILE",
-        "Who signs the certificate at that URL [default: the system's authorities]",
-    ),
-    unset("oauth-issuer", "ISSUER", "What a token's iss has to be"),
+    unset("oauth-jwks", "FILE|URL", "Public keys (JWKS) of the bearer token issuer"),
+    unset("oauth-jwks-ca", "FILE", "CA certificates used to verify the JWKS URL [default: the system's CAs]"),
+    unset("oauth-issuer", "ISSUER", "Required value of a token's iss claim"),
     Key {
         arity: Arity::Many,
         ..unset(
@@ -381,50 +413,51 @@ pub const KEYS: &[Key] = &[
         "aud",
         "The claim that holds the audience; client_id for Amazon Cognito",
     ),
-    one("oauth-user-claim", "CLAIM", "sub", "The claim of a token that names its user"),
-    one("oauth-clock-skew-ms", "MS", "30000", "How far the issuer's clock may be from this broker's"),
+    one("oauth-user-claim", "CLAIM", "sub", "The claim that holds the user name"),
+    one("oauth-clock-skew-ms", "MS", "30000", "Allowed clock skew between the token issuer and this broker"),
     one(
         "acls",
         "off|log|enforce",
         "off",
-        "Whether what no ACL allows is served, served and logged, or refused",
+        "How to handle requests that no ACL allows: serve them, serve and log them, or deny them",
     ),
-    unset("super-users", "User:NAME;…", "Who may do everything, whatever the ACLs say"),
+    unset("super-users", "User:NAME;…", "Principals that have all permissions, regardless of ACLs"),
     Key {
         arity: Arity::Switch,
         ..one(
             "allow-everyone-if-no-acl-found",
             "",
             "false",
-            "Leave a resource open for as long as no ACL covers it",
+            "Allow everyone to access a resource that has no ACLs",
         )
     },
     unset(
         "audit",
         "BOOL",
-        "Write changes and refusals to the topic __audit [default: with ACLs, SASL or mutual TLS]",
+        "Record changes and denied requests in the topic __audit [default: on with ACLs, SASL or mutual TLS]",
     ),
     Key {
         arity: Arity::Many,
         ..unset(
             "max-connections",
             "[LISTENER=]N",
-            "Connections of each listener, or of one: GRPC, HTTP, a name of --kafka [default: up to 2048, depending on ulimit -n]",
+            "Connection limit for each listener, or for one: GRPC, HTTP or a --kafka name [default: up to \
+             2048, depending on ulimit -n]",
         )
     },
     Key {
         arity: Arity::Many,
-        ..unset("max-connections-per-address", "[LISTENER=]N", "The same, from one IP address")
+        ..unset("max-connections-per-address", "[LISTENER=]N", "Connection limit for each client IP address")
     },
     Key {
         arity: Arity::Many,
         ..unset(
             "max-connection-rate",
             "[LISTENER=]N",
-            "New connections a second; for an address see `raftline quota`",
+            "Maximum new connections per second; for limits per address see `raftline quota`",
         )
     },
-    one("log-format", "text|json", "text", "How log lines look"),
+    one("log-format", "text|json", "text", "Log output format"),
     Key {
         // The terminal belongs to whoever types there; what matters is greeted with.
         dev_default: Some("warn"),
@@ -432,7 +465,7 @@ pub const KEYS: &[Key] = &[
             "log-level",
             "FILTER",
             "info",
-            "Which log lines are written: error, warn, info, debug, trace, or per module",
+            "Log level: error, warn, info, debug or trace; can be set per module",
         )
     },
 ];

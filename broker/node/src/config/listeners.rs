@@ -33,7 +33,7 @@ impl Reader<'_> {
             if listeners.iter().any(|other| other.name == name || (other.bind == bind && !is_any_port(&bind)))
             {
                 let expected = format!(
-                    "every listener's name and every address once: {name}={bind} stands beside another of them"
+                    "every listener's name and every address once: {name}={bind} duplicates another listener"
                 );
                 return Err(self.invalid("kafka", &expected));
             }
@@ -45,7 +45,8 @@ impl Reader<'_> {
         self.advertise_kafka(&mut listeners)?;
         if let Some(wild) = listeners.iter().find(|one| one.advertise.is_none() && is_wildcard(&one.bind)) {
             let expected = format!(
-                "a certain address, or advertise-kafka {}=HOST:PORT beside it: clients cannot dial a wildcard address",
+                "a specific address, or --advertise-kafka {}=HOST:PORT: clients cannot connect to a \
+                 wildcard address",
                 wild.name
             );
             return Err(self.invalid("kafka", &expected));
@@ -83,7 +84,9 @@ impl Reader<'_> {
             let name = match (name, &*listeners) {
                 (Some(name), _) => name,
                 (None, [only]) => only.name.clone(),
-                (None, []) => return Err(self.invalid(KEY, "kafka beside it: there is no such listener")),
+                (None, []) => {
+                    return Err(self.invalid(KEY, "--kafka to be set as well: there is no such listener"));
+                }
                 (None, _) => {
                     return Err(
                         self.invalid(KEY, "NAME=HOST:PORT: there are several listeners to choose from")
@@ -102,7 +105,7 @@ impl Reader<'_> {
             Some(unknown) => {
                 let names: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
                 let expected = match names.as_slice() {
-                    [] => "kafka beside it: there is no such listener".to_owned(),
+                    [] => "--kafka to be set as well: there is no such listener".to_owned(),
                     names => {
                         format!("a listener that kafka names, which {unknown} is not: {}", names.join(", "))
                     }

@@ -79,7 +79,8 @@ impl Reader<'_> {
             let key = if acls == AclMode::Enforce { "acls" } else { "grpc" };
             return Err(self.invalid(
                 key,
-                "`peer-tls required` beside it: else anybody could get round it by posing as a broker",
+                "`peer-tls required` as well: otherwise anyone could bypass authentication by posing as a \
+                 broker",
             ));
         }
         Ok(config)
@@ -93,7 +94,11 @@ impl Reader<'_> {
         let server = self.key_pair("tls-cert", "tls-key")?;
         if peers == PeerTls::Plaintext && listeners.iter().all(|listener| listener.tls == TlsMode::Off) {
             let unused = |_| {
-                Err(self.invalid("tls-cert", "peer-tls, or a listener with a scheme such as tls://, beside it: nothing would be encrypted"))
+                Err(self.invalid(
+                    "tls-cert",
+                    "peer-tls, or a listener with a scheme such as tls://, as well: otherwise nothing is \
+                 encrypted",
+                ))
             };
             return server.map_or(Ok(None), unused);
         }

@@ -102,7 +102,7 @@ impl Values {
 pub fn command(name: &'static str) -> Command {
     let mut command = Command::new(name)
         .version(VERSION)
-        .about("Raftline's broker: a replicated log and message queue, one Raft group a partition")
+        .about("Raftline's broker: a replicated log and message queue with one Raft group per partition")
         .after_help(
             "Every key can also be set as RAFTLINE_<KEY> in the environment or as <key> in the TOML file;\n\
              a flag wins over the environment, the environment over the file, the file over the default.",
@@ -120,15 +120,12 @@ pub fn command(name: &'static str) -> Command {
                 .value_parser(["text", "json"])
                 .num_args(..=1)
                 .default_missing_value("text")
-                .help("Print every key, its value and where it came from, and exit"),
+                .help("Print every key with its value and source, then exit"),
         )
-        .arg(
-            Arg::new("check")
-                .long("check")
-                .action(ArgAction::SetTrue)
-                .conflicts_with("print-config")
-                .help("Check the keys and the certificates, and exit: with 0 if they would do"),
-        );
+        .arg(Arg::new("check").long("check").action(ArgAction::SetTrue).conflicts_with("print-config").help(
+            "Validate the configuration and certificates, then exit; the exit code is 0 if they are \
+                 valid",
+        ));
     for key in KEYS {
         let mut help = key.help.to_owned();
         if let (Some(default), Arity::One) = (key.default, key.arity) {

@@ -126,12 +126,12 @@ fn errors_name_key_value_origin_and_what_is_right() {
             "`workers` = `0` (from command line) is not valid: expected a whole number from 1",
         ),
         (&["--grpc", "nonsense"], "`grpc` = `nonsense` (from command line)"),
-        (&["--grpc", "0.0.0.0:9192"], "advertise-grpc beside it"),
+        (&["--grpc", "0.0.0.0:9192"], "or --advertise-grpc"),
         (&["--grpc", "127.0.0.1:9", "--peer", "1=127.0.0.1:8"], "127.0.0.1:8, as peer names this node"),
         (&["--disk-reserve", "5 elephants"], "64MiB"),
         (&["--default-segment-bytes", "1"], "from 4096 to"),
         (&["--log-format", "xml"], "text or json"),
-        (&["--peer", "2=b:2"], "node-id 1) among them"),
+        (&["--peer", "2=b:2"], "includes this broker (node-id 1)"),
         (&["--peer", "1=a:1", "--peer", "1=b:2"], "every id and every address once"),
         (&["--peer", "1:a:1"], "ID=HOST:PORT"),
         (&["--peer", "1=a:0"], "ID=HOST:PORT"),
@@ -227,12 +227,12 @@ fn errors_of_kafka_listeners_say_what_is_right() {
         (&["--kafka", "A=a:1,a=b:1"], "every listener's name and every address once"),
         (&["--kafka", "A=a:1,B=a:1"], "every listener's name and every address once"),
         (&["--kafka", "a:1,b:1"], "every listener's name and every address once"),
-        (&["--kafka", "A=0.0.0.0:1"], "advertise-kafka A=HOST:PORT beside it"),
+        (&["--kafka", "A=0.0.0.0:1"], "or --advertise-kafka A=HOST:PORT"),
         (&["--kafka", "A=a:1,B=b:1", "--advertise-kafka", "c:1"], "NAME=HOST:PORT: there are several"),
         (&["--kafka", "A=a:1", "--advertise-kafka", "B=c:1"], "which B is not: A"),
         (&["--kafka", "A=a:1", "--advertise-kafka", "A=c:1,A=d:1"], "A has two"),
         (&["--kafka", "A=a:1", "--advertise-kafka", "A=0.0.0.0:1"], "that clients can dial"),
-        (&["--advertise-kafka", "a:1"], "kafka beside it"),
+        (&["--advertise-kafka", "a:1"], "--kafka to be set as well"),
     ];
     for (args, expected) in cases {
         let found = error(&[BASE, args].concat(), &[]);
@@ -297,9 +297,9 @@ fn schemes_say_what_a_listener_demands() {
 #[test]
 fn security_with_a_hole_in_it_is_refused() {
     for (flags, expected) in [
-        ("--acls=enforce --join=a:1", "`peer-tls required` beside it"),
-        ("--grpc=sasl://a:2 --join=a:1", "`peer-tls required` beside it"),
-        ("--tls-cert=c --tls-key=k", "nothing would be encrypted"),
+        ("--acls=enforce --join=a:1", "`peer-tls required` as well"),
+        ("--grpc=sasl://a:2 --join=a:1", "`peer-tls required` as well"),
+        ("--tls-cert=c --tls-key=k", "nothing is encrypted"),
         ("--http=tls://a:1 --tls-cert=c", "give --tls-key"),
         ("--http=mtls://a:1 --tls-cert=c --tls-key=k", "give --tls-client-ca"),
         ("--peer-tls=optional --tls-cert=c --tls-key=k", "give --tls-ca"),

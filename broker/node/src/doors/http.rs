@@ -73,7 +73,7 @@ pub(crate) async fn serve(
     // Whoever comes now is refused, and does not wait unheard.
     drop(incoming);
     if !connections.is_empty() {
-        tracing::info!(connections = connections.len(), "finishing what is asked for by HTTP");
+        tracing::info!(connections = connections.len(), "finishing HTTP requests in progress");
     }
     let all = async { while connections.join_next().await.is_some() {} };
     // No request has longer. Who does not take its answer is cut off.
@@ -247,7 +247,7 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
     }
     let mut context = Arc::new(context);
     let Ok(admitted) = broker.admit_in_time(&mut context).await else {
-        let text = format!("{} may not ask for this ({api})", context.principal);
+        let text = format!("{} is not authorized for this request ({api})", context.principal);
         return HttpRefusal::new(StatusCode::FORBIDDEN, 40301, text).into_response();
     };
     let named = request.extract_parts::<RawPathParams>().await;
@@ -298,8 +298,7 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
         }
         Err(_) => {
             admitted.count_error();
-            let text = "the request took too long to arrive or to be answered; whether it was done is unknown: look, then \
-                        try again";
+            let text = "the request timed out and may or may not have taken effect: check, then try again";
             HttpRefusal::new(StatusCode::INTERNAL_SERVER_ERROR, 50002, text).into_response()
         }
     }

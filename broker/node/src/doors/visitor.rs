@@ -48,9 +48,7 @@ impl Visitor {
     pub(super) fn certify(&mut self, user: Option<String>) {
         match user.filter(|user| !user.is_empty() && !user.contains(char::is_control)) {
             Some(user) => (self.client.principal, self.is_certified) = (format!("User:{user}").into(), true),
-            None => {
-                self.refusal = Some("no user follows from the certificate's subject: see tls-principal-rules")
-            }
+            None => self.refusal = Some("the certificate's subject maps to no user: see tls-principal-rules"),
         }
     }
 

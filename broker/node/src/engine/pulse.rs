@@ -68,7 +68,7 @@ impl PulseLine {
     /// Never waits. What finds no room is lost, as on a network: the next sign of life says it again.
     pub(crate) fn tell(&self, news: PulseEvent) {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
-            tracing::warn!(?news, "the pulse's thread does not keep up");
+            tracing::warn!(?news, "the heartbeat thread is falling behind");
         }
     }
 }
@@ -252,7 +252,7 @@ impl<S: PeerSender> PulseThread<S> {
             }
             LivenessChange::Up => tracing::info!(%peer, "peer answers"),
             LivenessChange::Down => tracing::warn!(%peer, "peer is down: it does not answer"),
-            LivenessChange::Reset => tracing::info!(%peer, "peer restarted, or is connected anew"),
+            LivenessChange::Reset => tracing::info!(%peer, "peer restarted or reconnected"),
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. })
                 if stuck.is_empty() && !full && !slow && !clock_off =>
             {
@@ -276,18 +276,19 @@ impl<S: PeerSender> PulseThread<S> {
 fn log_own(before: &Condition, now: &Condition) {
     match (now.stuck.as_slice(), before.stuck == now.stuck) {
         (_, true) => {}
-        ([], _) => tracing::info!("all shards go on"),
+        ([], _) => tracing::info!("all shards are making progress again"),
         (stuck, _) => tracing::error!(
             shards = ?stuck,
-            "shards do not go on: their thread, or the disk under them, hangs. Others take over what they lead; look \
-             at the disk"
+            "shards are stalled: their thread or disk hangs. Other brokers take over their leaderships; \
+             check the disk"
         ),
     }
     match (before.clock_off, now.clock_off) {
         (false, true) => tracing::error!(
-            "this broker's wall clock jumped, or is more than a minute off the others': until it can be trusted, no \
-             record goes here for its age. Set it right; it is trusted again once it has been near the median of \
-             three brokers' clocks for a minute; with fewer brokers, say so: raftline cluster trust-clock NODE"
+            "time-based retention is paused: this broker's wall clock jumped, or differs from the other \
+             brokers' by more than a minute. Correct the clock. It is trusted again after a minute near \
+             the median of three brokers' clocks; with fewer brokers, run: raftline cluster trust-clock \
+             NODE"
         ),
         (true, false) => tracing::info!("this broker's wall clock is trusted again"),
         (false, false) | (true, true) => {}

@@ -62,7 +62,7 @@ impl<D: Disk> Resharding<'_, D> {
                 // Only a broker that runs can make room.
                 Err(StateError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
                     settle(self.disk, self.data_dir, self.promised)?;
-                    "the disk has no room for the new state files"
+                    "the disk has no space for the new state files"
                 }
                 Err(error) => return Err(ShardDirsError::State(error).into()),
             }
@@ -90,7 +90,7 @@ impl<D: Disk> Resharding<'_, D> {
             let replayed = journal::replay_and_keep(disk, data_dir, &dir, owner)
                 .map_err(|source| StateError::Io { file: file.clone(), source })?;
             if replayed.was_damaged {
-                tracing::warn!(file = %file.display(), "the journal was damaged: look at the disk");
+                tracing::warn!(file = %file.display(), "the journal was damaged: check the disk");
             }
             is_torn |= !torn_by(replayed, &old).is_empty();
             state.groups.extend(old.groups().filter(|(group, _)| is_on(*group, shard, shards)));

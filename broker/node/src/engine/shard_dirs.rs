@@ -29,26 +29,29 @@ pub enum ShardDirsError {
     },
     /// A vote stands where its group would not look for it.
     #[error(
-        "{file} has the vote of group {group}, which is another shard's: this file and the directory's identity are of \
-         times with different numbers of shards. Put back the newer of both"
+        "{file} has the vote of group {group}, which is another shard's: this file and the identity file \
+         were written with different numbers of shards. Restore the newer version of both"
     )]
     Misplaced { file: PathBuf, group: GroupId },
     /// The votes of one shard's groups are gone.
     #[error(
-        "{file} is missing, and with it the votes of this directory's groups: put it back as it was. The \
-         node must not vote without them. If they are lost, start it while the other brokers are a majority, and it is readmitted"
+        "{file} is missing, and with it the votes of this directory's groups. The broker must not vote \
+         without them: restore the file. If it is lost, start the broker while the other brokers form a \
+         majority, and it is readmitted"
     )]
     Missing { file: PathBuf },
     /// All logs are gone, too: it may be the wrong directory, so nothing is made up for.
     #[error(
-        "{file} is missing, and so are all logs: this data directory has been emptied. Put back what it held. If that is lost, run \
-         `raftline cluster replace NODE`, and only if that agrees empty it altogether and start this broker with --join"
+        "{file} is missing, and so are all logs: this data directory has been emptied. Restore its \
+         contents. If they are lost, run `raftline cluster replace NODE`. Only if that succeeds, empty the \
+         directory completely and start this broker with --join"
     )]
     Emptied { file: PathBuf },
     /// The floors of one shard's groups are gone.
     #[error(
-        "{file} is {what}: it says what this node's logs held when it ran last, so that nothing of them can be missed without \
-         it. The directory has lost a part: put it back as it was, or start it while other brokers are a majority, and it is readmitted. Without others, see `raftline cluster restore`"
+        "{file} is {what}. The broker needs this file to detect missing log data. Restore the file, or \
+         start the broker while the other brokers form a majority, and it is readmitted. If there are no \
+         other brokers, see `raftline cluster restore`"
     )]
     Floors {
         file: PathBuf,
@@ -57,16 +60,16 @@ pub enum ShardDirsError {
     },
     /// A part of the directory was replaced by a copy.
     #[error(
-        "{file} is a copy, in a directory that is none: a part of it was put back, and what the node has acknowledged since is \
-         missing there. Put the original back. If the broker was stopped when the copy was made, and was never started since, \
-         the copy can be adopted"
+        "{file} is a copy, but the rest of the directory is not. Data that the broker acknowledged after \
+         the copy was made is missing. Put the original back. If the broker was stopped when the copy was \
+         made, and was never started since, the copy can be adopted"
     )]
     Copied { file: PathBuf },
     /// A state file is older than the directory's identity knows.
     #[error(
-        "{file} is an old copy: it was opened {found} times, and the directory's identity knows of {promised}. Votes of \
-         this node are missing in it: put the right file back; it must not vote without them. If that is lost, run \
-         `raftline cluster replace NODE`, and only if that agrees empty the data directory"
+        "{file} is an old copy: it was opened {found} times, but the identity file records {promised}. It \
+         lacks votes, and the broker must not vote without them: put the right file back. If that is lost, \
+         run `raftline cluster replace NODE`, and empty the data directory only if that succeeds"
     )]
     Older {
         file: PathBuf,

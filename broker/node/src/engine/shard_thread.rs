@@ -192,7 +192,7 @@ impl<S: PeerSender> ShardThread<S> {
             tracing::warn!(
                 shard,
                 ?took,
-                "a turn of a shard took long: its thread had no core, or its disk is slow"
+                "a shard was slow to process events: its thread was short of CPU time, or its disk is slow"
             );
         }
     }
@@ -347,7 +347,7 @@ impl<S: PeerSender> World<S> {
         self.links.view.counts.syncs.add(took);
         self.links.view.window.round_done(now, self.bytes_in_sync, took);
         if took >= limits::SLOW_SYNC {
-            tracing::warn!(shard = self.links.shard, ?took, "a sync took long: look at the disk");
+            tracing::warn!(shard = self.links.shard, ?took, "an fsync was slow: check the disk");
             self.links.view.note_slow_sync(took, now);
         }
     }
@@ -438,8 +438,8 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     fn sync_failed(&mut self, error: &io::Error) {
         tracing::error!(
             %error,
-            "a sync failed: what the disk holds is unknown now, so the broker stops at once. Check the disk; after a \
-             restart the log is read back from it and what is missing comes from the peers"
+            "a sync failed: the broker stops at once because the disk's contents are unknown. Check the \
+             disk. After a restart, the broker rereads its logs and fetches missing entries from its peers"
         );
         std::process::abort();
     }
@@ -521,7 +521,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
 
     fn group_repaired(&mut self, group: GroupId) {
         let partition = self.links.view.place_of(group);
-        tracing::info!(partition, "replica repaired: what was damaged is replaced from the others");
+        tracing::info!(partition, "replica repaired: the damaged data was replaced from other replicas");
         self.links.view.set_repaired(group);
     }
 
@@ -561,7 +561,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     ) {
         let partition = self.links.view.place_of(group);
         match reason {
-            Some(reason) => tracing::info!(partition, %from, %up_to, bytes, %reason, "old records have gone"),
+            Some(reason) => tracing::info!(partition, %from, %up_to, bytes, %reason, "deleted old records"),
             None => tracing::info!(partition, bytes, "the log begins with a later snapshot now"),
         }
     }

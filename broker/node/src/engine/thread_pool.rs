@@ -68,7 +68,7 @@ impl<J: Send + 'static> ThreadPool<J> {
         let queued = state.jobs.len() - before;
         while state.idle < state.jobs.len() && state.threads.len() < self.shared.threads_max {
             if let Err(error) = self.shared.start_lane(&mut state) {
-                tracing::warn!(name = self.shared.name, %error, "a thread could not be started: others do its work");
+                tracing::warn!(name = self.shared.name, %error, "failed to start a thread: the remaining threads do its work");
                 break;
             }
         }

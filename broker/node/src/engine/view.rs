@@ -193,7 +193,7 @@ impl NodeView {
         let known = async { while self.alive().iter().any(lacks) && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(wait, known).await.is_err() {
             let late: Vec<NodeId> = self.alive().into_iter().filter(lacks).collect();
-            tracing::info!(?late, "a change of metadata was answered before these brokers have applied it");
+            tracing::info!(?late, "a metadata change was acknowledged before these brokers applied it");
         }
     }
 

@@ -52,8 +52,8 @@ pub enum IdentityError {
     },
     /// The cluster met under the same name is another one.
     #[error(
-        "this node's data is of cluster {known}, but the coordinator's log says {found}: a directory or a backup of \
-         another cluster was mixed in; stop, and put the right data directory back"
+        "this node's data is of cluster {known}, but the metadata log says {found}: it contains a \
+         directory or backup of another cluster. Stop the broker and restore the correct data directory"
     )]
     OtherCluster {
         /// The id on disk.
@@ -75,8 +75,9 @@ pub enum IdentityError {
     },
     /// The identity file is not what was written.
     #[error(
-        "the identity file {} is damaged ({reason}): put a copy back that was made since the broker's last \
-         start, and adopt it with --adopt-copy-token. Without one, empty the data directory, and run `raftline cluster replace NODE`",
+        "the identity file {} is damaged ({reason}): restore a copy made since the broker's last start, \
+         and adopt it with --adopt-copy-token. Without one, empty the data directory, and run `raftline \
+         cluster replace NODE`",
         path.display()
     )]
     Damaged {
@@ -107,8 +108,8 @@ pub enum IdentityError {
     },
     /// Its cluster began with others.
     #[error(
-        "the cluster of the data directory {} began with the brokers {}, and --peer names {}: name at least all of these; none of them can \
-         be taken from the cluster yet",
+        "the cluster of the data directory {} began with the brokers {}, and --peer names {}: list at \
+         least all of the initial brokers; none of them can be removed yet",
         directory.display(), listed(known), listed(configured)
     )]
     OtherMembers {
@@ -120,9 +121,10 @@ pub enum IdentityError {
     },
     /// It was copied.
     #[error(
-        "the data directory {} is a copy: its identity file is not the one that was written here. What the node has \
-         acknowledged since the copy was made is not in it: put the original back. If the broker was stopped when the copy was made, and \
-         the original was never started since, the copy can be adopted",
+        "the data directory {} is a copy: its identity file is not the one that was written here. It lacks \
+         any data that the broker acknowledged after the copy was made: put the original back. If the \
+         broker was stopped when the copy was made, and the original was never started since, the copy can \
+         be adopted",
         directory.display()
     )]
     Copied { directory: PathBuf },
@@ -138,8 +140,8 @@ pub enum IdentityError {
     },
     /// Files were written over those that were there, or a part of it is gone.
     #[error(
-        "the data directory {} is not as its broker left it: `{note}` is {what}. It was written over by a copy, or has lost a \
-         part, and what the node has acknowledged since that copy was made is not in it: put the right one back. If the broker \
+        "the data directory {} is not as its broker left it: `{note}` is {what}. It was overwritten by a \
+         copy or is incomplete, so acknowledged data may be missing: put the right one back. If the broker \
          was stopped when the copy was made, and was never started since, the copy can be adopted",
         directory.display(),
         note = witness::NAME
@@ -151,9 +153,9 @@ pub enum IdentityError {
     },
     /// Files of it were replaced by older ones, in place.
     #[error(
-        "a part of the data directory {} is an old copy: its shards had noted {known} changes of their state, and \
-         have {found}. What the node has \
-         acknowledged since the copy was made is not in it: put the right one back",
+        "a part of the data directory {} is an old copy: its shards had recorded {known} state changes, \
+         but now have {found}. It lacks any data that the broker acknowledged after the copy was made: put \
+         the right one back",
         directory.display()
     )]
     SetBack {

@@ -250,7 +250,7 @@ fn less_on_record_than_was_noted_is_an_old_part() {
     drop(identity);
     let next = claim(directory.path()).unwrap();
     let text = next.note_shards(vec![2], 811).unwrap_err().to_string();
-    assert!(text.contains("had noted 812 changes of their state, and have 811"), "{text}");
+    assert!(text.contains("had recorded 812 state changes, but now have 811"), "{text}");
     next.note_shards(vec![2], 812).unwrap();
 }
 

@@ -215,9 +215,8 @@ impl PeerService {
     async fn execute(&self, request: CoordinateRequest) -> Result<CoordinatorReply, Refused> {
         let refused = |text| Refused { reason: Reason::InvalidRequest, text, leader: None };
         self.shared.local.identity.check_cluster(&request.cluster_name).map_err(refused)?;
-        let command = coordinate::command(request).ok_or_else(|| {
-            refused("a broker of another version asks what this one does not know".to_owned())
-        })?;
+        let command = coordinate::command(request)
+            .ok_or_else(|| refused("a broker of another version sent an unknown request".to_owned()))?;
         // It is dialled there at once: without it there may be no majority that could register it.
         if let CoordinatorCommand::RegisterBroker(broker) = &command
             && self.shared.local.identity.peer(broker.node) == Some(broker.incarnation)

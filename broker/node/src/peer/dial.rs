@@ -295,7 +295,7 @@ impl Dialler {
         match ended {
             // Once for as long as it lasts, whatever the reasons. Of one that was there the pulse says that it is down.
             Ended::NotReached { .. } if self.reach == Reach::Never => {
-                tracing::warn!(%peer, %address, error = %text, "peer cannot be reached: it is tried again and again");
+                tracing::warn!(%peer, %address, error = %text, "peer cannot be reached: retrying");
                 self.reach = Reach::Missed;
             }
             Ended::NotReached { .. } => {

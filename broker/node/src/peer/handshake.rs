@@ -169,9 +169,9 @@ impl Local {
         if self.members.get(from).is_none() {
             let members: Vec<String> = self.members.members().iter().map(NodeId::to_string).collect();
             let text = format!(
-                "node {from} is not among this cluster's brokers ({}): correct --node-id, or have it join with --join instead \
-                 of --peer. If it has only just joined, this passes by itself; if the metadata were recovered without it, it has to join \
-                 again with an empty data directory",
+                "node {from} is not among this cluster's brokers ({}): correct --node-id, or have it join \
+                 with --join instead of --peer. If it has only just joined, this error clears by itself. \
+                 If the metadata was recovered without it, it must join again with an empty data directory",
                 members.join(", ")
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
@@ -268,8 +268,9 @@ fn shown(versions: &RangeInclusive<u32>) -> String {
 /// What a broker is told whose disk is no part of the cluster any more.
 pub(super) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
     format!(
-        "node {node} was removed from the cluster with its disk {disk}, and the others have gone on without what is on it: if it has the \
-         last copy of records, `raftline cluster restore` brings them back in another cluster. To have the node join again, start it with an empty data directory and --join"
+        "node {node} was removed from the cluster with its disk {disk}, and the cluster no longer uses its \
+         data. If it has the last copy of any records, `raftline cluster restore` recovers them into \
+         another cluster. To have the node join again, start it with an empty data directory and --join"
     )
 }
 

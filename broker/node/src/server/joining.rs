@@ -72,7 +72,7 @@ async fn find_former_cluster(
         if let Ok(Ok(Some(members))) = asked {
             check_own(identity, &members.brokers)?;
             if members.joined.is_some() {
-                tracing::info!("the cluster has gone on without this node's last disk: joining it again");
+                tracing::info!("the cluster has replaced this node's previous disk: joining it again");
                 return Ok(Some(members));
             }
         }
@@ -214,7 +214,7 @@ async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Memb
                 }
                 Err(status) if status.code() == Code::Unimplemented => {
                     let text = format!(
-                        "the broker at {address} is of a version that knows nothing of this: upgrade the cluster first"
+                        "the broker at {address} is too old to support joining: upgrade the cluster first"
                     );
                     return Err(ServeError::Unwanted(text));
                 }
@@ -225,7 +225,7 @@ async fn ask(config: &Config, identity: &Identity, peers: &Peers) -> Result<Memb
             };
             // Once for each reason.
             if told.insert(address, why.clone()).as_ref() != Some(&why) {
-                tracing::warn!(address, why, "cannot join by this broker yet: it is asked again and again");
+                tracing::warn!(address, why, "cannot join through this broker yet: retrying");
             }
         }
         tokio::time::sleep(AGAIN).await;

@@ -178,7 +178,7 @@ pub(super) fn write_address(path: &Path, bound: SocketAddr) -> Result<(), ServeE
     let written = std::fs::write(&aside, format!("{bound}\n")).and_then(|()| std::fs::rename(&aside, path));
     match written {
         Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
-            tracing::warn!(file = %path.display(), %bound, %error, "the listener's address is in no file");
+            tracing::warn!(file = %path.display(), %bound, %error, "failed to write the listener's address to a file");
             Ok(())
         }
         written => written.map_err(|error| io("write the listener's address beside the data", error)),

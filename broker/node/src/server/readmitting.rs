@@ -45,7 +45,7 @@ pub(super) async fn replace_states(
     let may_ask = !peers.states().is_empty() && identity.feature_level() >= RECOVERY_LEVEL;
     for (shard, generation) in (0..).zip(generations) {
         if let Some(file) = lost_file(disk, config, shard).filter(|_| may_ask) {
-            tracing::warn!(file = %file.display(), "votes are damaged: look at the disk. The other brokers are asked for their terms");
+            tracing::warn!(file = %file.display(), "votes are damaged: check the disk. Requesting terms from the other brokers");
             // Whether its tail was torn does not matter: no replica counts before it is known to hold all that was committed.
             open_journal(disk, data_dir, shard, identity.incarnation()).map_err(EngineError::from)?;
             let readmitted = if shard > 0 {
@@ -57,7 +57,8 @@ pub(super) async fn replace_states(
                 readmitted
             } else {
                 tracing::error!(
-                    "not readmitted: the other brokers are no majority. Start them; if they are gone for good, see `raftline cluster restore`"
+                    "not readmitted: the other brokers do not form a majority. Start them; if they are \
+                     permanently lost, see `raftline cluster restore`"
                 );
                 break;
             };
@@ -158,7 +159,8 @@ fn say_how_far(shard: u32, unknown: Option<&Unknown>) {
         Some(Unknown::Terms(groups)) => tracing::warn!(
             shard,
             replicas = groups.len(),
-            "readmitted, but for replicas of which too few others answer: `raftline cluster health` names them"
+            "readmitted, except for replicas with too few responding peers: `raftline cluster health` \
+             lists them"
         ),
         Some(Unknown::Groups) => {}
         None => tracing::info!(shard, "readmitted: each replica votes again when it has caught up"),

@@ -141,7 +141,8 @@ pub(super) fn start(
     });
     // Before others count on this node: it can be started again whatever happens to the disk.
     if let Err(error) = ballast::keep(&config.data_dir) {
-        tracing::warn!(%error, "no room is kept for the next start: make some, else a full disk refuses it");
+        tracing::warn!(%error, "no disk space is reserved for the next start: free some, or the broker cannot restart on a full \
+         disk");
     }
     // Only now: a peer that hears this node dials back at once.
     peers.dial(engine.pulse(), view, clock, stop, &mut tasks);

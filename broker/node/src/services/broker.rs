@@ -83,7 +83,7 @@ pub struct Broker {
 impl Broker {
     /// Trusts the machine's wall clock again, which was doubted. Returns what it says.
     pub(crate) fn trust_clock(&self) -> Timestamp {
-        tracing::info!("told to trust this broker's wall clock again");
+        tracing::info!("this broker's wall clock is trusted again at an operator's request");
         let now = self.clock.of_the_machine();
         self.pulse.trust_clock(now);
         now.wall

@@ -345,7 +345,7 @@ impl Cluster {
                 tracing::warn!(
                     why = refused.text,
                     topic = topic.name,
-                    "a topic that the brokers need cannot be made: nothing that is kept in it can begin"
+                    "failed to create an internal topic: features that depend on it are unavailable"
                 );
             } else {
                 tracing::debug!(error = refused.text, topic = topic.name, "an internal topic was not made");

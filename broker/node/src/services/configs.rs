@@ -47,7 +47,7 @@ impl Cluster {
                 ConfigChange::List(change, words) => Some(self.list(owner, &name, change, words)?),
             };
             if configs.insert(name.clone(), value).is_some() {
-                let text = format!("config `{name}` is changed twice: say once what it is to be");
+                let text = format!("config `{name}` is changed twice: specify it only once");
                 return Err(refused(Reason::InvalidRequest, text));
             }
         }

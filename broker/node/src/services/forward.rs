@@ -73,7 +73,7 @@ impl Forwarder {
         let broker = connected.map_err(|_| Refused {
             reason: Reason::NotLeader,
             text: format!(
-                "node {node} at {address}, which would have to decide, cannot be reached: try again"
+                "node {node} at {address}, which must handle this request, cannot be reached: try again"
             ),
             leader: None,
         })?;

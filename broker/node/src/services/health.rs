@@ -38,7 +38,7 @@ impl Broker {
     /// What is against that the process goes on as it is; empty if nothing is. Otherwise it has to be started again.
     pub(crate) fn not_live(&self) -> Vec<String> {
         let stuck = self.view.condition(self.identity.node()).stuck;
-        let told = |shard| format!("shard {shard} does not go on: its thread or its disk hangs");
+        let told = |shard| format!("shard {shard} is stalled: its thread or its disk hangs");
         stuck.into_iter().map(told).collect()
     }
 
@@ -46,7 +46,7 @@ impl Broker {
     pub(crate) fn not_ready(&self) -> Vec<String> {
         let mut reasons = self.not_live();
         if self.process.stopping.is_cancelled() {
-            reasons.push("the broker is stopping: others lead what it led".into());
+            reasons.push("the broker is stopping: its leaderships move to other brokers".into());
         }
         let image = self.view.image();
         if image.cluster.is_none() {
@@ -54,21 +54,18 @@ impl Broker {
                 .push("the cluster has not formed yet: a majority of the brokers has to be up once".into());
         } else if !image.brokers.contains_key(&self.identity.node()) {
             reasons.push(
-                "the cluster does not know this broker yet: it joins as soon as the coordinator has a leader"
+                "the cluster does not know this broker yet: it joins as soon as a controller is elected"
                     .into(),
             );
         }
         let leader = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
         if image.cluster.is_some() && !leader.is_some_and(|leader| self.outlook().hears(leader)) {
             reasons.push(
-                "the coordinator has no leader that this broker hears: a majority of the brokers has to be up"
-                    .into(),
+                "this broker has no contact with a controller: a majority of the brokers must be up".into(),
             );
         }
         match &*self.process.behind.lock() {
-            None => {
-                reasons.push("the broker has just started, and has not looked at its partitions yet".into())
-            }
+            None => reasons.push("the broker has just started and has not checked its partitions yet".into()),
             Some(behind) if !behind.is_empty() => {
                 let places: Vec<&String> = behind.values().collect();
                 reasons.push(format!("not caught up since the start: {}", named(&places)));
@@ -129,7 +126,7 @@ impl Broker {
             &majority,
             "without this broker there would be no majority of replicas that are in sync and vote",
         );
-        let unknown = told(&unknown, "no leader has said yet which replicas are in sync");
+        let unknown = told(&unknown, "no leader has reported its in-sync replicas yet");
         last.into_iter().chain(majority).chain(unknown).collect()
     }
 

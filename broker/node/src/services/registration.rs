@@ -46,7 +46,7 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
             Ok(_) => tracing::info!(
                 grpc = addresses.grpc,
                 kafka = ?addresses.kafka,
-                "registered with the coordinator"
+                "registered with the controller"
             ),
             Err(refused) if refused.may_pass() => tracing::debug!(why = refused.text, "not registered yet"),
             Err(refused) => return refused.text,

@@ -26,7 +26,7 @@ async fn deliver(cluster: Arc<Cluster>, report: CoordinatorCommand) {
     {
         tracing::info!(
             partition = format!("{}/{index}", topic.name),
-            "the replica is copied anew from the others"
+            "rebuilding the replica from the other replicas"
         );
     }
     loop {
@@ -37,7 +37,7 @@ async fn deliver(cluster: Arc<Cluster>, report: CoordinatorCommand) {
                 tokio::time::sleep(RETRY_WAIT).await;
             }
             Err(refused) => {
-                tracing::warn!(why = refused.text, ?report, "the coordinator does not take a report");
+                tracing::warn!(why = refused.text, ?report, "the controller did not accept a report");
                 return;
             }
         }

@@ -342,8 +342,7 @@ fn as_references(others: &[(String, Arc<Schema>)]) -> Vec<Reference<'_>> {
 }
 
 fn behind() -> Refused {
-    let text =
-        "this broker does not know yet what was registered lately: try again in a moment, or another broker";
+    let text = "this broker's schema metadata is not current: try again in a moment, or use another broker";
     Refused { reason: Reason::NotLeader, text: text.to_owned(), leader: None }
 }
 

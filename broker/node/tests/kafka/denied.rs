@@ -271,7 +271,10 @@ async fn whoever_may_change_nothing_makes_no_topic_by_asking_for_it() {
     assert_eq!(connection.ask(9, &request).await.topics[0].error_code, 29);
     let request = api::MetadataRequest { topics: vec!["t".to_owned()], auto_create: true, consistency: 0 };
     let told = running.client.metadata(request).await.unwrap().into_inner();
-    assert!(told.topics[0].error.as_ref().unwrap().message.contains("you may not make one"), "{told:?}");
+    assert!(
+        told.topics[0].error.as_ref().unwrap().message.contains("you lack permission to create it"),
+        "{told:?}"
+    );
     let all = MetadataRequest::default().with_topics(None);
     assert_eq!(connection.ask(9, &all).await.topics, []);
     running.stop().await.unwrap();

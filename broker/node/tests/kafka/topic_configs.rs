@@ -152,8 +152,8 @@ async fn what_would_be_a_lie_is_refused_by_name() {
         (
             "min.insync.replicas",
             "2",
-            "Invalid value 2 for configuration min.insync.replicas: acks=all is answered once a majority has the \
-             records, which is 1 of the topic's 1 replicas: more cannot be promised",
+            "Invalid value 2 for configuration min.insync.replicas: acks=all waits for a majority, \
+             which is 1 of the topic's 1 replicas: a higher value cannot be guaranteed",
         ),
         (
             "remote.log.copy.disable",

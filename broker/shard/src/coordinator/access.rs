@@ -17,7 +17,7 @@ use raftline_proto::payload::encode_metadata;
 pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
     if image.feature_level < ACCESS_LEVEL {
         let why = format!(
-            "users, ACLs and quotas cannot be kept yet: {}",
+            "users, ACLs and quotas cannot be stored yet: {}",
             raise_first(ACCESS_LEVEL, image.feature_level)
         );
         return Err(CoordinatorError::InvalidFeatureLevel { why });
@@ -57,13 +57,13 @@ fn check_credential(
     }
     if !SCRAM_ITERATIONS.contains(iterations) {
         return Err(format!(
-            "{iterations} iterations: {} to {} are taken",
+            "{iterations} iterations: the number must be from {} to {}",
             SCRAM_ITERATIONS.start(),
             SCRAM_ITERATIONS.end()
         ));
     }
     if !(1..=255).contains(&salt.len()) {
-        return Err(format!("a salt of {} bytes: 1 to 255 are taken", salt.len()));
+        return Err(format!("a salt of {} bytes: the length must be from 1 to 255", salt.len()));
     }
     Ok(())
 }

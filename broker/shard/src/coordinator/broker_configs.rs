@@ -20,7 +20,8 @@ pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
     kind: ConfigKind::List,
     default: ConfigDefault::Value(""),
     values: Values::Free("*, the broker's data directory, or empty"),
-    documentation: "The broker's data directory, or *: it gets no new replicas, and keeps those that it has.",
+    documentation: "Set to the broker's data directory or * to cordon the broker: it keeps its replicas but receives no \
+     new ones.",
 };
 
 /// Raftline's own.
@@ -29,7 +30,8 @@ pub const LEADER_PRIORITY: ConfigKey = ConfigKey {
     kind: ConfigKind::Int,
     default: ConfigDefault::Value("100"),
     values: Values::Whole { min: 0, max: 1000 },
-    documentation: "Of a partition's replicas, that on the broker with the highest priority is to lead. 0: only while no other can.",
+    documentation: "The replica on the broker with the highest priority is the preferred leader. With 0, the broker leads \
+     only when no other can.",
 };
 
 /// Ascending by name.
@@ -47,7 +49,8 @@ const fn throttle(name: &'static str) -> ConfigKey {
         kind: ConfigKind::Long,
         default: ConfigDefault::Value("9223372036854775807"),
         values: Values::Whole { min: 0, max: i64::MAX },
-        documentation: "Kept, without effect: catching up takes what producers leave over.",
+        documentation: "Accepted but has no effect: lagging replicas catch up with the capacity that producers leave \
+         unused.",
     }
 }
 
@@ -109,7 +112,10 @@ fn check(name: &str, value: &str, feature_level: u32) -> Result<(), String> {
     }
     let Some(key) = BROKER_CONFIG_KEYS.iter().find(|key| key.name == name) else {
         let names = BROKER_CONFIG_KEYS.map(|key| key.name).join(", ");
-        return Err(format!("a broker takes its configs from its flags and its file, but for {names}"));
+        return Err(format!(
+            "only {names} can be changed at runtime; set other broker configs with flags or the configuration \
+         file"
+        ));
     };
     key.check(value)
 }

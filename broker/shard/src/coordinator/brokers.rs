@@ -99,19 +99,20 @@ pub(super) fn remove(
     match image.brokers.get(&node) {
         Some(broker) if broker.incarnation == incarnation => {}
         Some(broker) => {
-            return refuse(format!("its disk is {}, and not {incarnation}: look again", broker.incarnation));
+            return refuse(format!(
+                "its disk is {}, and not {incarnation}: check the disk id",
+                broker.incarnation
+            ));
         }
         None => {
-            return refuse(
-                "there is no such broker: `raftline cluster nodes` lists those that there are".to_string(),
-            );
+            return refuse("there is no such broker: `raftline cluster nodes` lists the brokers".to_string());
         }
     }
     let held = image.topics.replicas_on(node);
     if is_lost && alive.contains(&node) {
         return refuse(format!(
-            "it answers, or did a moment ago, so its disk does not count as lost. To have it go, run `raftline cluster remove {node}`; if its data are to be given up all \
-             the same, stop it first"
+            "it answers, or did a moment ago, so its disk is not considered lost. To remove it, run \
+             `raftline cluster remove {node}`; to discard its data anyway, stop it first"
         ));
     }
     if !is_lost && held > 0 {
@@ -128,7 +129,8 @@ pub(super) fn remove(
     if is_lost {
         if is_voter && voting.len() == 2 {
             return refuse(
-                "only two brokers decide about the metadata, and without it there is no majority: put its data directory back"
+                "the metadata group has only two voters and no majority without this broker: put its data \
+                 directory back"
                     .to_string(),
             );
         }
@@ -144,7 +146,7 @@ pub(super) fn remove(
             after.iter().filter(|node| !alive.contains(node)).map(NodeId::to_string).collect();
         if down.len() * 2 >= after.len() {
             return refuse(format!(
-                "without it too few would be up to decide about the metadata: first start, remove or replace node {}",
+                "too few metadata voters would be up without it: first start, remove or replace node {}",
                 down.join(", ")
             ));
         }
@@ -175,7 +177,7 @@ pub(super) fn count_voters(situation: Situation<'_>, wanted: u32) -> Plan {
         let why = match image.feature_level < MOVES_LEVEL {
             true => raise_first(MOVES_LEVEL, image.feature_level),
             false => format!(
-                "an odd number is needed, of the {} brokers that there are, and at most {max}",
+                "an odd number is needed, no larger than the number of brokers ({}), and at most {max}",
                 image.brokers.len()
             ),
         };

@@ -246,8 +246,8 @@ pub fn check_together(configs: &BTreeMap<String, String>, replicas: usize) -> Re
         if usize::try_from(wanted).is_ok_and(|wanted| wanted > awaited) {
             let why = match durability {
                 Durability::Quorum | Durability::Memory => format!(
-                    "acks=all is answered once a majority has the records, which is {awaited} of the topic's \
-                     {replicas} replicas: more cannot be promised"
+                    "acks=all waits for a majority, which is {awaited} of the topic's {replicas} replicas: \
+                     a higher value cannot be guaranteed"
                 ),
                 Durability::Leader | Durability::None => format!(
                     "with {}={} the leader alone answers: set that to quorum first",

@@ -37,7 +37,7 @@ pub const GROUPS: InternalTopic = InternalTopic {
     suggested: &[],
     keeps: "the offsets of consumer groups",
     undeletable: "all committed offsets are in it: delete groups, or offsets of a group, instead",
-    made: "the brokers make it themselves, when a client first asks for a group",
+    made: "the brokers create it automatically when a client first uses a consumer group",
 };
 
 /// Who changed what, and who was refused: kept for 90 days.
@@ -48,7 +48,7 @@ pub const AUDIT: InternalTopic = InternalTopic {
     suggested: &[("retention.ms", "7776000000")],
     keeps: "the audit log",
     undeletable: "the audit log is in it: set its retention.ms instead",
-    made: "the brokers make it themselves, when one is started with --audit true",
+    made: "the brokers create it automatically when one is started with --audit true",
 };
 
 /// All of them.
@@ -133,6 +133,6 @@ pub fn check_deleted(name: &str) -> Result<(), CoordinatorError> {
 /// # Errors
 /// It is internal.
 pub fn check_partitions_added(name: &str) -> Result<(), CoordinatorError> {
-    let why = "what is in it is found by the number of its partitions, which stays";
+    let why = "its number of partitions is fixed, because it determines where each key is stored";
     InternalTopic::named(name).map_or(Ok(()), |topic| Err(topic.refusal(why)))
 }

@@ -40,7 +40,8 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     }
     if !silent.is_empty() {
         let why = format!(
-            "what broker {} knows is not known, since it does not answer: start it, then try again",
+            "the supported feature level of broker {} is unknown because it does not answer: start it, \
+             then try again",
             silent.join(", ")
         );
         return Err(stays(&why));
@@ -49,7 +50,8 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     let newest = image.brokers.keys().map(known).min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX);
     let level = if asked == 0 { newest.max(now) } else { asked };
     if level < now {
-        let why = format!("the cluster is at {now}, and {level} cannot read what it has written: it stays");
+        let why =
+            format!("the cluster is at {now} and cannot be downgraded: level {level} cannot read its data");
         return Err(stays(&why));
     }
     if level > newest {
@@ -142,7 +144,7 @@ mod tests {
         let refused = asked(1, &[Some(2), Some(0), Some(1)], 2).unwrap_err();
         assert!(refused.contains("broker 2, 3 knows none above 1"), "{refused}");
         let refused = asked(1, &[Some(2), None], 0).unwrap_err();
-        assert!(refused.contains("what broker 2 knows is not known"), "{refused}");
+        assert!(refused.contains("the supported feature level of broker 2 is unknown"), "{refused}");
         let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
         let newest = format!("its coordinator knows none above {FEATURE_LEVEL_MAX}");
         assert!(refused.contains(&newest), "{refused}");

@@ -186,8 +186,9 @@ pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) 
         named(image, |partition| partition.adding().any(|comes| comes == node) && needs(partition, node));
     if !coming.is_empty() {
         return Some(format!(
-            "it may vote in {coming} already, which were moving to it: run `raftline cluster cancel {node}` first. If that is refused \
-             for a replica that is being rebuilt, try again once it is"
+            "it may vote in {coming} already, which were moving to it: run `raftline cluster cancel \
+             {node}` first. If that is rejected because a replica is being rebuilt, try again after the \
+             rebuild"
         ));
     }
     let stuck = named(image, |partition| partition.replicas != [node] && needs(partition, node));
@@ -216,8 +217,9 @@ pub fn why_irreplaceable(
     let unled = named(image, |it| it.replicas.len() > 1 && it.replicas.contains(&node) && !is_led(it));
     (!unled.is_empty()).then(|| {
         format!(
-            "no other broker leads {unled}, so the others may lack its vote, or records that it has acknowledged: start the other replicas' \
-             brokers, or this one with its data directory. To go on without it, run `raftline partition recover` first"
+            "no other broker leads {unled}, so the others may lack its vote, or records that it has \
+             acknowledged: start the other replicas' brokers, or this one with its data directory. To \
+             continue without it, run `raftline partition recover` first"
         )
     })
 }

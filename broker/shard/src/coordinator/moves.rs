@@ -42,8 +42,9 @@ pub(super) fn place(
             Some(_) if is_held_up(partition) => partition.replicas.clone(),
             Some(changes) if !changes.returning.is_empty() => {
                 let why = format!(
-                    "a replica of {name}/{index} is being rebuilt, or waits for its broker, and to call that off would leave a copy fewer: name \
-                     the brokers that are to have it instead (raftline partition move --replicas)"
+                    "a replica of {name}/{index} is being rebuilt, or waits for its broker, and cancelling \
+                     would leave one copy fewer: choose other brokers for it instead (raftline partition \
+                     move --replicas)"
                 );
                 return Err(CoordinatorError::InvalidAssignment { why });
             }
@@ -58,7 +59,8 @@ pub(super) fn place(
     let changes = changes_of(partition);
     if let Some(node) = wanted.iter().find(|node| changes.lost.contains(node)) {
         let why = format!(
-            "broker {node} has lost its replica, and the others have yet to go on without it: try again in a moment"
+            "broker {node} has lost its replica, and the other replicas have not removed it yet: try again \
+             in a moment"
         );
         return Err(refused(why));
     }

@@ -83,7 +83,7 @@ pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) ->
             return Err("a partition has two replicas on one broker".to_owned());
         }
         if replicas.len() != replication {
-            return Err("all partitions must have as many replicas".to_owned());
+            return Err("all partitions must have the same number of replicas".to_owned());
         }
         if let Some(missing) = replicas.iter().find(|node| !is_there(**node)) {
             return Err(format!(

@@ -25,7 +25,9 @@ pub(super) fn partition(
     let partition = find_partition(topic, index)?;
     let before = changes_of(partition);
     if before.wish != wish {
-        return Err(refused(format!("the replicas of {name}/{index} have changed meanwhile: look again")));
+        return Err(refused(format!(
+            "the replicas of {name}/{index} have changed meanwhile: check them and try again"
+        )));
     }
     // A replica that the operator has seen may have gone since, and the others have a leader then.
     let is_new = !partition.replicas.contains(&survivor);
@@ -145,7 +147,7 @@ pub const fn unused_producer_id(image: &MetadataImage) -> ProducerId {
 }
 
 pub(super) fn has_majority() -> CoordinatorError {
-    refused("a majority of those that decide about the metadata answers: for a lost broker run `raftline cluster replace NODE`".into())
+    refused("a majority of the metadata voters is responding: for a lost broker run `raftline cluster replace NODE`".into())
 }
 
 const fn refused(why: String) -> CoordinatorError {

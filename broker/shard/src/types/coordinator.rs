@@ -370,18 +370,19 @@ impl fmt::Display for CoordinatorError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotLeader { leader: Some(leader) } => {
-                write!(formatter, "the cluster's coordinator is node {leader}, not this one: ask there")
+                write!(formatter, "the controller is node {leader}, not this one: send the request there")
             }
             Self::NotLeader { leader: None } => formatter.write_str(
-                "the cluster has no coordinator at the moment (no majority of its brokers is up, or an election is under \
-                 way): try again in a moment",
+                "the cluster has no controller at the moment (no majority of its brokers is up, or an \
+                 election is under way): try again in a moment",
             ),
             Self::OutcomeUnknown => formatter.write_str(
-                "the coordinator did not answer; whether the change was made is unknown: look, then try again",
+                "the controller did not answer; whether the change was made is unknown: check, then try \
+                 again",
             ),
-            Self::Busy => formatter.write_str(
-                "the broker has as much waiting as it allows; nothing was done: try again in a moment",
-            ),
+            Self::Busy => {
+                formatter.write_str("the broker is overloaded; nothing was done: try again in a moment")
+            }
             Self::TopicExists { name } => write!(formatter, "there is a topic `{}` already", Shown(name)),
             Self::UnknownTopic { name } => write!(
                 formatter,
@@ -395,11 +396,11 @@ impl fmt::Display for CoordinatorError {
             ),
             Self::NothingMoves { name, index } => write!(
                 formatter,
-                "the replicas of {}/{index} are where they are wanted: there is nothing to cancel",
+                "no reassignment of {}/{index} is in progress: there is nothing to cancel",
                 Shown(name)
             ),
             Self::InvalidTopicName { name, reason } => {
-                write!(formatter, "`{}` is no topic name: {reason}", Shown(name))
+                write!(formatter, "`{}` is not a valid topic name: {reason}", Shown(name))
             }
             Self::InternalTopic { name, reason } => {
                 write!(formatter, "`{}` is an internal topic: {reason}", Shown(name))
@@ -408,7 +409,7 @@ impl fmt::Display for CoordinatorError {
                 write!(formatter, "{asked} partitions are not possible here: ask for {min} to {max}")
             }
             Self::InvalidAssignment { why } => {
-                write!(formatter, "the replicas cannot be where they are wanted: {why}")
+                write!(formatter, "invalid replica assignment: {why}")
             }
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
             Self::InvalidReplication { asked, brokers } => write!(
@@ -429,15 +430,19 @@ impl fmt::Display for CoordinatorError {
             ),
             Self::DiskRemoved { node, incarnation } => write!(
                 formatter,
-                "node {node} was removed from the cluster, and its disk {incarnation} with it: give it an empty data directory, and have \
-                 it join anew"
+                "node {node} was removed from the cluster, and its disk {incarnation} with it: give it an \
+                 empty data directory, and have it join again"
             ),
-            Self::UnknownBroker { node } => write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them"),
-            Self::InvalidRemoval { node, why } => write!(formatter, "broker {node} cannot be given up: {why}"),
+            Self::UnknownBroker { node } => {
+                write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them")
+            }
+            Self::InvalidRemoval { node, why } => {
+                write!(formatter, "broker {node} cannot be given up: {why}")
+            }
             Self::InvalidRecovery { why } => write!(formatter, "the recovery is refused: {why}"),
             Self::InvalidAccess { why } => formatter.write_str(why),
-Self::InvalidVoters { asked, why } => {
-                write!(formatter, "{asked} brokers cannot vote about the metadata: {why}")
+            Self::InvalidVoters { asked, why } => {
+                write!(formatter, "the metadata group cannot have {asked} voters: {why}")
             }
             Self::BrokerFull { node, held, asked, kept, max } => {
                 write!(formatter, "broker {node} can hold {max} replicas, has {held}")?;
@@ -446,26 +451,28 @@ Self::InvalidVoters { asked, why } => {
                 }
                 write!(
                     formatter,
-                    ", and would get {asked}: ask for fewer partitions or replicas, or give it more (its start \
-                     says what bounds it: descriptors, maps or disk)"
+                    ", and would get {asked}: ask for fewer partitions or replicas, or raise its limit \
+                     (its startup log names the limit: file descriptors, memory maps or disk)"
                 )
             }
             Self::SchemasChanged => formatter.write_str(
-                "the subject was changed by somebody else at the same time, and nothing was done: try again",
+                "the subject was changed by another request at the same time, and nothing was done: try \
+                 again",
             ),
             Self::SchemaReferenced { subject, version } => write!(
                 formatter,
-                "other schemas name version {version} of the subject `{}`: delete those first",
+                "other schemas reference version {version} of the subject `{}`: delete those first",
                 Shown(subject)
             ),
             Self::UnknownReference { subject, version } => write!(
                 formatter,
-                "the schema names version {version} of the subject `{}`, which there is not: register that first",
+                "the schema references version {version} of the subject `{}`, which does not exist: \
+                 register that first",
                 Shown(subject)
             ),
             Self::SchemaIdTaken { id } => write!(formatter, "another schema has the id {id}"),
             Self::LimitExceeded { what, asked, max } => {
-                write!(formatter, "{what}: {asked} asked for, at most {max} are possible")
+                write!(formatter, "{what}: {asked} requested, but the limit is {max}")
             }
         }
     }

@@ -97,7 +97,7 @@ fn a_rebuild_is_not_called_off_as_a_move_is() {
     world.fail(N2, group, FailureCause::Damage);
     world.until("a new replica", |world| world.describe(N2, group)?.failure.is_none().then_some(()));
     world.end(N2, End::Killed);
-    let refused = world.place(&[]).expect_err("a copy fewer");
+    let refused = world.place(&[]).expect_err("one copy fewer");
     assert!(refused.to_string().contains("being rebuilt"), "{refused}");
     world.start(N2);
     world.rebuilt(N2, group, &replicas);

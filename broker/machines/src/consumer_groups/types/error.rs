@@ -157,7 +157,7 @@ impl GroupError {
             Self::UnknownServerError => "the group's assignment is too large to be stored",
             Self::UnknownTopicOrPartition => "there is no such partition",
             Self::OffsetMetadataTooLarge => "the offset's metadata is longer than offset.metadata.max.bytes",
-            Self::CoordinatorLoadInProgress => "the coordinator cannot take this now; try again",
+            Self::CoordinatorLoadInProgress => "the coordinator is temporarily unavailable; try again",
             Self::CoordinatorNotAvailable => "the commit took too long and may or may not happen; try again",
             Self::NotCoordinator => "another node coordinates this group; find it and try again",
             Self::IllegalGeneration => "the generation is not the group's current one",
@@ -171,7 +171,7 @@ impl GroupError {
             Self::NonEmptyGroup => "the group has members",
             Self::GroupIdNotFound => "there is no such group of this type",
             Self::MemberIdRequired { .. } => "join again under the member id given here",
-            Self::GroupMaxSizeReached => "the group, or the coordinator, has as many as it may have",
+            Self::GroupMaxSizeReached => "the group or its coordinator has reached a size limit",
             Self::FencedInstanceId => "another member has taken over this instance id",
             Self::GroupSubscribedToTopic => "a member of the group is subscribed to the topic",
             Self::FencedMemberEpoch => {

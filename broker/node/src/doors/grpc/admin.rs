@@ -220,7 +220,7 @@ fn assignment(replicas: Vec<Replicas>) -> Vec<Vec<NodeId>> {
 fn topic_id(id: &str) -> Result<TopicId, Error> {
     let parsed = u128::from_str_radix(id, 16);
     parsed.map(TopicId).map_err(|_| {
-        let text = format!("`{id}` is no topic id: they are 32 hexadecimal digits");
+        let text = format!("`{id}` is not a topic id: expected 32 hexadecimal digits");
         errors::error(ErrorCode::InvalidRequest, text)
     })
 }
@@ -228,7 +228,7 @@ fn topic_id(id: &str) -> Result<TopicId, Error> {
 /// A broker's incarnation as metadata tells it.
 fn disk(name: &str) -> Result<Incarnation, Error> {
     u64::from_str_radix(name, 16).map(Incarnation).map_err(|_| {
-        let text = format!("`{}` is no disk's name: they are 16 hexadecimal digits", errors::shown(name));
+        let text = format!("`{}` is not a disk id: expected 16 hexadecimal digits", errors::shown(name));
         errors::error(ErrorCode::InvalidRequest, text)
     })
 }

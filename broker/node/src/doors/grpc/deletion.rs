@@ -17,7 +17,7 @@ pub(super) async fn delete_records(
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     let topic = broker.topic(place.topic)?;
     let writable = Writable::of(&topic)
-        .ok_or_else(|| errors::internal_topic(place.topic, "it is written by brokers alone"))?;
+        .ok_or_else(|| errors::internal_topic(place.topic, "only brokers can write to it"))?;
     let (group, up_to) = (broker.hosted(&topic, place)?, DeleteUpTo::Offset(Offset(request.up_to)));
     let deadline = broker.clock.no_later_than(deadline, limits::PRODUCE_TIMEOUT);
     let deleted = broker.partitions.delete_records(writable, group, up_to, deadline).await;
@@ -39,7 +39,9 @@ fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
         ),
         DeleteError::LeadershipLost { .. } | DeleteError::TimedOut => errors::error(
             ErrorCode::TimedOut,
-            format!("no majority of {place} has answered, and the records may go yet: ask again"),
+            format!(
+                "the deletion in {place} was not confirmed by a majority and may still take effect: try again"
+            ),
         ),
         DeleteError::Busy => errors::busy(),
         DeleteError::Stopping => errors::stopping(),

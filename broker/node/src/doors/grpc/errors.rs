@@ -83,7 +83,7 @@ impl From<LoginError> for tonic::Status {
 
 /// Ends a stream. Nothing was done for the request, and a client tries again, with a new login.
 pub(super) fn login_expired() -> Error {
-    error(ErrorCode::Busy, "the login that this stream began with has expired: begin a new one")
+    error(ErrorCode::Busy, "the authentication of this stream has expired: open a new stream")
 }
 
 /// An error without further fields.
@@ -101,14 +101,14 @@ pub(crate) fn no_topic(name: &str, why: NoTopic) -> Error {
         NoTopic::PerhapsThere => error(
             ErrorCode::NotCoordinator,
             format!(
-                "this broker has not heard yet of every topic that there is, and cannot say whether there is a topic `{}`: \
-                 try again, or another broker",
+                "this broker's metadata is not current, so it cannot confirm whether topic `{}` exists: \
+                 try again, or use another broker",
                 shown(name)
             ),
         ),
         NoTopic::Denied => error(
             ErrorCode::UnknownTopicOrPartition,
-            format!("there is no topic `{}`, and you may not make one", shown(name)),
+            format!("there is no topic `{}`, and you lack permission to create it", shown(name)),
         ),
         NoTopic::Refused(refused) => refused.into(),
     }
@@ -152,14 +152,11 @@ pub(crate) fn stopping() -> Error {
 
 /// To a client that may not do what a request in a stream asks for.
 pub(crate) fn denied(context: &RequestContext) -> Error {
-    error(ErrorCode::NotAuthorized, format!("{} may not ask for {}", context.principal, context.api))
+    error(ErrorCode::NotAuthorized, format!("{} is not authorized for {}", context.principal, context.api))
 }
 
 pub(crate) fn unexpected(found: &impl fmt::Debug) -> Error {
-    error(
-        ErrorCode::StorageError,
-        format!("the broker gave itself an answer that it did not expect: {found:?}"),
-    )
+    error(ErrorCode::StorageError, format!("internal error: unexpected response {found:?}"))
 }
 
 pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
@@ -168,7 +165,7 @@ pub(crate) fn batch(place: PartitionName<'_>, found: &BatchError) -> Error {
         BatchError::TooLarge { .. } => ErrorCode::BatchTooLarge,
         _ => ErrorCode::InvalidBatch,
     };
-    error(code, format!("the batch for {place} was not taken: {found}"))
+    error(code, format!("the batch for {place} was rejected: {found}"))
 }
 
 pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
@@ -194,15 +191,16 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::DiskFull { free_bytes, reserve_bytes } => error(
             ErrorCode::DiskFull,
             format!(
-                "the disk of {place}'s leader has {free_bytes} bytes free and keeps {reserve_bytes} in reserve; the \
-                 batch was not taken: make room (retention, topics, the disk), then try again"
+                "the batch was rejected: the disk of {place}'s leader has {free_bytes} bytes free and \
+                 keeps {reserve_bytes} in reserve. Free disk space (lower retention, delete topics or grow \
+                 the disk), then try again"
             ),
         ),
         ProduceError::TooLarge { batch_bytes, bytes_max } => error(
             ErrorCode::BatchTooLarge,
             format!(
-                "a batch of {batch_bytes} bytes is over the {bytes_max} that {place} takes: send smaller batches, or \
-                 raise the topic's max.message.bytes"
+                "a batch of {batch_bytes} bytes exceeds the limit of {bytes_max} for {place}: send smaller \
+                 batches, or raise the topic's max.message.bytes"
             ),
         ),
         ProduceError::OutOfOrderSequence { expected, found } => error(
@@ -232,13 +230,14 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
             ..error(
                 ErrorCode::OffsetOutOfRange,
                 format!(
-                    "{place} has offsets {start_offset} up to {high_watermark}, there is no {asked} to read from"
+                    "offset out of range: {place} has offsets {start_offset} up to {high_watermark}, there \
+                     is no {asked} to read from"
                 ),
             )
         },
         FetchError::NotYet => error(
             ErrorCode::Busy,
-            format!("{place} has a new leader, which does not know yet how much is committed: ask again"),
+            format!("{place} has a new leader that does not know its high watermark yet: try again"),
         ),
         FetchError::UnknownTerm { asked, term } => error(
             ErrorCode::InvalidRequest,
@@ -321,7 +320,7 @@ mod tests {
         ];
         for text in texts {
             assert!(
-                text.contains("ask for") || text.contains("make room") || text.contains("raise"),
+                text.contains("ask for") || text.contains("Free disk space") || text.contains("raise"),
                 "{text}"
             );
         }

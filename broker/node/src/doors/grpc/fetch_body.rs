@@ -110,7 +110,7 @@ impl hyper::body::Body for FetchBody {
             if let Some(bytes) = self.reply.next_chunk() {
                 // After the copy, which may itself have met such a page and got zeros.
                 if pages_lost() != self.lost_before {
-                    let why = "a page of a log could not be read any more while a reply waited: ask again";
+                    let why = "a log page became unreadable while the response was queued: try again";
                     return Poll::Ready(Some(Err(Status::unavailable(why))));
                 }
                 let (_unwritten, written) = oneshot::channel();

@@ -26,7 +26,8 @@ pub(super) async fn metadata(
 ) -> Result<MetadataReply, Status> {
     broker.view.current().await;
     let freshness = reach(broker, GroupId::COORDINATOR, request.consistency).await.map_err(|_| {
-Status::unavailable("no majority confirms this broker's metadata: ask again, or another broker, or for CONSISTENCY_LOCAL") })?;
+Status::unavailable("a majority could not confirm that this broker's metadata is current: try again, use another broker, or \
+ request CONSISTENCY_LOCAL") })?;
     let applied = broker.view.image().applied.0;
     let mut topics = Vec::new();
     if request.topics.is_empty() {
@@ -165,6 +166,8 @@ fn too_many_topics() -> Error {
     let max = limits::METADATA_TOPICS_MAX;
     errors::error(
         ErrorCode::LimitExceeded,
-        format!("more than {max} topics in one request: ask in parts, or for all by naming none"),
+        format!(
+            "more than {max} topics in one request: split the request, or name no topics to get all of them"
+        ),
     )
 }

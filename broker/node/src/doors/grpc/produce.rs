@@ -219,7 +219,7 @@ impl ProduceReader {
         let durability = durability(request.durability)?;
         let ProduceRequest { correlation_id, topic, partition, batch: bytes, timeout_ms, .. } = request;
         let named = PartitionName { topic: &topic, partition };
-        let internal = || errors::internal_topic(named.topic, "it is written by brokers alone");
+        let internal = || errors::internal_topic(named.topic, "only brokers can write to it");
         let missing = |missing| if is_internal(named.topic) { internal() } else { missing };
         let image = self.broker.topic(named.topic).map_err(missing)?;
         let writable = Writable::of(&image).ok_or_else(internal)?;

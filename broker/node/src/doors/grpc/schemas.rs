@@ -40,19 +40,19 @@ impl From<SchemaRefusal> for Error {
             // The words of Confluent's registry name what its own paths take.
             SchemaRefusal::SubjectDeleted(subject) => {
                 format!(
-                    "all versions of `{}` are marked as deleted already: remove them for good",
+                    "all versions of `{}` are already soft-deleted: delete them permanently",
                     errors::shown(subject)
                 )
             }
             SchemaRefusal::VersionDeleted(subject, version) => {
                 format!(
-                    "version {version} of `{}` is marked as deleted already: remove it for good",
+                    "version {version} of `{}` is already soft-deleted: delete it permanently",
                     errors::shown(subject)
                 )
             }
             SchemaRefusal::SubjectNotDeleted(subject) | SchemaRefusal::VersionNotDeleted(subject, _) => {
                 format!(
-                    "what is removed of `{}` for good has to be marked as deleted first",
+                    "`{}` must be soft-deleted before it can be deleted permanently",
                     errors::shown(subject)
                 )
             }
@@ -204,10 +204,8 @@ fn draft(sent: Option<pb::SchemaText>) -> Result<SchemaDraft, Error> {
     let language = match language.as_str() {
         "" => Language::Avro,
         name => Language::named(name).ok_or_else(|| {
-            let text = format!(
-                "there is no language `{}` of schemas: choose AVRO, JSON or PROTOBUF",
-                errors::shown(name)
-            );
+            let text =
+                format!("unknown schema type `{}`: choose AVRO, JSON or PROTOBUF", errors::shown(name));
             errors::error(ErrorCode::InvalidRequest, text)
         })?,
     };

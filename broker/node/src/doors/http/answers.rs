@@ -206,12 +206,14 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
             StatusCode::PAYLOAD_TOO_LARGE => HttpRefusal::new(
                 StatusCode::PAYLOAD_TOO_LARGE,
                 413,
-                format!("the body has more than the {} bytes that are taken", limits::HTTP_BODY_BYTES_MAX),
+                format!("the body exceeds the limit of {} bytes", limits::HTTP_BODY_BYTES_MAX),
             ),
             _ => HttpRefusal::malformed(error.body_text()),
         })?;
         if bytes.trim_ascii_start().first().is_some_and(|first| *first != b'{') {
-            return Err(HttpRefusal::malformed("the body is not the JSON that is expected: it is no object"));
+            return Err(HttpRefusal::malformed(
+                "the body is not the JSON that is expected: it must be an object",
+            ));
         }
         let read = serde_json::from_slice(&bytes);
         read.map(Self).map_err(|error| {

@@ -18,7 +18,7 @@ pub(super) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -
     // Any site can have its name lead to 127.0.0.1, and is then of the same origin.
     if trusts_loopback && (is_for_browsers || !origin.is_empty()) && !is_nobodys_name(host) {
         return forbidden(
-            "without a login browsers are served by an IP address or as localhost only: see --insecure-listen",
+            "without authentication, browsers must use an IP address or localhost: see --insecure-listen",
         );
     }
     let is_own = match site {
@@ -28,7 +28,7 @@ pub(super) fn check(broker: &Broker, request: &Request, is_for_browsers: bool) -
     };
     if !is_own && !request.method().is_safe() {
         return forbidden(
-            "a page of another site may change nothing here: serve it from the same origin, by a proxy",
+            "cross-origin pages cannot make changes: serve the page from the same origin through a proxy",
         );
     }
     Ok(())

@@ -149,7 +149,7 @@ fn matching(
 ) -> Result<Vec<Acl>, Refusal> {
     let access = access.as_ref().map_err(Clone::clone)?;
     if codes.iter().any(|code| *code < ANY) {
-        return Err(invalid("a part of the filter is UNKNOWN: say ANY, or which"));
+        return Err(invalid("a field of the filter is UNKNOWN: use ANY or a specific value"));
     }
     // What no ACL can have matches none.
     let Some(filter) = filter(codes, texts) else { return Ok(Vec::new()) };

@@ -46,31 +46,33 @@ fn given(listener: &ListenerState) -> Vec<Given> {
             "auto.create.topics.enable",
             broker.cluster.new_topics().auto_create.to_string(),
             BOOLEAN,
-            "Whether topics are made that clients name and that do not exist (--auto-create-topics).",
+            "Whether a topic is created automatically when a client first uses it (--auto-create-topics).",
         ),
         (
             "default.replication.factor",
             broker.cluster.default_replication().to_string(),
             INT,
-            "How many replicas a new topic has that does not say (--default-replication).",
+            "The default replication factor for new topics (--default-replication).",
         ),
         (
             "group.consumer.heartbeat.interval.ms",
             ms(groups.consumer_heartbeat_interval),
             INT,
-            "How often members of the new group protocol heartbeat (--group-consumer-heartbeat-interval-ms).",
+            "The heartbeat interval for the consumer group protocol \
+             (--group-consumer-heartbeat-interval-ms).",
         ),
         (
             "group.consumer.migration.policy",
             groups.migration.name().to_owned(),
             STRING,
-            "Which way a group with members may change between the classic and the new protocol (--group-consumer-migration-policy).",
+            "The directions in which a non-empty group may migrate between the classic and consumer \
+             protocols (--group-consumer-migration-policy).",
         ),
         (
             "group.consumer.session.timeout.ms",
             ms(groups.consumer_session_timeout),
             INT,
-            "Silence after which a member of the new group protocol is removed (--group-consumer-session-timeout-ms).",
+            "The session timeout for the consumer group protocol (--group-consumer-session-timeout-ms).",
         ),
         (
             "group.initial.rebalance.delay.ms",
@@ -82,7 +84,7 @@ fn given(listener: &ListenerState) -> Vec<Given> {
             "group.max.session.timeout.ms",
             ms(groups.session_timeout_max),
             INT,
-            "The longest session that a member of a classic group may ask for (--group-max-session-timeout-ms).",
+            "The maximum session timeout for members of classic groups (--group-max-session-timeout-ms).",
         ),
         (
             "group.max.size",
@@ -94,14 +96,14 @@ fn given(listener: &ListenerState) -> Vec<Given> {
             "group.min.session.timeout.ms",
             ms(groups.session_timeout_min),
             INT,
-            "The shortest session that a member of a classic group may ask for (--group-min-session-timeout-ms).",
+            "The minimum session timeout for members of classic groups (--group-min-session-timeout-ms).",
         ),
-        ("node.id", metadata::node_id(node).to_string(), INT, "The number of this broker (--node-id)."),
+        ("node.id", metadata::node_id(node).to_string(), INT, "The id of this broker (--node-id)."),
         (
             "num.partitions",
             broker.cluster.new_topics().partitions.to_string(),
             INT,
-            "How many partitions a new topic has that does not say (--default-partitions).",
+            "The default number of partitions for new topics (--default-partitions).",
         ),
         (
             "offset.metadata.max.bytes",
@@ -124,15 +126,15 @@ fn given(listener: &ListenerState) -> Vec<Given> {
     ];
     let image = broker.view.image();
     if let Some(record) = image.brokers.get(&node).filter(|record| !record.kafka.is_empty()) {
-        let meaning = "Where Kafka clients are told to find this broker (--advertise-kafka).";
+        let meaning = "The addresses advertised to Kafka clients (--advertise-kafka).";
         let listeners = record.kafka.iter().map(|(name, address)| format!("{name}://{address}"));
         values.push(("advertised.listeners", listeners.collect::<Vec<_>>().join(","), LIST, meaning));
     }
     if let Some(rack) = image.rack(node) {
-        values.push(("broker.rack", rack.to_owned(), STRING, "The rack or zone that it stands in (--rack)."));
+        values.push(("broker.rack", rack.to_owned(), STRING, "The rack or zone of this broker (--rack)."));
     }
     let segment = broker.cluster.new_topics().segment_bytes.unwrap_or(DEFAULT_SEGMENT_BYTES);
-    let meaning = "The segment.bytes of a new topic that does not say (--default-segment-bytes).";
+    let meaning = "The default segment.bytes for new topics (--default-segment-bytes).";
     values.push(("log.segment.bytes", segment.to_string(), INT, meaning));
     values.push(("broker.id", metadata::node_id(node).to_string(), INT, "The same as node.id."));
     values.push((
@@ -141,7 +143,12 @@ fn given(listener: &ListenerState) -> Vec<Given> {
         LIST,
         "Where this broker keeps its data (--data-dir).",
     ));
-    values.push(("listeners", listener.bound.to_string(), LIST, "Where Kafka clients come in (--kafka)."));
+    values.push((
+        "listeners",
+        listener.bound.to_string(),
+        LIST,
+        "The listeners for Kafka clients (--kafka).",
+    ));
     values
 }
 

@@ -249,7 +249,7 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, Refusal> {
         BROKER => name
             .parse()
             .map(|node| ConfigOwner::Broker(NodeId(node)))
-            .or(Err("name one broker by its number: there are no configs for all of them together")),
+            .or(Err("specify one broker by its id: cluster-wide broker configs are not supported")),
         _ => Err("only the configs of topics and brokers can be changed"),
     };
     owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))

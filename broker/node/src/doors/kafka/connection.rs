@@ -182,7 +182,10 @@ impl ConnectionReader {
                 )
                 .await
                 .unwrap_or_else(|_| {
-                    Err(io::Error::new(io::ErrorKind::TimedOut, "a request was begun and not gone on with"))
+                    Err(io::Error::new(
+                        io::ErrorKind::TimedOut,
+                        "the client stopped sending in the middle of a request",
+                    ))
                 })
             } else {
                 read.await
@@ -420,7 +423,7 @@ async fn write_answers(
         let answer = later.await?;
         if pages_lost() != lost_before {
             // Some of its bytes may be zeros now, and not every client compares checksums.
-            let why = "a page of a log could not be read any more while an answer waited to be sent";
+            let why = "a log page became unreadable while the response was queued";
             return Err(Close::refused(why));
         }
         let written = timeout(limits::KAFKA_WRITE_TIMEOUT, write_all(&mut writer, answer)).await;

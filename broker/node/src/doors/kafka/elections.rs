@@ -108,7 +108,8 @@ async fn elect_one(
             Some(_) => refused(ErrorCode::ElectionNotNeeded, "the partition has a leader"),
             None => refused(
                 ErrorCode::EligibleLeadersNotAvailable,
-                "nobody leads before a majority of the replicas is up: what they acknowledged would be lost",
+                "no leader can be elected until a majority of the replicas is up: acknowledged records \
+                 would be lost",
             ),
         };
     }
@@ -121,7 +122,7 @@ async fn elect_one(
     match listener.broker.have_lead(partition.group, Some(preferred)).await {
         Ok(Some(_)) => Ok(()),
         Ok(None) => {
-            let late = format!("broker {preferred} was asked to lead, and does not do so yet");
+            let late = format!("leadership transfer to broker {preferred} has started but not finished");
             refused(ErrorCode::PreferredLeaderNotAvailable, &late)
         }
         Err(NotHandedOver::Leads(_)) => refused(ErrorCode::ElectionNotNeeded, "the preferred replica leads"),
@@ -134,8 +135,8 @@ fn unavailable(preferred: NodeId, why: &NotHandedOver) -> String {
         NotHandedOver::NoReplica(_) => "has no replica yet",
         NotHandedOver::Closed(_) => "has closed its replica",
         NotHandedOver::Nobody => "is down or far behind",
-        NotHandedOver::NotLeader(_) => "cannot be handed what nobody leads now",
-        NotHandedOver::Busy => "cannot be asked now: too much waits",
+        NotHandedOver::NotLeader(_) => "cannot take over because the partition has no leader",
+        NotHandedOver::Busy => "is overloaded",
         NotHandedOver::Leads(_) => "leads",
     };
     format!("the preferred replica, on broker {preferred}, {why}")

@@ -116,15 +116,15 @@ pub(super) fn no_topic(why: NoTopic) -> Refusal {
     match why {
         NoTopic::Unknown => (
             ErrorCode::UnknownTopicOrPartition,
-            "there is no such topic: create it, or look for its name".to_owned(),
+            "the topic does not exist: create it, or check its name".to_owned(),
         ),
         NoTopic::PerhapsThere => {
-            let text = "not all topics are known here yet: ask again, or another broker".to_owned();
+            let text = "this broker's metadata is not current: try again, or use another broker".to_owned();
             (ErrorCode::LeaderNotAvailable, text)
         }
         NoTopic::Denied => (
             ErrorCode::TopicAuthorizationFailed,
-            "there is no such topic, and you may not make one".to_owned(),
+            "the topic does not exist, and you lack permission to create it".to_owned(),
         ),
         NoTopic::Refused(found) => refused(found),
     }

@@ -56,7 +56,7 @@ pub(super) async fn find(
                     .demand(call, Operation::Describe, Resource::transactional_id(&key))
                     .and(Err((ErrorCode::InvalidRequest, NO_TRANSACTIONS.to_owned())))
             }
-            _ => Err((ErrorCode::InvalidRequest, "only groups have coordinators here".to_owned())),
+            _ => Err((ErrorCode::InvalidRequest, "only group coordinators are supported".to_owned())),
         };
         coordinators.push((key, found));
     }

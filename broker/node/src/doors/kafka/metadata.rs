@@ -106,9 +106,9 @@ pub(super) async fn describe_cluster(
     let answer = DescribeClusterResponse::default().with_endpoint_type(request.endpoint_type);
     // 1 are brokers; 2 would be controllers of their own, which there are not.
     if request.endpoint_type != 1 {
-        return answer
-            .with_error_code(ErrorCode::UnsupportedEndpointType.code())
-            .with_error_message(Some(text("every broker here is a controller too: ask for brokers")));
+        return answer.with_error_code(ErrorCode::UnsupportedEndpointType.code()).with_error_message(Some(
+            text("every broker is also a controller: request broker endpoints instead"),
+        ));
     }
     let outlook = listener.broker.outlook();
     let brokers = registered_endpoints(listener).filter_map(|(node, endpoint)| {

@@ -142,7 +142,7 @@ async fn begin(
         return refused(listener.missing_partition(unknown(terms.version)), String::new());
     };
     let Some(writable) = Writable::of(topic) else {
-        let why = format!("{} is written by brokers alone", topic.name);
+        let why = format!("only brokers can write to {}", topic.name);
         return refused(ErrorCode::InvalidTopicException, why);
     };
     let (record, is_here) = match listener.broker.partitions.find(topic, index) {
@@ -219,7 +219,7 @@ fn awaited(acks: Acks, configs: &BTreeMap<String, String>) -> Result<Durability,
         Acks::All => Ok(durability(configs)),
         Acks::Leader => Ok(Durability::Leader),
         Acks::None => Ok(Durability::None),
-        Acks::Invalid(acks) => Err(format!("acks is {acks}: -1, 0 and 1 are taken")),
+        Acks::Invalid(acks) => Err(format!("acks is {acks}: it must be -1, 0 or 1")),
     }
 }
 
@@ -273,19 +273,20 @@ fn not_leader(listener: &ListenerState, index: i32, record: &PartitionRecord) ->
 fn explained(found: &ProduceError) -> String {
     match found {
         ProduceError::DiskFull { free_bytes, reserve_bytes } => format!(
-            "the leader's disk has {free_bytes} bytes free and keeps {reserve_bytes} in reserve: make room"
+            "the leader's disk has {free_bytes} bytes free and keeps {reserve_bytes} in reserve: free disk \
+             space"
         ),
         ProduceError::TooLarge { batch_bytes, bytes_max } => {
-            format!("a batch of {batch_bytes} bytes is over the topic's max.message.bytes of {bytes_max}")
+            format!("a batch of {batch_bytes} bytes exceeds the topic's max.message.bytes of {bytes_max}")
         }
         ProduceError::OutOfOrderSequence { expected, found } => {
             format!("expected sequence {expected} of this producer, got {found}")
         }
         ProduceError::ProducerFenced { current, found } => {
-            format!("epoch {found} of this producer is over, {current} has begun")
+            format!("producer epoch {found} is fenced: the current epoch is {current}")
         }
         ProduceError::TimedOut => "no majority answered in time".into(),
-        ProduceError::Busy => "too much is waiting for this partition: nothing was appended".into(),
+        ProduceError::Busy => "too many requests are queued for this partition: nothing was appended".into(),
         ProduceError::LeadershipLost { .. } => {
             "leadership was lost before a majority answered: whether the batch is there is unknown".into()
         }

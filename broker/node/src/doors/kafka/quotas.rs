@@ -38,7 +38,7 @@ async fn entries(
         .iter()
         .all(|part| matches!((part.match_type, &part._match), (EXACT, Some(_)) | (DEFAULT | ANY, _)))
     {
-        return Err(invalid("a part of a filter matches a name that it gives, the default, or any"));
+        return Err(invalid("a filter component must match an exact name, the default, or any name"));
     }
     let named = parts
         .iter()
@@ -110,7 +110,7 @@ fn changes(entry: &alter_client_quotas_request::EntryData) -> Result<Vec<AccessR
         };
         check(&change)?;
         if changes.insert(kind, change).is_some() {
-            return Err(format!("{kind} stands in the request more than once"));
+            return Err(format!("{kind} appears in the request more than once"));
         }
     }
     Ok(changes.into_values().collect())

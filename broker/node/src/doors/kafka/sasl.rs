@@ -121,7 +121,7 @@ impl SaslSession {
                 };
                 (encode(version, correlation_id, &answer), goes_on)
             }
-            _ => return Err(Close::refused("no message of a login")),
+            _ => return Err(Close::refused("not a valid SASL message")),
         };
         Ok((vec![frame.map_err(Close::refused)?], goes_on))
     }
@@ -146,7 +146,7 @@ impl SaslSession {
         let mechanism = offered
             .ok_or((ErrorCode::UnsupportedSaslMechanism, "its mechanism is not among sasl-mechanisms"))?;
         if self.logged_in_by.is_some_and(|first| first != mechanism || version == 0) {
-            return Err((ErrorCode::IllegalSaslState, "it logs in again in another way"));
+            return Err((ErrorCode::IllegalSaslState, "reauthentication used a different mechanism"));
         }
         self.state = SaslState::Exchanging {
             mechanism,

@@ -41,7 +41,7 @@ pub(super) async fn create(
     for topic in request.topics {
         let name = topic.name.clone();
         let created = if named[&name] > 1 {
-            Err(refused(ErrorCode::InvalidRequest, "the topic stands in the request more than once"))
+            Err(refused(ErrorCode::InvalidRequest, "the topic appears in the request more than once"))
         } else if let Err(Denial(why)) = listener.broker.demand_creation(&call.context, &name) {
             Err(refused(ErrorCode::TopicAuthorizationFailed, why))
         } else {
@@ -81,7 +81,8 @@ async fn create_one(
 ) -> Result<CreatableTopicResult, Refusal> {
     let mut assignment = topic.assignments;
     if !assignment.is_empty() && (topic.num_partitions != -1 || topic.replication_factor != -1) {
-        let why = "either the numbers of partitions and replicas or an assignment, not both";
+        let why =
+            "specify either the partition count and replication factor or a replica assignment, not both";
         return Err(refused(ErrorCode::InvalidRequest, why));
     }
     assignment.sort_by_key(|partition| partition.partition_index);
@@ -94,7 +95,10 @@ async fn create_one(
         -1 => 0,
         count if count > 0 => u32::try_from(count).unwrap_or(u32::MAX),
         count => {
-            return Err(refused(ErrorCode::InvalidPartitions, format!("{count} partitions: at least 1")));
+            return Err(refused(
+                ErrorCode::InvalidPartitions,
+                format!("{count} partitions: the number must be at least 1"),
+            ));
         }
     };
     let replication = match topic.replication_factor {
@@ -103,7 +107,7 @@ async fn create_one(
         count => {
             return Err(refused(
                 ErrorCode::InvalidReplicationFactor,
-                format!("{count} replicas: at least 1"),
+                format!("{count} replicas: the number must be at least 1"),
             ));
         }
     };
@@ -254,7 +258,8 @@ pub(super) async fn add_partitions(
             Err(denied)
         } else if there.is_some_and(|there| usize::try_from(count).is_ok_and(|count| count <= there)) {
             let there = there.unwrap_or_default();
-            let why = format!("the topic has {there} partitions, {} would not be more", topic.count);
+            let why =
+                format!("the topic has {there} partitions; the new count of {} must be higher", topic.count);
             Err(refused(ErrorCode::InvalidPartitions, why))
         } else {
             let wanted = topic.assignments.into_iter().flatten().map(|partition| partition.broker_ids);

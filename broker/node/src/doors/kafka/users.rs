@@ -135,7 +135,7 @@ fn changes(
 }
 
 fn twice() -> Refusal {
-    (ErrorCode::DuplicateResource, "the credential stands in the request more than once".to_owned())
+    (ErrorCode::DuplicateResource, "the credential appears in the request more than once".to_owned())
 }
 
 fn not_found() -> Refusal {

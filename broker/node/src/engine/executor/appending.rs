@@ -100,7 +100,7 @@ impl<D: Disk> Executor<D> {
         match open.log.write() {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
-                    tracing::info!(partition = (self.names)(group), last = %open.log.last(), "the disk takes appends again");
+                    tracing::info!(partition = (self.names)(group), last = %open.log.last(), "the disk accepts appends again");
                 }
             }
             Err(AppendError { last, source }) => {
@@ -158,7 +158,7 @@ impl<D: Disk> Executor<D> {
                     tracing::warn!(
                         partition = (self.names)(group),
                         %last,
-                        "the log was cut and waits for room to go on"
+                        "the log was truncated and needs free disk space to continue"
                     );
                     self.owing.insert(group);
                 }
@@ -166,7 +166,7 @@ impl<D: Disk> Executor<D> {
             }
             // The log holds what raft has given up, so the two disagree: the replica has to stay closed.
             Err(AppendError { last, source }) => {
-                let reason = format!("the log could not be cut and ends at entry {last}: {source}");
+                let reason = format!("the log could not be truncated and ends at entry {last}: {source}");
                 let cause = match source.kind() {
                     io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof | io::ErrorKind::NotFound => {
                         FailureCause::Damage

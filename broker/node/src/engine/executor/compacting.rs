@@ -146,7 +146,7 @@ impl<D: Disk> Executor<D> {
                     outside.compact(CompactionJob { group, compaction });
                 }
                 Err(error) => {
-                    tracing::warn!(partition = (self.names)(group), %error, "a log cannot be compacted now; it is tried again later");
+                    tracing::warn!(partition = (self.names)(group), %error, "a log cannot be compacted now; retrying later");
                     self.dirty.insert(group);
                     answers.push(Event::CompactionFailed { group });
                 }
@@ -186,7 +186,7 @@ impl<D: Disk> Executor<D> {
                     }
                     CompactionError::Cancelled => {}
                     _ => {
-                        tracing::warn!(partition = (self.names)(group), %error, "a log could not be compacted; it is tried again later");
+                        tracing::warn!(partition = (self.names)(group), %error, "failed to compact a log; retrying later");
                     }
                 }
             }
@@ -278,7 +278,7 @@ impl<D: Disk> Executor<D> {
                 outside.sync_failed(source);
             }
             AdoptError::Io { .. } => {
-                tracing::warn!(partition = (self.names)(group), %error, "a compacted log could not be taken over; it is tried again later");
+                tracing::warn!(partition = (self.names)(group), %error, "failed to install a compacted log; retrying later");
                 answers.push(Event::CompactionFailed { group });
             }
         }

@@ -75,11 +75,12 @@ impl<D: Disk> Executor<D> {
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
                         partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
-                        "log recovered: its torn tail is cut. As a rule that was a write that had not been done yet"
+                        "log recovered: its torn tail was truncated. The usual cause is a write that was \
+                         interrupted"
                     );
                 } else if recovery.bytes_settled > 0 {
                     let bytes_settled = recovery.bytes_settled;
-                    tracing::info!(partition, %last, bytes_settled, "log recovered: what was not synced is synced again");
+                    tracing::info!(partition, %last, bytes_settled, "log recovered: repeated the fsync of data that was not durable");
                 }
                 tracing::debug!(partition = (self.names)(group), ?recovery, "log opened");
                 // All that was found is durable now, and may be vouched for.
@@ -321,7 +322,7 @@ impl<D: Disk> OpenJob<D> {
             && let Ok(files) = put_strays_aside(&disk, &dir, group)
             && !files.is_empty()
         {
-            tracing::warn!(%group, ?files, "not all among the log's segments was its own: that is put aside");
+            tracing::warn!(%group, ?files, "moved aside files in the log's directory that do not belong to the log");
             result = open();
         }
         for _ in 0..MENDED_MAX {

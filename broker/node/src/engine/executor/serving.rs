@@ -64,7 +64,7 @@ impl OffsetSearch {
     fn run<D: Disk>(self, log: &Log<D>) -> Result<OutReply, ReadError> {
         let Self { by, from, up_to, .. } = self;
         if log.next_offset() < up_to {
-            let why = FetchError::Storage("the replica has begun anew while it was asked".to_owned());
+            let why = FetchError::Storage("the replica was reset during the request".to_owned());
             return Ok(OutReply::Shard(Reply::Offset(Err(why))));
         }
         let at_time = |found| OutReply::FoundOffset { found, high_watermark: up_to };

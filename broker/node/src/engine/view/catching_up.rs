@@ -15,7 +15,7 @@ impl NodeView {
         let caught_up = async { while !self.has_caught_up(own) && changes.changed().await.is_ok() {} };
         if tokio::time::timeout(wait, caught_up).await.is_err() {
             tracing::warn!(
-                "this broker has not heard of the coordinator's leader: it tells clients of topics as it knew them"
+                "this broker has no contact with the controller: clients may receive outdated topic metadata"
             );
         }
         self.is_current.send_replace(true);

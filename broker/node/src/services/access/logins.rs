@@ -43,7 +43,7 @@ pub(crate) enum LoginError {
     /// For good. The text quotes nothing that the client has sent.
     #[error("{0}")]
     Refused(String),
-    #[error("logins cannot be judged at the moment: try again")]
+    #[error("authentication is temporarily unavailable: try again")]
     Unavailable,
 }
 

@@ -219,7 +219,8 @@ impl Broker {
         let more =
             if can_erase_audit(operation, resource) { " together with `alter` on the cluster" } else { "" };
         let why = format!(
-            "{} lacks the right `{operation}` on {resource}{more}: an administrator gives it by `raftline acl create`",
+            "{} lacks the permission `{operation}` on {resource}{more}: an administrator can grant it with \
+             `raftline acl create`",
             request.principal
         );
         self.refuse_right(request, (operation.name(), &resource.to_string()), why)

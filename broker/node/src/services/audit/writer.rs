@@ -75,7 +75,11 @@ impl Broker {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.security.warnings(self.clock.now().wall);
         if self.audit.is_stalled.load(Relaxed) {
-            warnings.push(format!("audit events wait in memory: {} needs a majority of its replicas, and feature level {ACCESS_LEVEL}", AUDIT.name));
+            warnings.push(format!(
+                "audit events are queued in memory: {} needs a majority of its replicas, and feature level \
+             {ACCESS_LEVEL}",
+                AUDIT.name
+            ));
         }
         warnings
     }

@@ -149,8 +149,8 @@ impl Broker {
                 };
                 tracing::debug!(%node, ?status, "the group's coordinator did not answer");
                 let text = format!(
-                    "node {node}, which coordinates group `{}`, did not answer; whether it was done is unknown: look, \
-                     then try again",
+                    "node {node}, which coordinates group `{}`, did not answer; whether it was done is \
+                     unknown: check, then try again",
                     Shown(group)
                 );
                 Attempt::Decided(Err(Refused { reason: Reason::OutcomeUnknown, text, leader: None }))

@@ -86,7 +86,9 @@ impl Broker {
         for (node, report) in reports {
             match &report {
                 _ if !outlook.hears(node) => problems.insert(0, format!("broker {node} is down")),
-                Err(why) => warnings.push(format!("broker {node} is up, and tells nothing of itself: {why}")),
+                Err(why) => {
+                    warnings.push(format!("broker {node} is up, but did not report its status: {why}"))
+                }
                 Ok(report) => {
                     for (list, field) in [(&mut problems, "problems"), (&mut warnings, "warnings")] {
                         let lines = report[field].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -127,7 +129,7 @@ impl Broker {
             ),
             (self.view.condition(self.identity.node()).slow, "its disk is slow"),
             (!self.view.closed().is_empty(), "it has closed replicas"),
-            (self.view.is_clock_doubted(), "it doubts its clock"),
+            (self.view.is_clock_doubted(), "its clock is unreliable, so time-based retention is paused"),
             (self.view.alarms().count > 0, "it has raised an alarm"),
             (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it was short of descriptors"),
             (

@@ -187,11 +187,11 @@ impl<M: Machine> Pump<M> {
                 tracing::info!(partition, %term, restored, records, ?took, "the {name} leads");
             }
             Milestone::Rewrites { batches } => tracing::info!(
-                partition, %term, batches, "the {name} writes records of an earlier version anew"
+                partition, %term, batches, "the {name} rewrites records of an earlier version"
             ),
             Milestone::CannotWrite { why } => tracing::warn!(
                 partition, %term, why,
-                "the {name} cannot write: what would change its state is refused, retriable, until it can"
+                "the {name} cannot write: changes are rejected with a retriable error until it can"
             ),
             Milestone::WritesAgain => tracing::info!(partition, %term, "the {name} can write again"),
         }

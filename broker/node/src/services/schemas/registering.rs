@@ -227,7 +227,7 @@ fn judge(
             return Ok(Judged::There(found));
         }
         let why = format!(
-            "Version {version} of subject {subject} is schema {} already: delete it for good first",
+            "Version {version} of subject {subject} is schema {} already: delete it permanently first",
             there.id
         );
         return Err(SchemaRefusal::NotPermitted(why));

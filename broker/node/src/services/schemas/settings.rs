@@ -256,8 +256,8 @@ impl SchemaRegistry {
                 scopes(name).contains(&scope) && subject.versions.values().any(|version| !version.is_deleted)
             });
             if is_there {
-                let why =
-                    "there are subjects already: delete them, copy into a context of its own, or force it";
+                let why = "there are subjects already: delete them, import into a separate context, or force the \
+                     change";
                 return Err(SchemaRefusal::NotPermitted(why.to_owned()));
             }
         }

@@ -260,7 +260,7 @@ async fn every_grpc_method_needs_its_rights() {
                 (Err(code), _) => panic!("{method} by `{user}`: {code}"),
                 (Ok(said), "ListConsumerGroups") => !said.contains("Empty"),
                 (Ok(said), "ListSubjects") => !said.contains("t-value"),
-                (Ok(said), _) => said.contains("lacks the right") || said.contains("may describe no"),
+                (Ok(said), _) => said.contains("lacks the permission") || said.contains("may describe no"),
             };
             assert_eq!(is_denied, lacking.is_some(), "{method} by `{user}`: {said:?}");
         }

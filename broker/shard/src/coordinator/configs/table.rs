@@ -33,7 +33,7 @@ pub(in crate::coordinator) const MAX_MESSAGE_BYTES: ConfigKey = key(
     Int,
     Value("1048588"),
     Whole { min: 1, max: BATCH_BYTES_MAX as i64 },
-    "The largest record batch that is taken, in bytes as sent (compressed).",
+    "The maximum size of a record batch, in bytes as sent (compressed).",
 );
 
 /// Whose time records have.
@@ -42,7 +42,7 @@ pub(super) const MESSAGE_TIMESTAMP_TYPE: ConfigKey = key(
     Text,
     Value("CreateTime"),
     Words(&["CreateTime", "LogAppendTime"]),
-    "Whose time records have: their producer's, or that of the broker when it took their batch.",
+    "Whether record timestamps are set by the producer or by the broker when it appends the batch.",
 );
 
 /// How far ahead a record's time may be.
@@ -51,7 +51,8 @@ pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: ConfigKey = key(
     Long,
     Value("9223372036854775807"),
     Whole { min: 0, max: i64::MAX },
-    "How many milliseconds a record's time may be ahead of the broker's: a batch with one that is further ahead is refused. Without effect with message.timestamp.type=LogAppendTime.",
+    "How many milliseconds a record's timestamp may be ahead of the broker's clock before its batch is \
+     rejected. Ignored with message.timestamp.type=LogAppendTime.",
 );
 
 /// How far back a record's time may be.
@@ -60,7 +61,8 @@ pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ConfigKey = key(
     Long,
     Value("9223372036854775807"),
     Whole { min: 0, max: i64::MAX },
-    "How many milliseconds a record's time may be behind the broker's: a batch with one that is further behind is refused. Without effect with message.timestamp.type=LogAppendTime.",
+    "How many milliseconds a record's timestamp may be behind the broker's clock before its batch is \
+     rejected. Ignored with message.timestamp.type=LogAppendTime.",
 );
 
 /// What happens to old records.
@@ -78,7 +80,8 @@ pub(super) const DELETE_RETENTION_MS: ConfigKey = key(
     Long,
     Value("86400000"),
     Whole { min: 0, max: i64::MAX },
-    "How many milliseconds the deletions of a compacted topic are kept after they were compacted first: records with a key and no value. Without effect on other topics.",
+    "How many milliseconds tombstones (records with a key and no value) are kept after their first \
+     compaction. Applies only to compacted topics.",
 );
 
 /// How much of a log is left uncompacted.
@@ -87,7 +90,8 @@ pub(super) const MIN_CLEANABLE_DIRTY_RATIO: ConfigKey = key(
     Double,
     Value("0.5"),
     Fraction,
-    "A compacted topic is compacted once this part of a partition's bytes is uncompacted. Without effect on other topics.",
+    "Compaction starts when this fraction of a partition's bytes is uncompacted. Applies only to compacted \
+     topics.",
 );
 
 /// The greatest age of what is not compacted.
@@ -96,7 +100,8 @@ pub(super) const MAX_COMPACTION_LAG_MS: ConfigKey = key(
     Long,
     Value("9223372036854775807"),
     Whole { min: 1, max: i64::MAX },
-    "A compacted topic is compacted once a record has been left uncompacted for so many milliseconds by its own time, whatever the part. Without effect on other topics.",
+    "Compaction starts when an uncompacted record's timestamp is this many milliseconds old, regardless of \
+     the uncompacted fraction. Applies only to compacted topics.",
 );
 
 /// The least age of what is compacted.
@@ -105,7 +110,8 @@ pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
     Long,
     Value("0"),
     Whole { min: 0, max: i64::MAX },
-    "How many milliseconds a record of a compacted topic stays as it is after it was committed. Without effect on other topics.",
+    "The minimum number of milliseconds between a record's commit and its compaction. Applies only to \
+     compacted topics.",
 );
 
 /// Whether keys have to name their schemas,
@@ -114,7 +120,8 @@ pub(super) const CONFLUENT_KEY_SCHEMA_VALIDATION: ConfigKey = key(
     Boolean,
     Value("false"),
     Words(&["false", "true"]),
-    "Whether a batch is refused if a record's key does not begin with the id of a schema that is registered for it. Records without keys are taken.",
+    "Whether to reject a batch if a record's key does not start with the id of a schema registered for it. \
+     Records without keys are accepted.",
 );
 
 /// and under which subject these are.
@@ -132,7 +139,8 @@ pub(super) const CONFLUENT_VALUE_SCHEMA_VALIDATION: ConfigKey = key(
     Boolean,
     Value("false"),
     Words(&["false", "true"]),
-    "Whether a batch is refused if a record's value does not begin with the id of a schema that is registered for it. Records without values are taken.",
+    "Whether to reject a batch if a record's value does not start with the id of a schema registered for \
+     it. Records without values are accepted.",
 );
 
 /// and under which subject these are.
@@ -159,7 +167,9 @@ pub(super) const MIN_INSYNC_REPLICAS: ConfigKey = key(
     Int,
     ReplicasAwaited,
     Whole { min: 1, max: VOTERS_MAX as i64 },
-    "How many replicas have a record at least when acks=all is answered. It is a majority, or one where raftline.durability is leader or none: any value up to that is kept, a larger one is refused.",
+    "The minimum number of replicas that have a record when acks=all is acknowledged. Raftline always \
+     waits for a majority, or for one replica if raftline.durability is leader or none. Larger values are \
+     rejected.",
 );
 
 /// What `acks=all` means.
@@ -188,7 +198,8 @@ pub(super) const RETENTION_BYTES: ConfigKey = key(
     Long,
     Value("-1"),
     Whole { min: -1, max: i64::MAX },
-    "The oldest segments of a partition are deleted while more than this many bytes would be left; -1 sets no bound.",
+    "The oldest segments of a partition are deleted as long as more than this many bytes would remain; -1 \
+     means no limit.",
 );
 
 /// How long records are kept.
@@ -226,28 +237,28 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Int,
         Value("-1"),
         Whole { min: -1, max: 9 },
-        "Kept, without effect: batches are stored as their producers packed them.",
+        "Accepted but has no effect: batches are stored with the producer's compression.",
     ),
     key(
         "compression.lz4.level",
         Int,
         Value("9"),
         Whole { min: 1, max: 17 },
-        "Kept, without effect: batches are stored as their producers packed them.",
+        "Accepted but has no effect: batches are stored with the producer's compression.",
     ),
     key(
         "compression.type",
         Text,
         Value("producer"),
         Words(&["producer", "uncompressed", "gzip", "snappy", "lz4", "zstd"]),
-        "Kept, without effect: batches are stored as their producers packed them.",
+        "Accepted but has no effect: batches are stored with the producer's compression.",
     ),
     key(
         "compression.zstd.level",
         Int,
         Value("3"),
         Whole { min: -131072, max: 22 },
-        "Kept, without effect: batches are stored as their producers packed them.",
+        "Accepted but has no effect: batches are stored with the producer's compression.",
     ),
     CONFLUENT_KEY_SCHEMA_VALIDATION,
     CONFLUENT_KEY_SUBJECT_NAME_STRATEGY,
@@ -259,56 +270,58 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Long,
         Value("60000"),
         Whole { min: 0, max: i64::MAX },
-        "Kept, without effect: a deleted segment's file goes at once.",
+        "Accepted but has no effect: a deleted segment's file is removed immediately.",
     ),
     key(
         "flush.messages",
         Long,
         Value("1"),
         Whole { min: 1, max: i64::MAX },
-        "After how many records the log is synced at the latest. Every write is followed by a sync at once, which keeps any value.",
+        "The maximum number of records between fsyncs. Raftline starts an fsync after every write, which \
+         satisfies any value.",
     ),
     key(
         "flush.ms",
         Long,
         Value("0"),
         Whole { min: 0, max: i64::MAX },
-        "After how many milliseconds the log is synced at the latest. Every write is followed by a sync at once, which keeps any value.",
+        "The maximum number of milliseconds between fsyncs. Raftline starts an fsync after every write, \
+         which satisfies any value.",
     ),
     key(
         "follower.replication.throttled.replicas",
         List,
         Value(""),
         Free("PARTITION:BROKER pairs, or *"),
-        "Kept, without effect: replication is not throttled.",
+        "Accepted but has no effect: replication is not throttled.",
     ),
     key(
         "index.interval.bytes",
         Int,
         Value("4096"),
         Whole { min: 0, max: i32::MAX as i64 },
-        "Kept, without effect: the index has a point each 16 KiB.",
+        "Accepted but has no effect: the index has one entry per 16 KiB.",
     ),
     key(
         "leader.replication.throttled.replicas",
         List,
         Value(""),
         Free("PARTITION:BROKER pairs, or *"),
-        "Kept, without effect: replication is not throttled.",
+        "Accepted but has no effect: replication is not throttled.",
     ),
     only(
         "local.retention.bytes",
         Long,
         "-2",
-        "there is no remote storage, so that everything is local",
-        "How much is kept locally: -2 is all that retention.bytes says.",
+        "there is no remote storage, so all data is local",
+        "The local retention size. -2 means the value of retention.bytes.",
     ),
     only(
         "local.retention.ms",
         Long,
         "-2",
-        "there is no remote storage, so that everything is local",
-        "How long records are kept locally: -2 is as long as retention.ms says.",
+        "there is no remote storage, so all data is local",
+        "The local retention time. -2 means the value of retention.ms.",
     ),
     MAX_COMPACTION_LAG_MS,
     MAX_MESSAGE_BYTES,
@@ -323,7 +336,7 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Boolean,
         Value("false"),
         Words(&["false", "true"]),
-        "Kept, without effect: room for a segment is always made ahead of the writes, in steps.",
+        "Accepted but has no effect: disk space for segments is always preallocated in steps.",
     ),
     RAFTLINE_DURABILITY,
     RAFTLINE_VALIDATE_COMPRESSED,
@@ -356,14 +369,14 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
         Int,
         Value("10485760"),
         Whole { min: 4, max: i32::MAX as i64 },
-        "Kept, without effect: the index is in memory and has no file.",
+        "Accepted but has no effect: the index is in memory and has no file.",
     ),
     key(
         "segment.jitter.ms",
         Long,
         Value("0"),
         Whole { min: 0, max: i64::MAX },
-        "Kept, without effect: segments are sealed without jitter.",
+        "Accepted but has no effect: segments are sealed without jitter.",
     ),
     SEGMENT_MS,
     only(

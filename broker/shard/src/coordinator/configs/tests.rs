@@ -137,8 +137,8 @@ fn no_more_replicas_are_promised_than_a_majority() {
     }
     assert_eq!(
         refused_together(&[("min.insync.replicas", "3")], 3),
-        "min.insync.replicas: acks=all is answered once a majority has the records, which is 2 of the topic's 3 \
-         replicas: more cannot be promised"
+        "min.insync.replicas: acks=all waits for a majority, which is 2 of the topic's 3 \
+         replicas: a higher value cannot be guaranteed"
     );
     assert_eq!(
         refused_together(&[("min.insync.replicas", "2"), ("raftline.durability", "leader")], 3),

@@ -48,8 +48,8 @@ fn no_group_coordinators(missing: usize) -> Error {
     errors::error(
         ErrorCode::NotCoordinator,
         format!(
-            "{missing} partitions of the consumer groups' topic have no coordinator that answers at the moment, so not \
-             all groups are known: look at `raftline cluster health`, then try again"
+            "the list of groups is incomplete: {missing} partitions of the consumer offsets topic have no \
+             available coordinator. Check `raftline cluster health`, then try again"
         ),
     )
 }

@@ -13,21 +13,21 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         GroupError::CoordinatorLoadInProgress => error(
             ErrorCode::Busy,
             format!(
-                "group `{group}` takes no change at the moment, and nothing was done: its coordinator has just begun, or has too \
-                 much waiting, or the brokers have no room, as `raftline cluster health` says then; try again in a moment"
+                "group `{group}` was not changed: its coordinator is starting or overloaded, or the \
+                 brokers' disks are full (see `raftline cluster health`); try again in a moment"
             ),
         ),
         GroupError::CoordinatorNotAvailable => error(
             ErrorCode::TimedOut,
             format!(
-                "group `{group}`: the change is not known to be written (it took too long, or the brokers have no room \
-                 for it): ask again; see `raftline cluster health` if that goes on"
+                "group `{group}`: the change may or may not have been written (it timed out, or the \
+                 brokers' disks are full): try again; if this persists, see `raftline cluster health`"
             ),
         ),
         GroupError::GroupIdNotFound => not_found(&group),
         GroupError::UnknownTopicOrPartition => error(
             ErrorCode::UnknownTopicOrPartition,
-            "there is no such partition: `raftline topic describe` shows which there are".to_owned(),
+            "there is no such partition: `raftline topic describe` lists the partitions".to_owned(),
         ),
         GroupError::NonEmptyGroup => not_empty(&group),
         GroupError::GroupSubscribedToTopic => error(
@@ -40,13 +40,11 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         }
         GroupError::FencedMemberEpoch | GroupError::FencedInstanceId => error(
             ErrorCode::FencedMemberEpoch,
-            format!("group `{group}` has put this member out: give up all partitions, then join again"),
+            format!("group `{group}` has removed this member: give up all partitions, then join again"),
         ),
         GroupError::StaleMemberEpoch | GroupError::RebalanceInProgress => error(
             ErrorCode::StaleMemberEpoch,
-            format!(
-                "group `{group}` has moved on since this member's last heartbeat: heartbeat, then try again"
-            ),
+            format!("the member epoch in group `{group}` is stale: send a heartbeat, then try again"),
         ),
         GroupError::GroupMaxSizeReached | GroupError::InvalidCommitOffsetSize => {
             error(ErrorCode::LimitExceeded, format!("group `{group}`: {}", found.message()))

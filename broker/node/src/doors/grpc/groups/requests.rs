@@ -199,7 +199,8 @@ pub(in crate::doors::grpc) async fn commit_offsets(
         request.offsets.into_iter().partition(|asked| is_of_earlier_topic(broker, context, asked));
     let stale = stale.into_iter().map(|CommittedOffset { topic, partition, .. }| {
         let text = format!(
-            "topic `{topic}` was deleted and made anew since this offset was read: read on, and commit again"
+            "topic `{topic}` was deleted and recreated since this offset was read: continue reading, then \
+             commit again"
         );
         PartitionFailure {
             topic,

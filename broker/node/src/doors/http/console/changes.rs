@@ -25,7 +25,7 @@ pub(super) async fn alter_topic(
     match viewer.broker.cluster.alter_configs(ConfigOwner::Topic(&topic.name), changes, false).await {
         Ok(()) => Ok(Json(json!({}))),
         Err(NoTopic::Refused(refused)) => Err(HttpRefusal::unprocessable(422, refused.text)),
-        Err(_) => Err(not_found("the topic is gone")),
+        Err(_) => Err(not_found("the topic no longer exists")),
     }
 }
 
@@ -45,11 +45,12 @@ pub(super) async fn transfer(
             Ok(Json(json!({ "leader": leader.0, "preferred": preferred.0 })))
         }
         Ok(None) => Err(unavailable(
-            "the hand-over began, but no other replica has taken over so far: if the leader stays, try again",
+            "the leadership transfer started, but no other replica has taken over yet: if the leader does not \
+                 change, try again",
         )),
         Err(NotHandedOver::Nobody) => {
             Err(HttpRefusal::unprocessable(422, "no other replica that could lead is up"))
         }
-        Err(_) => Err(unavailable("the partition's leader cannot be asked at the moment: try again")),
+        Err(_) => Err(unavailable("the partition's leader is unavailable: try again")),
     }
 }

@@ -125,7 +125,7 @@ async fn members(
 async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpRefusal> {
     let fetch = OffsetFetch { group: group.to_owned(), member_id: None, member_epoch: -1, partitions: None };
     let Ok(GroupResponse::Offsets(offsets)) = ask(viewer, GroupRequest::OffsetFetch(fetch)).await? else {
-        return Err(unavailable("the group's coordinator tells no offsets at the moment"));
+        return Err(unavailable("the group's coordinator cannot return offsets at the moment"));
     };
     let shown = offsets
         .into_iter()

@@ -30,7 +30,7 @@ pub(super) async fn respond(
         return view(&viewer, &mut query).await.map(document);
     }
     let place = take_place(&viewer)
-        .ok_or_else(|| unavailable("too many pages of this broker's console are open: close some"))?;
+        .ok_or_else(|| unavailable("too many console pages are open on this broker: close some"))?;
     let first = view(&viewer, &mut query).await?;
     let (events, body) = mpsc::channel(1);
     tokio::spawn(async move {
@@ -107,8 +107,10 @@ async fn again(
     query: &mut ViewQuery,
 ) -> Result<(String, Duration), HttpRefusal> {
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
-    let mut admitted =
-        broker.admit_in_time(&mut context).await.map_err(|_| unavailable("it is not let in any more"))?;
+    let mut admitted = broker
+        .admit_in_time(&mut context)
+        .await
+        .map_err(|_| unavailable("the session is no longer authorized"))?;
     if let Right::OnCluster(operation) = viewer.right {
         broker.demand(&context, operation, Resource::CLUSTER)?;
     }

@@ -72,11 +72,12 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
     let (beginning, mut cursor, bytes_left) =
         (beginning(query, records_max)?, read_cursor(&query.cursor)?, PAGE_BYTES_MAX / chosen.len());
     if !cursor.is_empty() && chosen.iter().all(|(_, record)| !cursor.contains_key(&record.group.0)) {
-        remarks.push("The topic was deleted and made anew: it is read from its start.".to_owned());
+        remarks.push("The topic was deleted and recreated. Reading from its start.".to_owned());
         cursor = chosen.iter().map(|(_, record)| (record.group.0, BrowseFrom::Offset(0))).collect();
     }
     if !query.filter.is_empty() && matches!(beginning, BrowseFrom::Last(1..)) {
-        remarks.push(format!("The search began {records_max} offsets before each partition's end: for all, read from the start."));
+        remarks.push(format!("Only the last {records_max} offsets of each partition were searched. To search all records, read \
+         from the start."));
     }
     let (outlook, mut by_leader) = (viewer.broker.outlook(), BTreeMap::<_, VecDeque<_>>::new());
     for (partition, record) in chosen {
@@ -138,7 +139,7 @@ fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpRefusal> {
     });
     places
         .collect::<Option<_>>()
-        .ok_or_else(|| HttpRefusal::malformed("`cursor` is not as an answer has told it"))
+        .ok_or_else(|| HttpRefusal::malformed("`cursor` must be a value from an earlier response"))
 }
 
 fn write_cursor(cursor: &BTreeMap<u64, BrowseFrom>) -> String {
@@ -180,7 +181,7 @@ async fn scan_first(
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
         viewer.broker.inquire(leader.ok_or("it has no leader")?, inquiry).await?;
     if !(1..=scans.len()).contains(&excerpts.len()) {
-        return Err("its leader's answer does not fit the question".to_owned());
+        return Err("its leader sent an unexpected response".to_owned());
     }
     let (mut batches, mut outcomes) = (batches.into_iter(), ScanOutcomes::new());
     for (scan, excerpt) in scans.drain(..excerpts.len()).zip(excerpts) {

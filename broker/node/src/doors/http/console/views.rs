@@ -146,7 +146,7 @@ pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &View
         .number
         .and_then(|id| id.try_into().ok())
         .map(SchemaId)
-        .ok_or_else(|| not_found("`number` is no id of a schema"))?;
+        .ok_or_else(|| not_found("`number` is not a schema id"))?;
     broker.demand_schema(context, [("", id)])?;
     let (definition, used) = broker.schemas.for_readers(id).await?;
     broker.demand_references(context, &used)?;

@@ -21,7 +21,7 @@ pub(super) struct IdOptions {
 
 fn id_of(text: &str) -> Result<SchemaId, HttpRefusal> {
     let id = text.parse().map(SchemaId);
-    id.map_err(|_| HttpRefusal::malformed(format!("`{text}` is no schema id: it is a number from 1")))
+    id.map_err(|_| HttpRefusal::malformed(format!("`{text}` is not a schema id: expected a positive number")))
 }
 
 pub(super) async fn schema(
@@ -55,8 +55,9 @@ pub(super) async fn text(
 }
 
 fn guid_of(text: &str) -> Result<Guid, HttpRefusal> {
-    text.parse()
-        .map_err(|()| HttpRefusal::malformed(format!("`{text}` is no GUID: it has 32 hexadecimal digits")))
+    text.parse().map_err(|()| {
+        HttpRefusal::malformed(format!("`{text}` is not a GUID: expected 32 hexadecimal digits"))
+    })
 }
 
 /// The schema of this name, which is the same in every context.

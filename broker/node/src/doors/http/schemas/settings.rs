@@ -114,7 +114,7 @@ pub(super) async fn set_config(
     if let Some((name, _)) = sent.others.iter().find(|(_, value)| !says_nothing(value)) {
         let text = match name.as_str() {
             "alias" => {
-                "subjects have no aliases here: register the schema under the other name, too".to_owned()
+                "subject aliases are not supported: register the schema under the other name too".to_owned()
             }
             name => format!(
                 "`{name}` cannot be set here; there are compatibility, compatibilityGroup, normalize and validateNewSchemas"
