@@ -16,19 +16,19 @@ use std::process::ExitCode;
 /// What can be done with ACLs.
 #[derive(Debug, Subcommand)]
 pub enum AclCommand {
-    /// Allow or deny something: `raftline acl create alice read,write topic:orders`.
+    /// Create ACLs that allow or deny operations.
     Create(AclArgs),
-    /// List all ACLs, or those of a user, or those that cover a resource.
+    /// List ACLs, optionally for one user or resource.
     List {
         #[arg(long, value_parser = principal)]
         user: Option<String>,
-        /// TYPE:NAME or cluster; prefixes and * that cover it are listed too.
+        /// TYPE:NAME or cluster. Matching prefix and wildcard ACLs are listed too.
         #[arg(long, value_parser = resource)]
         resource: Option<NamedResource>,
     },
-    /// Take back what `create` with the same words has made.
+    /// Delete the ACLs that `create` adds with the same arguments.
     Delete(AclArgs),
-    /// Say whether a user may do something, and which rule decides. The exit code is 10 if it may not.
+    /// Check a user's permission and show the deciding rule (exit code 10 if denied).
     Test {
         #[arg(value_parser = principal)]
         user: String,
@@ -36,7 +36,7 @@ pub enum AclCommand {
         /// topic:NAME, group:NAME, transactional-id:NAME or cluster.
         #[arg(value_parser = resource)]
         resource: NamedResource,
-        /// The address that it comes from [default: one that no ACL names].
+        /// Client address [default: an address that matches no host-specific ACL].
         #[arg(long)]
         host: Option<IpAddr>,
     },
@@ -47,22 +47,23 @@ type NamedResource = (ResourceType, String);
 /// An ACL for each operation, resource and host.
 #[derive(Debug, Args)]
 pub struct AclArgs {
-    /// NAME or User:NAME; '*' is everybody.
+    /// NAME or User:NAME; '*' matches all users.
     #[arg(value_parser = principal)]
     user: String,
-    /// Of all, read, write, create, delete, alter, describe, describe-configs, alter-configs, idempotent-write, with commas.
+    /// Comma-separated list of: all, read, write, create, delete, alter, describe, describe-configs, alter-configs,
+    /// idempotent-write.
     #[arg(value_parser = operations)]
     operations: Box<[Operation]>,
-    /// topic:NAME, group:NAME, transactional-id:NAME or cluster; the name '*' is every one.
+    /// topic:NAME, group:NAME, transactional-id:NAME or cluster; the name '*' matches all names.
     #[arg(required = true, value_parser = resource)]
     resources: Vec<NamedResource>,
-    /// The names are prefixes.
+    /// Treat the resource names as prefixes.
     #[arg(long)]
     prefixed: bool,
-    /// Deny it, whatever else allows it.
+    /// Deny the operations. A deny rule overrides allow rules.
     #[arg(long)]
     deny: bool,
-    /// From these addresses or ranges alone, such as 10.0.0.0/8.
+    /// Apply only to these client addresses or ranges, such as 10.0.0.0/8.
     #[arg(long, value_delimiter = ',', default_value = "*")]
     host: Vec<Hosts>,
 }
@@ -78,8 +79,10 @@ pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCod
     let admin = common.client().await?.admin();
     let listed = admin.acls().await?;
     if !listed.enforced {
-        let _ =
-            writeln!(std::io::stderr(), "note: nothing is refused until the brokers run with --acls enforce");
+        let _ = writeln!(
+            std::io::stderr(),
+            "note: ACLs are not enforced until the brokers run with --acls enforce"
+        );
     }
     let mut acls = listed.acls;
     match command {
@@ -93,7 +96,7 @@ pub async fn run(common: &Common, command: AclCommand) -> anyhow::Result<ExitCod
             for acl in &acls {
                 ensure!(
                     there.contains(acl),
-                    "there is no ACL `{acl}`, and none was deleted: see `raftline acl list`"
+                    "ACL `{acl}` does not exist, so nothing was deleted: see `raftline acl list`"
                 );
             }
             admin.alter_acls(&[], &acls).await?;
@@ -149,7 +152,7 @@ fn check_meaning(Acl { pattern, .. }: &Acl) -> anyhow::Result<()> {
     let is_wildcard = pattern.name == "*" && pattern.pattern_type == PatternType::Literal;
     ensure!(
         is_wildcard || !pattern.name.contains('*'),
-        "`{}` would be taken letter by letter: write * alone, or a prefix without it and --prefixed",
+        "`{}` would be matched literally: use * alone, or a prefix without * and --prefixed",
         pattern.name
     );
     Ok(())

@@ -10,10 +10,10 @@ use std::process::ExitCode;
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub struct BrokerArgs {
-    /// End at once when stdin is closed. `dev` and `demo` hold the other end, which closes even when they are killed.
+    /// Exit when stdin closes, so that brokers do not outlive `dev` or `demo`.
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
-    /// As for `raftlined`: see `raftline broker --help`.
+    /// Options of `raftlined`: see `raftline broker --help`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "ARGS")]
     args: Vec<OsString>,
 }

@@ -12,29 +12,29 @@ use std::path::PathBuf;
 /// What can be made.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// Make a CA, and certificates for brokers and clients. The CA's key is not kept: this is for trying things out.
+    /// Create a test CA with broker and client certificates. The CA's key is discarded.
     Dev(DevCertArgs),
 }
 
 /// For whom certificates are made.
 #[derive(Debug, Args)]
 pub struct DevCertArgs {
-    /// Where they are written; nothing is overwritten.
+    /// Output directory. Existing files are never overwritten.
     #[arg(long, value_name = "DIR")]
     out: PathBuf,
     /// The brokers' --cluster.
     #[arg(long, value_name = "NAME", default_value = "dev", value_parser = plain_name)]
     cluster: String,
-    /// For the brokers 1 to N.
+    /// Create certificates for brokers 1 to N.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=240))]
     nodes: u32,
     /// Names and addresses by which clients reach the brokers.
     #[arg(long, value_name = "HOST", value_delimiter = ',', default_value = "localhost,127.0.0.1,::1")]
     hosts: Vec<String>,
-    /// Each gets a certificate with the subject CN=NAME.
+    /// Client names. Each gets a certificate with the subject CN=NAME.
     #[arg(long, value_name = "NAME", value_delimiter = ',', default_value = "admin,client", value_parser = plain_name)]
     clients: Vec<String>,
-    /// For how long they are valid.
+    /// Validity period in days.
     #[arg(long, default_value_t = 365)]
     days: u16,
 }

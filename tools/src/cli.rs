@@ -16,7 +16,7 @@ use tokio::time::Instant;
 #[derive(Debug, Parser)]
 #[command(name = "raftline", version = raftline_broker::config::VERSION, propagate_version = true, arg_required_else_help = true)]
 pub struct Cli {
-    /// What every command takes.
+    /// Global options.
     #[command(flatten)]
     pub common: Common,
     #[command(subcommand)]
@@ -26,29 +26,37 @@ pub struct Cli {
 /// What every command takes.
 #[derive(Clone, Debug, Args)]
 pub struct Common {
-    /// gRPC addresses of some brokers; the others are learnt from them.
+    /// gRPC addresses of the bootstrap brokers.
     #[arg(
         long,
         global = true,
+        help_heading = "Global options",
         value_name = "HOST:PORT",
         value_delimiter = ',',
         env = "RAFTLINE_BROKERS",
         default_value = "127.0.0.1:9192"
     )]
     pub brokers: Vec<String>,
-    /// The cluster and login of this context (see `raftline context`). Of the environment only RAFTLINE_PASSWORD counts then.
-    #[arg(long, global = true, value_name = "NAME", env = "RAFTLINE_CONTEXT")]
+    /// Use this saved context (see `raftline context`). Connection settings in the environment are then ignored, except
+    /// RAFTLINE_PASSWORD.
+    #[arg(
+        long,
+        global = true,
+        help_heading = "Global options",
+        value_name = "NAME",
+        env = "RAFTLINE_CONTEXT"
+    )]
     pub context: Option<String>,
-    /// How results are printed; diagnostics always go to stderr.
-    #[arg(short, long, global = true, value_enum, default_value_t)]
+    /// Output format. Diagnostics always go to stderr.
+    #[arg(short, long, global = true, help_heading = "Global options", value_enum, default_value_t)]
     pub output: OutputFormat,
-    /// How long to wait for the cluster, in seconds. Commands that ask and answer end within it; `produce` gives a record
-    /// up after it, `consume` once nobody can be reached for so long (for new records it waits without an end).
-    #[arg(long, global = true, value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_timeout)]
+    /// Seconds to wait for the cluster. For `produce` it applies to each record. `consume` fails after this long
+    /// without a reachable broker, but waits indefinitely for new records.
+    #[arg(long, global = true, help_heading = "Global options", value_name = "SECONDS", default_value_t = 10.0, value_parser = parse_timeout)]
     pub timeout: f64,
     #[command(flatten)]
     pub login: LoginArgs,
-    /// When the command began, which is when the time began to run.
+    /// Start time of the command, from which the timeout is measured.
     #[arg(skip = Instant::now())]
     pub began: Instant,
 }
@@ -94,12 +102,12 @@ impl Common {
             || self.login.certificate_problem().map(|problem| format!("\n{problem}")).unwrap_or_default();
         Client::connect(self.brokers.clone(), config).await.map_err(|error| match error {
             ConnectError::Unreachable { tried } => anyhow!(
-                "no broker answered ({tried}): is the cluster up? --brokers or RAFTLINE_BROKERS say where it is, \
-                 `raftline broker --dev` starts one of a single node{}",
+                "no broker answered ({tried}): is the cluster up? Set its address with \
+                    --brokers or RAFTLINE_BROKERS, or start a local broker with `raftline broker --dev`{}",
                 problem()
             ),
             ConnectError::NotAuthenticated { tried } => anyhow!(LoginFailed(format!(
-                "{tried}\n--ca-cert says whom to trust; --client-cert, --username or --token-file say who you are{}",
+                "{tried}\nSet the trusted CA with --ca-cert. Authenticate with --client-cert, --username or --token-file{}",
                 problem()
             ))),
             other => other.into(),
@@ -136,63 +144,125 @@ fn parse_timeout(text: &str) -> Result<f64, String> {
 pub enum Command {
     /// Show a three-broker cluster survive `kill -9` of a leader without losing a record.
     Demo(demo::DemoArgs),
-    /// Run a cluster on this machine, for development, until Ctrl-C.
+    /// Run a local development cluster until Ctrl-C.
+    #[command(after_help = "Examples:\n  \
+        raftline dev\n  \
+        raftline dev --nodes 1 --data-dir ./data")]
     Dev(dev::DevArgs),
-    /// Keep clusters by name, and choose the one that commands talk to.
-    #[command(subcommand)]
+    /// Manage saved cluster connections.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline context create prod --brokers one.example:9192 --tls\n  \
+        raftline context use prod"
+    )]
     Context(context::ContextCommand),
-    /// Make, list, describe, change and delete topics.
-    #[command(subcommand)]
+    /// Manage topics.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline topic create orders --partitions 3\n  \
+        raftline topic alter orders --config retention.ms=86400000\n  \
+        raftline topic describe orders"
+    )]
     Topic(topic::TopicCommand),
     /// Send lines from stdin as records.
+    #[command(after_help = "Examples:\n  \
+        seq 1000 | raftline produce events\n  \
+        echo 'ann:tea' | raftline produce orders -K :\n  \
+        raftline produce events --template 'event {{count}}' --count 100")]
     Produce(produce::ProduceArgs),
-    /// Print records.
+    /// Read records from topics and print them.
+    #[command(after_help = "Examples:\n  \
+        raftline consume events --until-end\n  \
+        raftline consume events --group readers -n 400\n  \
+        raftline consume events --from @-15m -f '%p/%o %s\\n'")]
     Consume(consume::ConsumeArgs),
-    /// Look at the cluster as a whole.
-    #[command(subcommand)]
+    /// Inspect the cluster and manage its brokers.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline cluster health --wait --timeout 60\n  \
+        raftline cluster drain 4"
+    )]
     Cluster(cluster::ClusterCommand),
-    /// Look at partitions and move their leadership.
-    #[command(subcommand)]
+    /// Inspect, move and recover partitions.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline partition describe orders/0\n  \
+        raftline partition move orders/0 --replicas 4,1,2"
+    )]
     Partition(partition::PartitionCommand),
-    /// Look at consumer groups and set where they go on.
-    #[command(subcommand)]
+    /// Manage consumer groups and their offsets.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline group describe billing\n  \
+        raftline group reset billing --topic orders --to-earliest --dry-run"
+    )]
     Group(group::GroupCommand),
-    /// Keep the schemas of records, and say what new ones have to fit.
-    #[command(subcommand)]
+    /// Manage schemas and their compatibility rules.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline schema register orders-value order.avsc\n  \
+        raftline schema check orders-value order-v2.avsc"
+    )]
     Schema(schema::SchemaCommand),
-    /// Make, list and delete those who log in with a password.
+    /// Manage users and passwords.
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Say who may do what, and try it out.
-    #[command(subcommand)]
+    /// Manage and test access control lists (ACLs).
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline acl create alice read,write topic:orders\n  \
+        raftline acl test alice read topic:orders"
+    )]
     Acl(acl::AclCommand),
-    /// Bound what clients may ask of each broker.
-    #[command(subcommand)]
+    /// Manage client quotas.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline quota create --user alice producer_byte_rate=10MiB\n  \
+        raftline quota list"
+    )]
     Quota(quota::QuotaCommand),
-    /// Make certificates to try TLS with.
+    /// Create TLS certificates for testing.
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Say in a sentence why a partition, a group or the cluster is not well, and what says so.
-    #[command(subcommand)]
+    /// Diagnose unavailable partitions, consumer lag, latency and health problems.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline explain partition orders/0\n  \
+        raftline explain lag billing"
+    )]
     Explain(explain::ExplainCommand),
     /// Watch brokers, topics and groups live.
     Top(top::TopArgs),
-    /// Write one real record to a topic and show where its time goes.
+    /// Write one real record and show its latency by stage.
     #[command(subcommand)]
     Trace(trace::TraceCommand),
-    /// Gather what somebody needs who is to help.
+    /// Collect logs, metrics and configuration for a bug report.
     #[command(subcommand)]
     Debug(debug::DebugCommand),
-    /// Measure a cluster.
-    #[command(subcommand)]
+    /// Measure throughput and latency.
+    #[command(
+        subcommand,
+        after_help = "Examples:\n  \
+        raftline bench produce --size 1024 --duration 30\n  \
+        raftline bench e2e --rate 1000"
+    )]
     Bench(bench::BenchCommand),
-    /// Read the files of a broker that is stopped (or running: nothing is changed).
+    /// Inspect a broker's log files without changing them.
     #[command(subcommand)]
     Log(log::LogCommand),
     /// Print alert rules, a dashboard, a configuration file, completions or manual pages.
     #[command(subcommand)]
     Generate(generate::GenerateCommand),
-    /// Run a broker in this process: the same as `raftlined`.
+    /// Run a broker (same as `raftlined`).
     Broker(broker::BrokerArgs),
 }
 

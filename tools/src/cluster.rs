@@ -37,90 +37,94 @@ pub fn formed(metadata: &ClusterMetadata) -> anyhow::Result<()> {
 }
 
 /// Said wherever that is so.
-pub const NOT_FORMED: &str = "the cluster has not formed yet: a majority of the brokers has to be up once";
+pub const NOT_FORMED: &str = "the cluster has not formed yet: start a majority of the brokers";
 
 /// What to look at.
 #[derive(Clone, Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// The cluster at a glance.
+    /// Show a summary of the cluster.
     Status,
-    /// Whether all is well: exit code 0 if so, 10 if not, and why. Warnings do not count.
+    /// Check the cluster's health (exit code 0 if healthy, even with warnings; 10 if not).
     Health(watching::HealthArgs),
-    /// Every broker: address, version, disk, what it leads.
+    /// List brokers with their address, version, disk space and leader count.
     Nodes,
-    /// Give a broker that has joined its share of the replicas, with all that they hold.
+    /// Move a fair share of the replicas to a newly joined broker.
     Add {
         /// The broker's node id.
         node: u32,
-        /// Do not wait until they are there.
+        /// Do not wait for the replicas to move.
         #[arg(long)]
         no_wait: bool,
     },
-    /// Move all replicas of partitions from a broker to the others.
+    /// Move all partition replicas off a broker.
     Drain {
         /// The broker's node id.
         node: u32,
-        /// Do not wait until it has none.
+        /// Do not wait for the replicas to move.
         #[arg(long)]
         no_wait: bool,
     },
-    /// Keep new replicas from a broker, as before it is drained. It keeps those that it has.
+    /// Stop placing new replicas on a broker. Existing replicas stay.
     Cordon {
         /// The broker's node id.
         node: u32,
     },
-    /// Let a cordoned broker have new replicas again.
+    /// Allow new replicas on a cordoned broker.
     Uncordon {
         /// The broker's node id.
         node: u32,
     },
-    /// Say how much a broker is wanted as a leader: of a partition's replicas, that with the highest priority leads.
+    /// Set a broker's leader priority. The replica with the highest priority leads.
     Priority {
         /// The broker's node id.
         node: u32,
-        /// 0 to 1000; each broker begins with 100. With 0 it leads only what no other can.
+        /// 0 to 1000; brokers start at 100. At 0, the broker leads only when no other replica can.
         priority: u32,
     },
-    /// Take a broker out of the cluster for good: its replicas move to the others first, and its process ends.
+    /// Drain a broker, remove it permanently and stop its process.
     Remove {
         /// The broker's node id.
         node: u32,
     },
-    /// Give up a broker's lost data directory, and have its replicas made anew on an empty one: start the broker with that, before
-    /// or after.
+    /// Rebuild a broker's replicas after the loss of its data directory.
+    ///
+    /// Start the broker with an empty data directory, before or after this command.
     Replace {
         /// The broker's node id.
         node: u32,
-        /// Do not wait until it has all its replicas again.
+        /// Do not wait for the replicas to be rebuilt.
         #[arg(long)]
         no_wait: bool,
-        /// NOT SAFE: go on though it had the only copy of partitions. They are named, and you are asked.
+        /// NOT SAFE: continue even if the broker had the only copy of some partitions. Lists them and asks for
+        /// confirmation.
         #[arg(long)]
         accept_loss: bool,
     },
-    /// NOT SAFE: go on with one broker's copy of the metadata, where most brokers are gone for good.
+    /// NOT SAFE: recover the metadata from one broker after permanently losing the majority.
     Recover(recovering::RecoverArgs),
-    /// Make the data directories of a new cluster from a backup of an old one's. Needs no running broker.
+    /// Create data directories for a new cluster from a backup. Needs no running broker.
     Restore(restoring::RestoreArgs),
-    /// Take a snapshot of the metadata now. Brokers keep the last two, and let go of the changes before them.
+    /// Take a metadata snapshot. Brokers keep the last two and delete older log entries.
     Snapshot,
-    /// Have so many brokers decide about the cluster's metadata: 3 unless you say otherwise.
+    /// Set the number of voters in the metadata group (initially 3).
     Voters {
-        /// An odd number, and no more than there are brokers.
+        /// An odd number, at most the number of brokers.
         count: u32,
     },
-    /// Take back what is on its way to a broker, or from it.
+    /// Cancel replica moves to or from a broker.
     Cancel {
         /// The broker's node id.
         node: u32,
     },
-    /// Have a broker trust its wall clock again, after it jumped and you have set it right. Needed only where fewer than
-    /// three brokers can compare their clocks: while one doubts its clock, no record of what it leads goes by age.
+    /// Tell a broker to trust its clock again after you have corrected it.
+    ///
+    /// Time-based retention is paused on the partitions that a broker leads while it distrusts its clock. This command
+    /// is needed only if fewer than three brokers can compare clocks.
     TrustClock {
         /// The broker's node id.
         node: u32,
     },
-    /// The cluster's feature level: raised once all brokers run a newer version.
+    /// Show or raise the cluster's feature level.
     #[command(subcommand)]
     Upgrade(UpgradeCommand),
 }
@@ -238,8 +242,8 @@ async fn trust_clock(common: &Common, node: NodeId) -> anyhow::Result<ExitCode> 
             print_json(&json!({ "node": node.get(), "told": true, "wall_time_ms": says.0 }))?
         }
         OutputFormat::Text => print(&format!(
-            "broker {node} was told to trust its clock, which says {}; if others know better it doubts it again: see \
-             cluster health\n",
+            "broker {node} now trusts its clock, which reads {}. It will distrust it again \
+                if other brokers disagree: see `raftline cluster health`\n",
             time::shown(says.0)
         ))?,
     }
@@ -254,7 +258,7 @@ async fn snapshot(common: &Common) -> anyhow::Result<()> {
 /// `topic/partition`, or what group 0 is.
 pub fn place(replica: &ReplicaStatus) -> String {
     match (replica.group, replica.topic.as_str()) {
-        (0, _) => "the coordinator's log".into(),
+        (0, _) => "the metadata log".into(),
         (group, "") => format!("group {group}"),
         (_, topic) => format!("{topic}/{}", replica.partition),
     }
@@ -339,7 +343,8 @@ fn nodes_text(sight: &Sight) -> String {
             row
         })
         .collect();
-    let headings = [">NODE", "GRPC", "STATE", ">UP FOR", ">LEADS", ">HOLDS", ">DISK FREE", "VERSION", ""];
+    let headings =
+        [">NODE", "GRPC", "STATE", ">UP FOR", ">LEADERS", ">REPLICAS", ">DISK FREE", "VERSION", ""];
     table(&headings, &rows)
 }
 

@@ -28,36 +28,36 @@ use tokio::time::Instant;
 pub struct ConsumeArgs {
     #[command(flatten)]
     topics: topics::TopicsArgs,
-    /// As a member of this consumer group: shares the partitions with its other members, goes on where the group
-    /// stopped, and notes how far it got. Every record is printed at least once.
+    /// Join this consumer group, resume from its offsets and commit progress. Every record is printed at least once.
     #[arg(long, short, value_name = "GROUP", conflicts_with = "partition")]
     group: Option<String>,
-    /// Where to start: `start`, `end`, an offset, or `@TIME` (@2026-11-22T08:30:00Z, @-15m, '2 hours ago', @ seconds or ms since 1970).
-    /// With --group: in partitions of which the group has read nothing yet.
+    /// Where to start: `start`, `end`, an offset, or `@TIME` (@2026-11-22T08:30:00Z, @-15m, '2 hours ago', @ seconds or
+    /// ms since 1970). With --group: only for partitions without a committed offset.
     #[arg(long, value_name = "WHERE", default_value = "start", value_parser = parse_start, allow_hyphen_values = true)]
     from: StartAt,
-    /// Start so many offsets before the end of each partition.
+    /// Start this many offsets before the end of each partition.
     #[arg(long, value_name = "COUNT", conflicts_with_all = ["from", "group"])]
     last: Option<u64>,
-    /// Stop in each partition before this offset, or the first record as late as `@TIME`, or at what was its end when this started.
+    /// Stop each partition before this offset, before the first record at or after `@TIME`, or at its current end
+    /// (`end`).
     #[arg(long, value_name = "WHERE", value_parser = parse_start, allow_hyphen_values = true, conflicts_with = "group")]
     until: Option<StartAt>,
     /// Stop after this many records.
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
-    /// Stop at what was the end when this started. With --group: once the group has read that far.
+    /// Stop at the current end of each partition. With --group: when the group reaches it.
     #[arg(long)]
     until_end: bool,
-    /// Print values in JSON, read by the schemas whose ids they begin with.
+    /// Decode values with their registered schemas and print them as JSON.
     #[arg(long)]
     schema: bool,
-    /// With --schema: leave records out that no schema reads, and say so on stderr, instead of stopping there.
+    /// With --schema: skip records that cannot be decoded, and report them on stderr.
     #[arg(long, requires = "schema")]
     skip_unreadable: bool,
-    /// How keys are made text.
+    /// How to decode keys.
     #[arg(long, value_enum, value_name = "DECODER")]
     key_decoder: Option<Decoder>,
-    /// How values are made text; see --schema, too.
+    /// How to decode values. See also --schema.
     #[arg(long, value_enum, value_name = "DECODER", conflicts_with = "schema")]
     value_decoder: Option<Decoder>,
     #[arg(long, short, value_name = "FORMAT", value_parser = Format::parse, default_value = "%s\\n", help = format::HELP)]
@@ -74,7 +74,7 @@ fn parse_start(text: &str) -> Result<StartAt, String> {
             (_, Ok(ms)) => Ok(StartAt::Timestamp(Timestamp(ms))),
             (_, Err(why)) if text.contains(['@', ':']) => Err(why),
             _ => Err(format!(
-                "`{text}` is no place: write start, end, an offset, or @TIME (for example @-15m), or see --last"
+                "`{text}` is not a valid position: use start, end, an offset, or @TIME (for example @-15m), or see --last"
             )),
         },
     }
@@ -214,7 +214,8 @@ impl Printer {
             if let (Some(decoder), Some(bytes)) = (decoder, bytes) {
                 let misfit = || {
                     format!(
-                        "the {name} at offset {offset} of {topic}/{partition} does not fit --{name}-decoder: `hex` shows any"
+                        "cannot decode the {name} at offset {offset} of {topic}/{partition} \
+                            with --{name}-decoder: use `hex` to show any bytes"
                     )
                 };
                 *bytes = decoder.decode(bytes).with_context(misfit)?.into();

@@ -16,24 +16,24 @@ use std::path::PathBuf;
 /// What to do with contexts.
 #[derive(Debug, Subcommand)]
 pub enum ContextCommand {
-    /// Keep the --brokers and the flags of security that are given here under a name. The first context becomes the current one.
+    /// Save --brokers and the security flags under a name. The first context becomes current.
     Create { name: String },
-    /// Change the flags of a context that are given here.
+    /// Change the given flags of a context.
     Set {
         name: String,
-        /// Take this flag out, named without its dashes. May be repeated.
+        /// Remove this flag, named without its dashes. May be repeated.
         #[arg(long, value_name = "FLAG", value_parser = savable())]
         unset: Vec<String>,
     },
-    /// Make a context the current one: commands use it unless --brokers, RAFTLINE_BROKERS or --context say otherwise.
+    /// Select the current context. --brokers, RAFTLINE_BROKERS and --context override it.
     Use { name: String },
-    /// Have no current context.
+    /// Deselect the current context.
     Unset,
-    /// Name all contexts.
+    /// List contexts.
     List,
     /// Show the flags of a context [default: the current one].
     Describe { name: Option<String> },
-    /// Forget a context. The files that it names stay.
+    /// Delete a context, but not the files that it refers to.
     Delete { name: String },
 }
 
@@ -77,7 +77,7 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
     let mut file = ContextFile::read()?;
     for variable in ["RAFTLINE_BROKERS", "RAFTLINE_CONTEXT"] {
         if std::env::var_os(variable).is_some_and(|value| !value.is_empty()) {
-            note(&format!("warning: {variable} is set, and goes before the current context"));
+            note(&format!("warning: {variable} is set and overrides the current context"));
         }
     }
     let done = match command {
@@ -94,28 +94,31 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
         ContextCommand::Create { name } => {
             ensure!(
                 !file.contexts.contains_key(&name),
-                "context `{name}` is there already: `raftline context set` changes it"
+                "context `{name}` already exists: change it with `raftline context set`"
             );
             let flags = given(matches)?;
-            ensure!(flags.contains_key(BROKERS), "say where the cluster is, by --brokers HOST:PORT");
+            ensure!(
+                flags.contains_key(BROKERS),
+                "a context needs the cluster's address: add --brokers HOST:PORT"
+            );
             if file.contexts.is_empty() {
                 file.current = Some(name.clone());
             }
             file.contexts.insert(name.clone(), flags);
-            format!("context {name} is made; ")
+            format!("Created context {name}; ")
         }
         ContextCommand::Set { name, mut unset } => {
             let flags = given(matches)?;
             ensure!(
                 flags.len() + unset.len() > 0,
-                "nothing to change: give --brokers, a flag of security, or --unset"
+                "nothing to change: give --brokers, a security flag, or --unset"
             );
             if flags.contains_key("token-file") {
                 unset.extend(["username".into(), "password-file".into()]);
             }
             file.find(&name)?.retain(|flag, _| !unset.contains(flag));
             file.find(&name)?.extend(flags);
-            format!("context {name} is changed; ")
+            format!("Updated context {name}; ")
         }
         ContextCommand::Use { name } => {
             file.find(&name)?;
@@ -130,7 +133,7 @@ pub fn run(common: &Common, command: ContextCommand, matches: &ArgMatches) -> an
             file.find(&name)?;
             file.contexts.remove(&name);
             file.current.take_if(|current| *current == name);
-            format!("context {name} is deleted; ")
+            format!("Deleted context {name}; ")
         }
     };
     file.write()?;
@@ -173,7 +176,7 @@ pub fn grammar(common: &Common, matches: &ArgMatches) -> anyhow::Result<Option<c
     }
     ensure!(
         flags.is_empty(),
-        "context `{name}` has {:?}, which no context can have: take that out of {}",
+        "context `{name}` has the unsupported key {:?}: remove it from {}",
         flags.keys(),
         path()?.display()
     );
@@ -192,7 +195,7 @@ impl ContextFile {
                 })
             }
         };
-        read().with_context(|| format!("mend or remove {}, or give --brokers", path.display()))
+        read().with_context(|| format!("fix or remove {}, or pass --brokers", path.display()))
     }
 
     /// Whole or not at all, and for its owner alone.
@@ -212,7 +215,7 @@ impl ContextFile {
     fn find(&mut self, name: &str) -> anyhow::Result<&mut SavedFlags> {
         self.contexts
             .get_mut(name)
-            .with_context(|| format!("there is no context `{name}`: `raftline context list` names all"))
+            .with_context(|| format!("context `{name}` does not exist: see `raftline context list`"))
     }
 
     fn list(&self, common: &Common) -> anyhow::Result<()> {
@@ -235,7 +238,7 @@ fn path() -> anyhow::Result<PathBuf> {
     let configured = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let folder = configured.or_else(|| Some(std::env::home_dir()?.join(".config")));
     Ok(folder
-        .context("there is no place for contexts: set HOME or XDG_CONFIG_HOME")?
+        .context("cannot locate the contexts file: set HOME or XDG_CONFIG_HOME")?
         .join("raftline/contexts.toml"))
 }
 

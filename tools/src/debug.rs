@@ -16,9 +16,9 @@ use tokio::time::{Instant, timeout_at};
 /// For whoever is asked for help.
 #[derive(Debug, Subcommand)]
 pub enum DebugCommand {
-    /// Put every broker's log, configuration and metrics, and descriptions of topics, groups, ACLs and quotas, into one archive.
+    /// Archive the brokers' logs, configuration and metrics, with topic, group, ACL and quota details.
     Bundle {
-        /// It must not exist [default: raftline-TIME.tar.gz].
+        /// Output file, which must not exist [default: raftline-TIME.tar.gz].
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
@@ -56,7 +56,7 @@ pub async fn run(common: &Common, DebugCommand::Bundle { out }: DebugCommand) ->
     bundle.write(&mut file, &name, now.as_second().unsigned_abs()).with_context(cannot)?;
     file.persist_noclobber(&path).map_err(|failed| failed.error).with_context(cannot)?;
     let text = format!(
-        "wrote {} files to {}: names and addresses are in it, no records and no secrets\n{missing}",
+        "wrote {} files to {}. The archive contains names and addresses, but no records or secrets\n{missing}",
         bundle.files.len(),
         path.display()
     );

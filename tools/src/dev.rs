@@ -17,19 +17,20 @@ use tokio::time::Instant;
 /// A cluster for development.
 #[derive(Debug, Args)]
 pub struct DevArgs {
-    /// How many brokers.
+    /// Number of brokers.
     #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=9))]
     nodes: u32,
-    /// Keep data and logs here, and go on with them next time [default: a folder that is removed at the end].
+    /// Directory in which to keep data and logs between runs [default: a temporary directory].
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// The first broker's port for Kafka clients. gRPC is 100 above it, HTTP 200, and each broker is one further. 0: any free ones.
+    /// Kafka port of the first broker; add 100 for gRPC, 200 for HTTP and 1 for each further broker. 0 picks free
+    /// ports.
     #[arg(long, value_name = "PORT", default_value_t = 9092, value_parser = clap::value_parser!(u32).range(..=65_000))]
     port: u32,
-    /// When a broker that has ended is started again.
+    /// Seconds to wait before restarting a broker that has exited.
     #[arg(long, value_name = "SECONDS", default_value_t = 15)]
     restart_after: u32,
-    /// Further flags for each broker: see `raftline broker --help`.
+    /// Extra flags for each broker: see `raftline broker --help`.
     #[arg(last = true, value_name = "FLAG")]
     flags: Vec<String>,
 }
@@ -119,8 +120,9 @@ async fn keep_up(common: &Common, args: &DevArgs, processes: &mut Processes) -> 
                 _ => continue,
             };
             let pid = processes.pid(node);
-            let more = pid
-                .map_or(format!("see node-{node}.log if you did not end it"), |pid| format!("process {pid}"));
+            let more = pid.map_or(format!("see node-{node}.log if you did not stop it"), |pid| {
+                format!("process {pid}")
+            });
             common.tell(
                 &format!("node {node} has {event}: {more}\n"),
                 &json!({ "event": event, "node": node, "pid": pid }),

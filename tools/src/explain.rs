@@ -20,26 +20,26 @@ use tokio::time::Instant;
 /// What can be asked about.
 #[derive(Debug, Subcommand)]
 pub enum ExplainCommand {
-    /// Why a partition has no leader, takes no records, or lacks a replica.
+    /// Explain why a partition is leaderless, rejects writes or is under-replicated.
     Partition {
         /// TOPIC/PARTITION
         partition: PartitionArg,
     },
-    /// Why a consumer group is behind, and whether it catches up.
+    /// Explain why a consumer group lags and whether it is catching up.
     Lag {
         group: String,
-        /// How long to watch it, in seconds: longer than from one of its commits to the next.
+        /// Seconds to observe the group. Must exceed its commit interval.
         #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=3600))]
         window: u64,
     },
-    /// What the producers of a topic wait for.
+    /// Explain a topic's produce latency.
     Latency {
         topic: String,
-        /// How long to watch them, in seconds.
+        /// Seconds to observe the producers.
         #[arg(long, value_name = "SECONDS", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3600))]
         window: u64,
     },
-    /// What is behind all that `cluster health` lists.
+    /// Explain the problems that `cluster health` reports.
     Unhealthy,
 }
 
@@ -87,7 +87,7 @@ async fn of_partition(
         .find(|it| it.name == topic)
         .and_then(|it| it.partitions.get(index as usize));
     let found = found.with_context(|| {
-        format!("there is no partition {topic}/{index}: `raftline partition list` shows all")
+        format!("partition {topic}/{index} does not exist: see `raftline partition list`")
     })?;
     Ok(partition::explain(&sight, topic, found))
 }
@@ -109,7 +109,7 @@ fn unhealthy(sight: &Sight) -> Explanation {
         (
             "no-leader",
             format!(
-                "{} of {} partitions are not served. {}",
+                "{} of {} partitions are unavailable. {}",
                 leaderless.len(),
                 all.len(),
                 partition::explain(sight, topic, first).sentence

@@ -52,7 +52,11 @@ impl Format {
                         Some(letter) => {
                             part_of(letter).ok_or_else(|| format!("`%{letter}` is not known. {HELP}"))?
                         }
-                        None => return Err(format!("`%` at the end means nothing: write %%. {HELP}")),
+                        None => {
+                            return Err(format!(
+                                "incomplete `%` at the end of the format: write %% for a percent sign. {HELP}"
+                            ));
+                        }
                     };
                     if !literal.is_empty() {
                         parts.push(Part::Text(std::mem::take(&mut literal)));
@@ -140,10 +144,12 @@ fn escaped(rest: &mut std::str::Chars<'_>) -> Result<u8, String> {
             let digits: String = rest.by_ref().take(2).collect();
             let valid = digits.len() == 2 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
             let byte = u8::from_str_radix(&digits, 16).ok().filter(|_| valid);
-            byte.ok_or_else(|| format!("`\\x{digits}` is no byte: write two hexadecimal digits. {HELP}"))
+            byte.ok_or_else(|| {
+                format!("`\\x{digits}` is not a valid byte: write two hexadecimal digits. {HELP}")
+            })
         }
         Some(other) => Err(format!("`\\{other}` is not known. {HELP}")),
-        None => Err(format!("`\\` at the end means nothing: write \\\\. {HELP}")),
+        None => Err(format!("incomplete `\\` at the end: write \\\\ for a backslash. {HELP}")),
     }
 }
 

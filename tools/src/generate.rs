@@ -13,30 +13,30 @@ use std::path::PathBuf;
 /// What to make. No cluster is asked.
 #[derive(Debug, Subcommand)]
 pub enum GenerateCommand {
-    /// Prometheus' alerting rules.
+    /// Print Prometheus alerting rules.
     Alerts {
-        /// The job that scrapes the brokers of one cluster.
+        /// Prometheus job that scrapes the cluster's brokers.
         #[arg(long, value_name = "NAME", default_value = "raftline")]
         job: String,
     },
-    /// What to do about each alert, in Markdown.
+    /// Print the runbook for the alerts, in Markdown.
     Runbook,
-    /// A dashboard for Grafana.
+    /// Print a Grafana dashboard.
     Dashboard,
-    /// A configuration file for raftlined, with every key as a comment.
+    /// Print a sample raftlined configuration file.
     Config,
-    /// Every key of raftlined, in Markdown.
+    /// Print the reference of raftlined options, in Markdown.
     ConfigReference,
-    /// What a shell completes commands and flags by.
+    /// Print a shell completion script.
     Completions {
         shell: clap_complete::Shell,
-        /// Whose commands and flags.
+        /// Program to complete.
         #[arg(long, value_enum, default_value = "raftline")]
         program: Program,
     },
-    /// Manual pages of both programs, one for each command.
+    /// Write manual pages for raftline and raftlined.
     Man {
-        /// Where they are written.
+        /// Output directory.
         #[arg(long, value_name = "DIR")]
         out: PathBuf,
     },

@@ -20,15 +20,15 @@ use serde_json::{Value, json};
 /// What to do with consumer groups.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
-    /// Name all groups of the cluster, with their members and lag.
+    /// List consumer groups with their members and lag.
     List(ListArgs),
-    /// Show a group's members, and how far it is in every partition.
+    /// Show a group's members, offsets and lag.
     Describe { group: String },
-    /// Set where a group without members goes on.
+    /// Reset the offsets of a group that has no members.
     Reset(offsets::ResetArgs),
     /// Print a group's offsets as lines of TOPIC,PARTITION,OFFSET, as kafka-consumer-groups does.
     Export { group: String },
-    /// Give a group without members the offsets that `export` has printed.
+    /// Import exported offsets into a group that has no members.
     Import(offsets::ImportArgs),
     /// Delete a group without members and its offsets, or its offsets in one topic only.
     Delete(DeleteArgs),
@@ -40,7 +40,7 @@ pub struct ListArgs {
     /// Only groups in this state. May be repeated.
     #[arg(long, value_name = "STATE", ignore_case = true, value_parser = STATES)]
     state: Vec<String>,
-    /// Do not ask for members and lag, which takes some questions for each group.
+    /// Omit members and lag, which need extra requests for each group.
     #[arg(long)]
     no_lag: bool,
 }
@@ -53,7 +53,7 @@ const STATES: [&str; 7] =
 #[derive(Debug, Args)]
 pub struct DeleteArgs {
     group: String,
-    /// Only the offsets in this topic; the group stays.
+    /// Delete only the offsets for this topic, and keep the group.
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
 }
@@ -142,7 +142,7 @@ async fn delete(common: &Common, admin: &Admin, args: DeleteArgs) -> anyhow::Res
         admin.delete_group(&group).await?;
         return match common.output {
             OutputFormat::Json => Ok(print_json(&json!({ "group": group, "deleted": true }))?),
-            OutputFormat::Text => Ok(print(&format!("group {group} is deleted\n"))?),
+            OutputFormat::Text => Ok(print(&format!("Deleted group {group}\n"))?),
         };
     };
     admin.group_members(&group).await?;
@@ -153,9 +153,7 @@ async fn delete(common: &Common, admin: &Admin, args: DeleteArgs) -> anyhow::Res
         .map(|offset| TopicPartition::new(offset.topic, PartitionIndex(offset.partition)))
         .collect();
     if of_topic.is_empty() {
-        bail!(
-            "group `{group}` has no offsets in topic `{topic}`: `raftline group describe {group}` shows those it has"
-        );
+        bail!("group `{group}` has no offsets in topic `{topic}`: see `raftline group describe {group}`");
     }
     admin.delete_offsets(&group, &of_topic).await?;
     let count = of_topic.len();
@@ -165,7 +163,7 @@ async fn delete(common: &Common, admin: &Admin, args: DeleteArgs) -> anyhow::Res
             Ok(print_json(&document)?)
         }
         OutputFormat::Text => Ok(print(&format!(
-            "group {group} has no offsets in topic {topic} any more, partitions: {count}\n"
+            "Deleted the offsets of group {group} for topic {topic} (partitions: {count})\n"
         ))?),
     }
 }
@@ -188,7 +186,7 @@ fn describe_text(described: &GroupDescription) -> String {
         group.coordinator_node
     )) + "\n";
     if partitions.is_empty() {
-        text.push_str("\nIt has read nothing yet: it has no committed offsets.\n");
+        text.push_str("\nThe group has no committed offsets.\n");
     } else {
         let offset = |offset: Option<Offset>, none: &str| {
             offset.map_or_else(|| none.to_owned(), |offset| offset.to_string())

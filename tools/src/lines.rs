@@ -43,8 +43,7 @@ impl<R: Read> Lines<R> {
     fn fill(&mut self) -> io::Result<()> {
         const STEP: usize = 256 << 10;
         if self.buffer.len() > LINE_BYTES_MAX {
-            let message =
-                format!("a line is longer than {LINE_BYTES_MAX} bytes, the most that a record can have");
+            let message = format!("a line is longer than {LINE_BYTES_MAX} bytes, the maximum record size");
             return Err(io::Error::new(io::ErrorKind::InvalidData, message));
         }
         let held = self.buffer.len();

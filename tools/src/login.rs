@@ -18,22 +18,22 @@ pub struct LoginArgs {
     /// Connect with TLS, trusting the CAs, or the broker's own certificate, in this PEM file.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CA_CERT")]
     ca_cert: Option<PathBuf>,
-    /// Connect with TLS, and show this certificate.
+    /// Connect with TLS, and authenticate with this certificate.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CLIENT_CERT")]
     client_cert: Option<PathBuf>,
-    /// The certificate's private key [default: beside it, ending in .key].
+    /// Private key of the certificate [default: the same path, ending in .key].
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_CLIENT_KEY", hide_env_values = true)]
     client_key: Option<PathBuf>,
     /// Log in as this user, with the password in RAFTLINE_PASSWORD or in --password-file.
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", env = "RAFTLINE_USERNAME")]
     pub(crate) username: Option<String>,
-    /// Holds the password of --username.
+    /// File that contains the password for --username.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_PASSWORD_FILE")]
     pub(crate) password_file: Option<PathBuf>,
     /// SCRAM-SHA-256 or SCRAM-SHA-512.
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", env = "RAFTLINE_SASL_MECHANISM", default_value = "SCRAM-SHA-256")]
     sasl_mechanism: ScramMechanism,
-    /// Log in with the JWT in this file, which may be renewed meanwhile; RAFTLINE_TOKEN may hold one instead.
+    /// Log in with the JWT in this file, which may be renewed while in use. Alternatively, set RAFTLINE_TOKEN.
     #[arg(long, global = true, help_heading = HEADING, value_name = "FILE", env = "RAFTLINE_TOKEN_FILE")]
     token_file: Option<PathBuf>,
     /// A context has said where the brokers are: a token in the environment may be another cluster's.

@@ -8,10 +8,10 @@ use std::io::{self, Write};
 /// How results are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, clap::ValueEnum)]
 pub enum OutputFormat {
-    /// For people. May change from version to version.
+    /// Human-readable text. May change between versions.
     #[default]
     Text,
-    /// For programs: one document, or one a line where there is a stream of them.
+    /// One JSON document, or one per line for streams.
     Json,
 }
 

@@ -22,40 +22,42 @@ use tokio::time::Instant;
 /// What to do with partitions.
 #[derive(Debug, Subcommand)]
 pub enum PartitionCommand {
-    /// All partitions, with their leaders and replicas.
+    /// List partitions with their leaders and replicas.
     List {
-        /// Only those of this topic.
+        /// Only partitions of this topic.
         #[arg(long)]
         topic: Option<String>,
     },
-    /// A partition as each of its replicas sees it.
+    /// Show the state of each replica of a partition.
     Describe {
         /// TOPIC/PARTITION.
         partition: PartitionArg,
     },
-    /// Hand a partition's leadership over.
+    /// Transfer a partition's leadership to another replica.
     Transfer(TransferArgs),
-    /// Move a partition's replicas to other brokers, with all that they hold.
+    /// Move a partition's replicas to other brokers.
     Move(moving::MoveArgs),
-    /// NOT SAFE: go on with one replica, where most are gone for good. What only the others hold is lost.
+    /// NOT SAFE: recover from one replica after permanently losing the majority.
+    ///
+    /// Records that only the other replicas hold are lost.
     Recover {
         /// TOPIC/PARTITION.
         #[arg(required_unless_present = "all")]
         partition: Option<PartitionArg>,
-        /// Every partition that has no leader.
+        /// Recover every leaderless partition.
         #[arg(long, conflicts_with = "partition")]
         all: bool,
-        /// Where no copy answers or can be opened, begin again on another broker, without any records.
+        /// If no replica is reachable and readable, recreate the partition empty on another broker.
         #[arg(long)]
         empty: bool,
         #[command(flatten)]
         args: recovering::RecoverArgs,
     },
-    /// What has become of a change of replicas: under way, done, or superseded by a later one.
+    /// Show whether a replica move is in progress, done or superseded.
     Change {
         /// TOPIC/PARTITION.
         partition: PartitionArg,
-        /// As `partition move` has told it.
+        /// Change id printed by `partition move`.
         id: u64,
     },
 }
@@ -65,7 +67,7 @@ pub enum PartitionCommand {
 pub struct TransferArgs {
     /// TOPIC/PARTITION.
     partition: PartitionArg,
-    /// The replica that is to lead [default: the best placed].
+    /// Node id of the new leader [default: the best candidate].
     #[arg(long, value_name = "NODE")]
     to: Option<u32>,
 }
@@ -146,7 +148,7 @@ async fn list(common: &Common, admin: &Admin, topic: Option<String>) -> anyhow::
                 })
                 .collect();
             Ok(print(&table(
-                &["PARTITION", ">LEADER", ">TERM", "REPLICAS", "IN SYNC", "STATE", ">GROUP"],
+                &["PARTITION", ">LEADER", ">TERM", "REPLICAS", "IN SYNC", "STATE", ">RAFT GROUP"],
                 &rows,
             ))?)
         }
@@ -176,7 +178,7 @@ fn state(partition: &PartitionInfo) -> &'static str {
 fn find(sight: &Sight, wanted: &PartitionArg) -> anyhow::Result<PartitionInfo> {
     let topic = sight.metadata.topics.iter().find(|topic| topic.name == wanted.topic);
     let Some(topic) = topic else {
-        bail!("topic `{}` does not exist: `raftline topic list` names those that do", wanted.topic);
+        bail!("topic `{}` does not exist: see `raftline topic list`", wanted.topic);
     };
     match topic.partitions.iter().find(|partition| partition.partition == wanted.partition.get()) {
         Some(partition) => Ok(partition.clone()),
@@ -226,14 +228,14 @@ async fn describe(common: &Common, admin: &Admin, wanted: &PartitionArg) -> anyh
                 ">LAST",
                 ">COMMITTED",
                 ">DURABLE",
-                ">FROM OFFSET",
+                ">LOG START",
                 ">HIGH WATERMARK",
                 "FAILURE",
             ];
             let leader = output::node(partition.leader_node);
             let text = table(&headings, &rows);
             Ok(print(&format!(
-                "{}/{}, group {}, leader {leader}\n\n{text}",
+                "{}/{}, Raft group {}, leader {leader}\n\n{text}",
                 wanted.topic, wanted.partition, partition.group
             ))?)
         }
@@ -305,8 +307,9 @@ async fn transfer(common: &Common, admin: &Admin, args: &TransferArgs) -> anyhow
                     let preferred = preferred.filter(|preferred| Some(*preferred) != now);
                     let hint = preferred.map_or_else(String::new, |preferred| {
                         format!(
-                            "; node {preferred} is preferred, and may take over again: `raftline partition move \
-                             {topic}/{partition} --replicas` says who is"
+                            "; node {preferred} is the preferred leader and may take over \
+                                again: change that with `raftline partition move {topic}/{partition} \
+                                --replicas`"
                         )
                     });
                     print(&format!("{topic}/{partition} is led by node {to} now{hint}\n"))?;
@@ -319,14 +322,15 @@ async fn transfer(common: &Common, admin: &Admin, args: &TransferArgs) -> anyhow
             && begun.elapsed() >= HAND_OVER_MAX
         {
             bail!(
-                "{topic}/{partition} was handed over, and node {now} leads it now, not node {to}: look at \
-                 `raftline partition describe {topic}/{partition}` whether that replica is closed"
+                "leadership of {topic}/{partition} moved to node {now} instead of node {to}: \
+                    check with `raftline partition describe {topic}/{partition}` whether that replica is \
+                    closed"
             );
         }
         if Instant::now() >= common.deadline() {
             bail!(
-                "the hand-over of {topic}/{partition} began, but after {} s node {} still leads: try again, or look at \
-                 `raftline partition describe {topic}/{partition}`",
+                "the leadership transfer of {topic}/{partition} began, but after {} s node \
+                    {} still leads: try again, or see `raftline partition describe {topic}/{partition}`",
                 common.timeout,
                 output::node(now)
             );

@@ -31,7 +31,7 @@ pub async fn bounded<T>(
     match within(common, command).await {
         Some(result) => result,
         None => bail!(
-            "not done within --timeout {} s: `raftline cluster health` says what is wrong, a longer --timeout waits for it",
+            "not done within --timeout {} s: check `raftline cluster health`, or increase --timeout",
             common.timeout
         ),
     }
@@ -102,8 +102,8 @@ pub async fn out_of_reach(
         if let (true, Source::Rest(partitions)) = (answered, source()) {
             let places: Vec<String> = partitions.iter().map(ToString::to_string).collect();
             return anyhow!(
-                "no record came for --timeout {} s, though {} should have more: `raftline cluster health` says what is \
-                 wrong",
+                "no record arrived within --timeout {} s, although {} should have more: \
+                    check `raftline cluster health`",
                 common.timeout,
                 places.join(", ")
             );
@@ -118,7 +118,7 @@ pub async fn out_of_reach(
             Err(_) => "no answer".to_owned(),
         };
         return anyhow!(
-            "nothing can be read for --timeout {} s ({failure}): `raftline cluster health` says what is wrong",
+            "could not read for --timeout {} s ({failure}): check `raftline cluster health`",
             common.timeout
         );
     }

@@ -63,12 +63,13 @@ impl Processes {
         kill_on_panic();
         let (cluster, path, folder) = match kept {
             Some(path) => {
-                std::fs::create_dir_all(&path).with_context(|| format!("cannot make {}", path.display()))?;
+                std::fs::create_dir_all(&path)
+                    .with_context(|| format!("cannot create {}", path.display()))?;
                 (name.to_owned(), path, None)
             }
             None => {
                 let folder = TempDir::with_prefix(format!("raftline-{name}-"))
-                    .context("cannot make a temporary folder")?;
+                    .context("cannot create a temporary directory")?;
                 (
                     folder.path().file_name().unwrap_or_default().display().to_string(),
                     folder.path().to_owned(),
@@ -141,9 +142,13 @@ impl Processes {
     pub fn check_running(&mut self) -> anyhow::Result<()> {
         for (index, child) in self.children.iter_mut().enumerate() {
             let Some(child) = child else { continue };
-            if let Some(status) = child.try_wait().context("cannot look after a broker process")? {
+            if let Some(status) = child.try_wait().context("cannot check the status of a broker process")? {
                 let log = log_path(&self.path, index + 1);
-                bail!("node {} ended by itself ({status}); its log ends with:\n{}", index + 1, tail(&log));
+                bail!(
+                    "node {} exited unexpectedly ({status}); its log ends with:\n{}",
+                    index + 1,
+                    tail(&log)
+                );
             }
         }
         Ok(())

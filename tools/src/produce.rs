@@ -36,25 +36,25 @@ pub struct ProduceArgs {
     input: input::InputArgs,
     #[command(flatten)]
     shape: shape::ShapeArgs,
-    /// When a record counts as stored.
+    /// When the broker acknowledges a record.
     #[arg(long, value_enum, default_value_t)]
     acks: Acks,
-    /// How batches are packed.
+    /// Compression codec.
     #[arg(long, short = 'z', value_enum, default_value_t)]
     compression: Packing,
-    /// Lines are JSON, and are written by the latest schema of this subject, with its id in front.
+    /// Encode JSON lines with the latest schema of this subject, prefixed with the schema id.
     #[arg(long, value_name = "SUBJECT")]
     schema: Option<String>,
-    /// With a schema of Protobuf: the message that lines are, by its full name [default: the only one].
+    /// Full name of the Protobuf message to encode [default: the schema's only message].
     #[arg(long, value_name = "NAME", requires = "schema")]
     schema_message: Option<String>,
-    /// How long a batch waits for company, in milliseconds.
+    /// Milliseconds to wait for more records before sending a batch.
     #[arg(long, value_name = "MS", default_value_t = 0)]
     linger_ms: u64,
-    /// Do not have retries recognised: a record whose answer was lost fails instead.
+    /// Disable idempotence. A record whose acknowledgement is lost fails instead of being retried.
     #[arg(long)]
     no_idempotence: bool,
-    /// Say of each record where it is stored, as soon as it is [default: where lines are typed].
+    /// Print each record's partition and offset when it is acknowledged [default: on if stdin is a terminal].
     #[arg(long)]
     report: bool,
 }
@@ -62,14 +62,14 @@ pub struct ProduceArgs {
 /// When a record counts as stored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Acks {
-    /// On stable storage of a majority of the replicas.
+    /// After a majority of the replicas has fsynced it.
     #[default]
     Quorum,
-    /// In memory of a majority: a power cut of a majority may lose the last records.
+    /// After a majority has it in memory. A power failure on a majority may lose recent records.
     Memory,
-    /// On stable storage of the leader.
+    /// After the leader has fsynced it.
     Leader,
-    /// When it has an offset: may be lost with the leader's process.
+    /// As soon as it has an offset. It may be lost if the leader crashes.
     None,
 }
 
@@ -188,7 +188,7 @@ async fn send_all(
         let Some(input::InputLine { bytes, position }) = line else { break };
         number += 1;
         let place = || args.input.describe(position);
-        let not_sent = || format!("{} was not sent, those before it were", place());
+        let not_sent = || format!("{} was not sent; earlier lines were sent", place());
         let line = bytes.with_context(not_sent)?;
         if args.shape.skips(&line, codec) {
             continue;

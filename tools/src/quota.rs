@@ -11,24 +11,24 @@ use serde_json::{Value, json};
 /// What can be done with quotas.
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
-    /// Set quotas: `raftline quota create --user alice producer_byte_rate=10MiB`.
+    /// Create or update quotas.
     #[command(visible_alias = "set")]
     Create {
         #[command(flatten)]
         entity: EntityArgs,
-        /// producer_byte_rate, consumer_byte_rate (bytes a second), request_percentage (of one thread); for an address
-        /// connection_creation_rate (a second).
+        /// KEY=RATE, where KEY is producer_byte_rate, consumer_byte_rate (bytes per second), request_percentage (of one
+        /// thread) or, with --ip, connection_creation_rate (per second).
         #[arg(required = true, value_name = "KEY=RATE", value_parser = rate)]
         rates: Vec<(QuotaKind, QuotaRate)>,
     },
-    /// List all quotas, or those that name a user, a client id or an address.
+    /// List quotas, optionally for one user, client id or address.
     #[command(visible_alias = "describe")]
     List(EntityArgs),
-    /// Take quotas away.
+    /// Delete quotas.
     Delete {
         #[command(flatten)]
         entity: EntityArgs,
-        /// These alone.
+        /// Delete only these quota keys.
         keys: Vec<QuotaKind>,
     },
 }
@@ -36,16 +36,16 @@ pub enum QuotaCommand {
 /// Whom a quota is for.
 #[derive(Debug, Args)]
 pub struct EntityArgs {
-    /// All clients of this user together.
+    /// User whose clients share the quota.
     #[arg(long)]
     user: Option<String>,
-    /// All clients that call themselves so together; with --user, those of that user.
+    /// Client id whose clients share the quota. With --user, only that user's clients.
     #[arg(long)]
     client_id: Option<String>,
     /// Connections from this address.
     #[arg(long)]
     ip: Option<String>,
-    /// Each of these that has no quota of its own, by itself.
+    /// Use the default for this entity type, which applies separately to each entity without its own quota.
     #[arg(long, value_name = "TYPE", value_delimiter = ',', value_parser = QuotaEntity::TYPES)]
     default: Vec<String>,
 }
@@ -73,7 +73,7 @@ pub async fn run(common: &Common, command: QuotaCommand) -> anyhow::Result<()> {
         }
         QuotaCommand::Delete { keys, .. } => {
             quotas.retain(|quota| quota.entity == entity && (keys.is_empty() || keys.contains(&quota.kind)));
-            ensure!(!quotas.is_empty(), "there is no such quota: `raftline quota list` shows all");
+            ensure!(!quotas.is_empty(), "no such quota: see `raftline quota list`");
             admin
                 .alter_quotas(
                     &quotas.iter().cloned().map(|quota| Quota { rate: None, ..quota }).collect::<Vec<_>>(),

@@ -21,82 +21,83 @@ use std::path::{Path, PathBuf};
 /// What to do with schemas.
 #[derive(Debug, Subcommand)]
 pub enum SchemaCommand {
-    /// Make a schema the next version of a subject. Records of topic T have theirs in the subject T-value, as a rule.
+    /// Register a new version of a subject. Topic T normally uses the subject T-value.
     Register {
         subject: String,
         #[command(flatten)]
         schema: SchemaArgs,
-        /// Keep it in its normal form instead of as it is written.
+        /// Normalize the schema before storing it.
         #[arg(long)]
         normalize: bool,
     },
-    /// Name all subjects and their versions.
+    /// List subjects and their versions.
     List {
-        /// Only subjects whose names begin so.
+        /// Only subjects with this prefix.
         #[arg(default_value = "")]
         prefix: String,
-        /// With versions that are marked as deleted.
+        /// Include soft-deleted versions.
         #[arg(long)]
         deleted: bool,
     },
-    /// Show a subject: its versions, what new ones have to fit, its latest schema.
+    /// Show a subject's versions, compatibility level and latest schema.
     Describe { subject: String },
-    /// Print a schema as it is kept.
+    /// Print a stored schema.
     #[command(disable_version_flag = true)]
     Get {
-        /// Of this subject.
+        /// Subject of the schema.
         #[arg(required_unless_present = "id")]
         subject: Option<String>,
         /// This version [default: the latest].
         #[arg(long, short, value_name = "VERSION", requires = "subject", value_parser = clap::value_parser!(u32).range(1..))]
         version: Option<u32>,
-        /// The schema with this id, which stands in front of records.
+        /// Look up the schema by its id.
         #[arg(long, value_name = "ID", conflicts_with = "subject", value_parser = clap::value_parser!(u32).range(1..))]
         id: Option<u32>,
     },
-    /// Say whether a schema would be taken as the next version: exit code 0 if so, 1 if not, and why.
+    /// Check a schema's compatibility with a subject (exit code 0 if compatible, 1 if not).
     #[command(disable_version_flag = true)]
     Check {
         subject: String,
         #[command(flatten)]
         schema: SchemaArgs,
-        /// Compare it with this version alone.
+        /// Compare with this version only.
         #[arg(long, short, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..))]
         version: Option<u32>,
     },
-    /// Mark versions as deleted: what was written by them can still be read.
+    /// Soft-delete versions. Records written with them remain readable.
     #[command(disable_version_flag = true)]
     Delete {
         subject: String,
         /// This version [default: all].
         #[arg(long, short, value_name = "VERSION", value_parser = clap::value_parser!(u32).range(1..))]
         version: Option<u32>,
-        /// Remove for good what was marked before.
+        /// Permanently delete versions that are already soft-deleted.
         #[arg(long)]
         permanent: bool,
     },
-    /// Show or set what new versions of a subject have to fit.
+    /// Show or set the compatibility level.
     Config {
-        /// [default: all subjects for which nothing is set]
+        /// Subject [default: the global setting].
         subject: Option<String>,
-        /// BACKWARD (they read what the version before wrote), FORWARD, FULL, the same with _TRANSITIVE (all versions before), or NONE.
+        /// BACKWARD (a new version can read the previous version's data), FORWARD, FULL, any of these with _TRANSITIVE
+        /// (all earlier versions), or NONE.
         #[arg(long, value_name = "LEVEL")]
         set: Option<String>,
-        /// Take back what is set for the subject itself.
+        /// Remove the subject's own setting.
         #[arg(long, conflicts_with = "set")]
         reset: bool,
     },
-    /// Show or set what may be done to a subject.
+    /// Show or set the mode, such as read-only or import.
     Mode {
-        /// [default: all subjects for which nothing is set]
+        /// Subject [default: the global setting].
         subject: Option<String>,
         /// READWRITE, READONLY, READONLY_OVERRIDE, or IMPORT (schemas are copied from another registry, with their ids).
         #[arg(long, value_name = "MODE")]
         set: Option<String>,
-        /// Take back what is set for the subject itself.
+        /// Remove the subject's own setting.
         #[arg(long, conflicts_with = "set")]
         reset: bool,
-        /// Begin to import though there are schemas.
+        /// Enter IMPORT mode even if schemas exist.
         #[arg(long, requires = "set")]
         force: bool,
     },
@@ -105,13 +106,13 @@ pub enum SchemaCommand {
 /// A schema from a file.
 #[derive(Debug, Args)]
 pub struct SchemaArgs {
-    /// Where it is; `-` is stdin.
+    /// Schema file; `-` is stdin.
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// What it is written in [default: by the file's name: .proto, .json; else Avro].
+    /// Schema type [default: Protobuf for .proto, JSON Schema for .json, otherwise Avro].
     #[arg(long, short, value_enum)]
     r#type: Option<SchemaType>,
-    /// A version of another subject that it uses, by the name that it has there. May be repeated.
+    /// Reference to another subject's version, under the name that the schema uses for it. May be repeated.
     #[arg(long = "reference", value_name = "NAME=SUBJECT:VERSION", value_parser = parse_reference)]
     references: Vec<SchemaReference>,
 }
@@ -169,7 +170,7 @@ fn parse_reference(text: &str) -> Result<SchemaReference, String> {
         Some(SchemaReference::default().name(name.to_owned()).subject(subject.to_owned()).version(version))
     });
     parts.ok_or_else(|| {
-        format!("`{text}` names no version: write NAME=SUBJECT:VERSION, for example item.proto=items:2")
+        format!("`{text}` is not a valid reference: use NAME=SUBJECT:VERSION, for example item.proto=items:2")
     })
 }
 
@@ -246,17 +247,17 @@ pub async fn run(common: &Common, command: SchemaCommand) -> anyhow::Result<()> 
                 if common.output == OutputFormat::Json {
                     print_json(&document)?;
                 }
-                bail!("the schema does not fit {subject}: {}", misfits.join(", "));
+                bail!("the schema is not compatible with {subject}: {}", misfits.join(", "));
             }
-            (document, format!("the schema fits {subject}\n"))
+            (document, format!("the schema is compatible with {subject}\n"))
         }
         SchemaCommand::Delete { subject, version, permanent } => {
             let versions = admin.delete_schema(&subject, version, permanent).await?;
             let numbers = numbers(&versions);
             let text = match permanent {
-                true => format!("removed for good: version {numbers} of {subject}\n"),
+                true => format!("Permanently deleted version {numbers} of {subject}\n"),
                 false => format!(
-                    "marked as deleted: version {numbers} of {subject}; --permanent removes what is marked\n"
+                    "Soft-deleted version {numbers} of {subject}; repeat with --permanent to remove it\n"
                 ),
             };
             (json!({ "subject": subject, "versions": versions, "permanent": permanent }), text)
@@ -304,7 +305,7 @@ async fn altered(admin: &Admin, request: SubjectChange) -> anyhow::Result<Subjec
 
 fn setting(subject: &str, value: &str, is_own: bool) -> String {
     match (subject, is_own) {
-        ("", _) => format!("{value} for all subjects for which nothing else is set\n"),
+        ("", _) => format!("{value} (global default)\n"),
         (_, true) => format!("{value}\n"),
         (_, false) => format!("{value} (not set for {subject} itself)\n"),
     }

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 /// In a pipe, and as JSON, it prints one interval and ends.
 #[derive(Debug, Args)]
 pub struct TopArgs {
-    /// From one look to the next, in seconds.
+    /// Refresh interval in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
     interval: u64,
 }
@@ -61,7 +61,7 @@ pub async fn run(common: &Common, args: TopArgs) -> anyhow::Result<()> {
             match look(&admin, &mut readings).await {
                 Ok(seen) => drop(latest.send(seen)),
                 Err(error) => latest.send_modify(|old| {
-                    (old.is_well, old.headline) = (false, format!("these figures are old: {error}"))
+                    (old.is_well, old.headline) = (false, format!("these figures are stale: {error}"))
                 }),
             }
         }
@@ -120,7 +120,7 @@ fn draw(frame: &mut Frame<'_>, seen: &TopSnapshot, states: &mut [TableState; 3],
         });
         frame.render_stateful_widget(widget(table).block(frame_of), areas[nth], state);
     }
-    frame.render_widget("q ends · Tab chooses a table · ↑ ↓ scroll".dim(), bottom);
+    frame.render_widget("q quit · Tab switch table · ↑ ↓ scroll".dim(), bottom);
 }
 
 fn widget(table: &TopTable) -> Table<'static> {

@@ -20,25 +20,25 @@ use tokio::task::JoinSet;
 /// What to do with topics.
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
-    /// Make a topic.
+    /// Create a topic.
     Create(CreateArgs),
-    /// Name all topics.
+    /// List topics.
     List,
     /// Show a topic's partitions and configs.
     Describe {
-        /// Its name, as `raftline topic list` tells it.
+        /// Topic name.
         name: String,
     },
-    /// Show what a topic can be told: defaults, what is taken, and what it means.
+    /// List topic configs with their defaults and meanings.
     Configs {
-        /// Show what holds for this topic instead. Without one no cluster is asked.
+        /// Show this topic's effective values. Without a topic, no cluster is needed.
         name: Option<String>,
     },
     /// Change configs, or add partitions.
     Alter(AlterArgs),
     /// Delete a topic and all its records.
     Delete {
-        /// Its name, as `raftline topic list` tells it.
+        /// Topic name.
         name: String,
     },
 }
@@ -48,16 +48,16 @@ pub enum TopicCommand {
 pub struct CreateArgs {
     /// Letters, digits, `.`, `_` and `-`; at most 249.
     name: String,
-    /// How many partitions [default: the cluster's].
+    /// Number of partitions [default: the cluster's].
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u32).range(1..), default_value = None)]
     partitions: Option<u32>,
-    /// How many replicas of each partition [default: the cluster's].
+    /// Replication factor [default: the cluster's].
     #[arg(long, short, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
-    /// A config entry; `raftline topic configs` lists those there are. May be repeated.
+    /// Set a config (see `raftline topic configs`). May be repeated.
     #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
-    /// Succeed if the topic is there already.
+    /// Succeed if the topic already exists.
     #[arg(long)]
     if_not_exists: bool,
 }
@@ -73,18 +73,18 @@ impl TopicCommand {
 /// Changes to a topic.
 #[derive(Debug, Args)]
 pub struct AlterArgs {
-    /// Its name, as `raftline topic list` tells it.
+    /// Topic name.
     name: String,
-    /// Sets a config entry. May be repeated.
+    /// Set a config. May be repeated.
     #[arg(long = "config", short, value_name = "NAME=VALUE", value_parser = parse_config)]
     configs: Vec<(String, String)>,
-    /// Sets a config entry back to its default. May be repeated.
+    /// Reset a config to its default. May be repeated.
     #[arg(long, value_name = "NAME")]
     reset: Vec<String>,
-    /// Adds partitions until there are this many. Keys map to other partitions from then on.
+    /// Increase the partition count to this number. This changes the mapping of keys to partitions.
     #[arg(long, short, value_name = "N")]
     partitions: Option<u32>,
-    /// Has each partition copied to so many brokers, or to fewer than now; waits until that is so.
+    /// Change the replication factor, and wait for the change to complete.
     #[arg(long, value_name = "R", value_parser = clap::value_parser!(u32).range(1..))]
     replication: Option<u32>,
     /// Do not wait for --replication.
@@ -118,7 +118,7 @@ pub async fn run(common: &Common, command: TopicCommand) -> anyhow::Result<()> {
         TopicCommand::Alter(args) => alter(common, &admin.await?, args).await,
         TopicCommand::Delete { name } => {
             admin.await?.delete_topic(&name).await?;
-            done(common, json!({ "topic": name, "deleted": true }), &format!("topic {name} is deleted"))
+            done(common, json!({ "topic": name, "deleted": true }), &format!("Deleted topic {name}"))
         }
     }
 }
@@ -132,13 +132,11 @@ async fn create(common: &Common, admin: &Admin, args: CreateArgs) -> anyhow::Res
     match admin.create_topic(&topic).await {
         Ok(partitions) => {
             let document = json!({ "topic": name, "partitions": partitions, "created": true });
-            done(common, document, &format!("topic {name} is made, partitions: {partitions}"))
+            done(common, document, &format!("Created topic {name} (partitions: {partitions})"))
         }
-        Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => done(
-            common,
-            json!({ "topic": name, "created": false }),
-            &format!("topic {name} was there already"),
-        ),
+        Err(error) if if_not_exists && error.code() == Some(ErrorCode::TopicExists) => {
+            done(common, json!({ "topic": name, "created": false }), &format!("Topic {name} already exists"))
+        }
         Err(error) => Err(error.into()),
     }
 }
@@ -191,7 +189,7 @@ async fn list(common: &Common, admin: &Admin) -> anyhow::Result<()> {
 async fn describe(common: &Common, admin: &Admin, name: &str) -> anyhow::Result<()> {
     let reply = admin.describe_topic(name).await?;
     let Some(mut topic) = reply.topic else {
-        bail!("the broker described no topic: it may be of another version")
+        bail!("the broker returned no topic description: it may run a different version")
     };
     // Who leads is for the leaders to say.
     let told = admin.overview(vec![name.to_owned()]).await?.topics;
@@ -266,8 +264,16 @@ fn describe_text(topic: &TopicInfo, ranges: &[Option<(u64, u64)>], configs: &[Co
             ]
         })
         .collect();
-    let headings =
-        [">PARTITION", ">LEADER", ">TERM", "REPLICAS", "IN SYNC", ">FROM OFFSET", ">UP TO", ">GROUP"];
+    let headings = [
+        ">PARTITION",
+        ">LEADER",
+        ">TERM",
+        "REPLICAS",
+        "IN SYNC",
+        ">LOG START",
+        ">HIGH WATERMARK",
+        ">RAFT GROUP",
+    ];
     format!("topic {} ({})\n\n{}\n{}", topic.name, topic.id, table(&headings, &rows), configs_text(configs))
 }
 
@@ -305,7 +311,7 @@ async fn alter(common: &Common, admin: &Admin, args: AlterArgs) -> anyhow::Resul
     if let Some(total) = partitions {
         let there = admin.describe_topic(&name).await?.topic.map_or(0, |topic| topic.partitions.len());
         if u32::try_from(there) == Ok(total) && !is_configured && replication.is_none() {
-            let text = format!("topic {name} has {total} partitions already: nothing is changed");
+            let text = format!("topic {name} already has {total} partitions: nothing was changed");
             return done(common, json!({ "topic": name, "altered": false }), &text);
         }
         if u32::try_from(there) != Ok(total) {
@@ -315,7 +321,7 @@ async fn alter(common: &Common, admin: &Admin, args: AlterArgs) -> anyhow::Resul
     if let Some(count) = replication {
         return shifting::replicate(common, admin, &name, count, no_wait).await;
     }
-    done(common, json!({ "topic": name, "altered": true }), &format!("topic {name} is changed"))
+    done(common, json!({ "topic": name, "altered": true }), &format!("Updated topic {name}"))
 }
 
 fn done(common: &Common, document: serde_json::Value, text: &str) -> anyhow::Result<()> {

@@ -21,13 +21,13 @@ pub enum TraceCommand {
     /// Consumers read the record like any other, and one that expects a schema fails on it. It has the header `raftline-trace`.
     Produce {
         topic: String,
-        /// Where to [default: by the key, or else 0].
+        /// Target partition [default: by key, otherwise 0].
         #[arg(long, short, value_name = "P")]
         partition: Option<u32>,
-        /// A compacted topic needs one.
+        /// Record key. Required for a compacted topic.
         #[arg(long, short)]
         key: Option<String>,
-        /// What the record says.
+        /// Record value.
         #[arg(long, default_value = "raftline trace")]
         value: String,
         /// Do not ask for confirmation on a terminal.

@@ -18,15 +18,15 @@ use tokio::time::Instant;
 /// What can be done with users. Those of certificates and tokens need not be made.
 #[derive(Debug, Subcommand)]
 pub enum UserCommand {
-    /// Make a user, for SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic.
+    /// Create a user for SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and HTTP Basic.
     Create(PasswordArgs),
-    /// Give a user another password.
+    /// Change a user's password.
     SetPassword(PasswordArgs),
     /// List all users.
     List,
     /// Show a user's mechanisms.
     Describe { name: String },
-    /// Delete a user. Its ACLs and quotas stay, and so do its connections until they have to log in again.
+    /// Delete a user. Its ACLs and quotas remain, and its connections last until reauthentication.
     Delete { name: String },
 }
 
@@ -34,13 +34,13 @@ pub enum UserCommand {
 #[derive(Debug, Args)]
 pub struct PasswordArgs {
     name: String,
-    /// Take the first line of stdin for the password, instead of making one up and printing it.
+    /// Read the password from the first line of stdin instead of generating one.
     #[arg(long)]
     password_stdin: bool,
     /// Read the user's password from this file. Without --username, --password-file does the same.
     #[arg(long, value_name = "FILE", conflicts_with = "password_stdin")]
     new_password_file: Option<PathBuf>,
-    /// Rounds of PBKDF2.
+    /// Number of PBKDF2 iterations.
     #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u32).range(4096..=16_384))]
     iterations: u32,
 }
@@ -91,23 +91,23 @@ async fn ask(common: &Common, command: UserCommand, given: Option<Secret>) -> an
         users
             .iter()
             .find(|user| user.name == name)
-            .with_context(|| format!("there is no user `{name}`: `raftline user list` shows all"))
+            .with_context(|| format!("user `{name}` does not exist: see `raftline user list`"))
     };
     let (args, done) = match command {
         UserCommand::List => return common.tell(&rows(&users), &users.iter().map(document).collect()),
         UserCommand::Describe { name } => return common.tell(&rows([find(&name)?]), &document(find(&name)?)),
         UserCommand::Delete { name } => {
             admin.delete_user(&find(&name)?.name).await?;
-            return common.tell(&format!("deleted user {name}\n"), &json!({ "name": name }));
+            return common.tell(&format!("Deleted user {name}\n"), &json!({ "name": name }));
         }
-        UserCommand::SetPassword(args) => find(&args.name).map(|_| (args, "set the password of"))?,
+        UserCommand::SetPassword(args) => find(&args.name).map(|_| (args, "Set the password of"))?,
         UserCommand::Create(args) => {
             ensure!(
                 find(&args.name).is_err(),
-                "user `{}` exists: `raftline user set-password` gives it another password",
+                "user `{}` already exists: change its password with `raftline user set-password`",
                 args.name
             );
-            (args, "created")
+            (args, "Created")
         }
     };
     let generated = Secret::new(format!("{:032x}", u128::from_le_bytes(random_bytes())));

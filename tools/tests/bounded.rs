@@ -106,7 +106,7 @@ fn a_group_that_cannot_write_bounds_its_new_members_and_says_why() {
     broker.ok(&["consume", "t", "-g", "g", "-n", "1"], b"");
     broker.kill();
     broker.start_unwell(&["--disk-reserve", "1024TiB"]);
-    broker.unhealthy("it takes no records");
+    broker.unhealthy("it rejects produce requests");
     let joins: [&[&str]; 2] = [&["consume", "t", "-g", "g"], &["consume", "t", "-g", "g", "--until-end"]];
     for join in joins {
         // A coordinator whose disk is slow takes up to 4 s to say that it cannot write.
@@ -124,7 +124,7 @@ fn a_member_of_a_group_does_not_wait_for_a_partition_without_a_leader() {
     three.kill(3);
     three.until_named(&["node 3 does not answer", "u/", "not in sync"], &[]);
     let text = fail_in_time(&three.addresses[0], [&["consume", "u", "-g", "g"][..]].iter(), 1);
-    assert!(text.contains("nothing can be read"), "{text}");
+    assert!(text.contains("could not read for"), "{text}");
 }
 
 #[test]

@@ -46,7 +46,7 @@ fn records_are_found_by_offset_time_and_key() {
     assert_eq!(lines(&["--from", "end"]), Vec::<String>::new());
     let to_come = broker.run(&["consume", "t", "--until-end", "--from", "@2100-01-01T00:00:00Z"], b"");
     let said = String::from_utf8_lossy(&to_come.stderr);
-    assert!(to_come.status.success() && said.contains("no record is as late as that"), "{said}");
+    assert!(to_come.status.success() && said.contains("no record at or after that time"), "{said}");
     let partition = raftline_client::partition_of_key(b"a", 3).to_string();
     let of_partition = lines(&["-p", &partition, "-f", "%k%o %s\\n"]);
     assert!(of_partition.contains(&"a0 1".into()), "{of_partition:?}");

@@ -21,7 +21,7 @@ fn partitions_follow_their_brokers() {
     let lines: String = (0..600).map(|number| format!("{number}\n")).collect();
     first.ok(&["produce", "t"], lines.as_bytes());
     let alone = first.refused(&["topic", "alter", "t", "--replication", "2"], b"");
-    assert!(alone.contains("there are 1"), "{alone}");
+    assert!(alone.contains("there are only 1"), "{alone}");
 
     let second = Broker::join(&first, 2);
     assert_eq!(held(&first), [6, 0, 0]);
@@ -40,7 +40,7 @@ fn partitions_follow_their_brokers() {
     let third = Broker::join(&second, 3);
     assert!(third.text(&["cluster", "drain", "2"], b"").contains("node 2 has no replicas"));
     assert_eq!(held(&third), [6, 0, 6]);
-    assert!(third.text(&["cluster", "cancel", "2"], b"").contains("nothing is on its way"));
+    assert!(third.text(&["cluster", "cancel", "2"], b"").contains("No replicas are moving"));
     let mut read: Vec<u32> = third
         .text(&["consume", "t", "--until-end"], b"")
         .lines()

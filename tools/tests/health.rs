@@ -61,7 +61,7 @@ fn what_is_wrong_with_one_broker_is_named() {
     std::fs::copy(three.data_dir(2).join("groups/0/0000000000000001.segment"), segment).expect("writable");
     three.start_one(2, &["--disk-reserve", "1024TiB"]);
     // A full disk hands over what it leads; whether that leaves the leaders uneven is a warning.
-    three.until_named(&["node 2 has closed t/4", "it takes no records"], &[]);
+    three.until_named(&["node 2 has closed t/4", "it rejects produce requests"], &[]);
     assert_eq!(three.under_replicated(), 1);
     let (_, topics) = three.run(&["topic", "list"]);
     assert_eq!(topics[0]["partitions"][4]["under_replicated"], true);
@@ -81,7 +81,15 @@ fn what_is_wrong_with_one_broker_is_named() {
         std::fs::exists(format!("/proc/{}/fd/{descriptor}", pid.as_raw_pid())).expect("it is ours")
     };
     limit((0..).find(|descriptor| !is_open(descriptor)).map(|free| free + 1));
-    let others = ["takes no records", "does not", "not in sync", "no place for some connections"];
+    let others = [
+        "produce requests",
+        "does not",
+        "cannot reach",
+        "cannot vote",
+        "is stalled",
+        "not in sync",
+        "rejected connections",
+    ];
     three.until_named(&["node 2 has closed t/4", "descriptors open"], &others);
     // Logs wait for one, be it to be opened or to be written, and go on as soon as there is.
     three.run(&["topic", "create", "u", "--partitions", "9", "--replication", "3"]);
@@ -92,7 +100,7 @@ fn what_is_wrong_with_one_broker_is_named() {
         assert!(began.elapsed() < PATIENCE, "{}", three.log(1));
     }
     limit(own.maximum);
-    three.until_named(&["node 2 has closed t/4", "node 1: logs waited for a descriptor"], &others);
+    three.until_named(&["node 2 has closed t/4", "node 1: logs waited for a file descriptor"], &others);
 }
 
 #[test]

@@ -146,7 +146,7 @@ fn a_cluster_for_development_is_watched_typed_into_and_started_again() {
     reading.until("first");
     run(&ready, "produce a2 --template later").until("stored");
     reading.until("later");
-    run(&ready, "topic delete a1").until("deleted");
+    run(&ready, "topic delete a1").until("Deleted topic");
     run(&ready, "produce a1 --template anew -p 0").until("stored");
     reading.until("anew");
 

@@ -54,15 +54,15 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
     std::fs::remove_dir_all(three.data_dir(3)).expect("removed");
     let accept = ["cluster", "replace", "3", "--accept-loss", "--no-wait"];
     let refused = until_said("would be left to double/", || three.typing(&accept, "accept data loss"));
-    assert!(!refused.contains("To go on, type"), "it asks in vain: {refused}");
-    until_said("deleted", || three.text(&["topic", "delete", "double"]));
-    until_said("no majority of the replicas of single/", || three.text(&["cluster", "drain", "3"]));
+    assert!(!refused.contains("To continue, type"), "it asks in vain: {refused}");
+    until_said("Deleted topic", || three.text(&["topic", "delete", "double"]));
+    until_said("nothing was moved: single/", || three.text(&["cluster", "drain", "3"]));
     let refused = until_said("only copy of single/", || three.text(&["cluster", "replace", "3"]));
     assert!(refused.contains("cluster replace 3 --accept-loss"), "{refused}");
     until_said("was not typed", || three.typing(&accept, "yes"));
     let given_up = three.typing(&accept, "accept data loss");
     assert!(
-        given_up.contains("ALL records are lost of single/") && given_up.contains("given up"),
+        given_up.contains("ALL records of single/") && given_up.contains("Abandoned the data directory"),
         "{given_up}"
     );
     three.start_one(3, &[]);
@@ -75,14 +75,14 @@ fn a_disk_with_an_only_copy_is_replaced_once_the_loss_is_accepted() {
 fn a_broker_goes_for_good_once_others_have_its_replicas() {
     let mut three = Three::start(2);
     let stuck = three.text(&["cluster", "remove", "2"]);
-    assert!(stuck.contains("nothing is moved") && stuck.contains("t/0"), "{stuck}");
+    assert!(stuck.contains("nothing was moved") && stuck.contains("t/0"), "{stuck}");
     assert!(
         three.text(&["cluster", "voters", "2"]).contains("an odd number"),
         "two decide no better than one"
     );
     three.run(&["topic", "alter", "t", "--replication", "2"]);
     let removed = three.text(&["cluster", "remove", "2"]);
-    assert!(removed.contains("node 2 is no part of the cluster any more"), "{removed}");
+    assert!(removed.contains("Removed node 2 from the cluster"), "{removed}");
     let ended = three.brokers[1].take().expect("started").wait().expect("ours");
     assert_eq!(ended.code(), Some(1));
     assert!(three.log(2).contains("node 2 was removed from the cluster"), "{}", three.log(2));
@@ -105,7 +105,7 @@ fn a_drain_is_not_done_while_replicas_are_on_their_way() {
         kill_process(pid, Signal::STOP).expect("it runs");
         three.text(&["partition", "move", "t/0", "--replicas", "1,2,4", "--no-wait"])
     };
-    until_said("move to 1,2,4", moves);
+    until_said("Moving the replicas of t/0 to 1,2,4", moves);
     until_said("1 moving", || three.text(&["topic", "list"]));
     let mut drain = three.spawn(&["cluster", "drain", "3"]);
     let mut progress = BufReader::new(drain.stderr.take().expect("piped")).lines();
@@ -148,8 +148,10 @@ fn until_all_hold(three: &Three, records: u64) {
 fn the_last_of_three_brokers_is_recovered_and_the_others_come_back_empty() {
     let mut three = Three::start(1);
     three.write("t", "1\n2\n");
-    assert!(three.text(&["cluster", "recover"]).contains("while a majority answers"));
-    assert!(three.text(&["partition", "recover", "t/0"]).contains("where there is a leader"));
+    assert!(three.text(&["cluster", "recover"]).contains("a majority is reachable"));
+    assert!(
+        three.text(&["partition", "recover", "t/0"]).contains("only leaderless partitions need recovery")
+    );
     until_all_hold(&three, 2);
     three.kill(2);
     three.kill(3);
@@ -157,7 +159,7 @@ fn the_last_of_three_brokers_is_recovered_and_the_others_come_back_empty() {
         three.text(&["cluster", "recover", "--dry-run"])
     });
     assert!(three.typing(&["cluster", "recover"], "yes").contains("was not typed"));
-    until_said("the metadata are recovered", || {
+    until_said("Recovered the metadata", || {
         three.typing(&["cluster", "recover", "--to", "1"], "accept data loss")
     });
     until_said("recovered: 1 of 1", || {
@@ -391,7 +393,7 @@ fn leave_a_copy_behind(three: &mut Three) -> [usize; 3] {
     assert!(moved.contains(" now"), "{moved}");
     three.kill(first);
     three.write("w", "with the witness\n");
-    until_said("one more loss loses data", || three.text(&["cluster", "health"]));
+    until_said("one more failure loses data", || three.text(&["cluster", "health"]));
     [first, second, witness]
 }
 
@@ -420,7 +422,7 @@ fn a_broker_that_has_not_heard_of_a_partition_lets_no_disk_of_it_go() {
     let mut third = three.brokers[2].take().expect("it runs");
     kill_process(Pid::from_child(&third), Signal::TERM).expect("it runs");
     third.wait().expect("ended");
-    until_said("w is made", || three.text(&["topic", "create", "w", "--replication", "3"]));
+    until_said("Created topic w", || three.text(&["topic", "create", "w", "--replication", "3"]));
     three.write("w", "acknowledged\n");
     [1, 2, 4].into_iter().for_each(|node| three.kill(node));
     let logged = three.log(3).len();
@@ -522,7 +524,7 @@ fn a_partition_that_has_lost_all_replicas_waits_for_the_operator_and_says_so() {
         three.kill(node);
         std::fs::remove_dir_all(three.data_dir(node)).expect("removed");
     }
-    until_said("the metadata are recovered", || three.typing(&["cluster", "recover"], "accept data loss"));
+    until_said("Recovered the metadata", || three.typing(&["cluster", "recover"], "accept data loss"));
     until_said("recovered: 1 of 3", || three.typing(&["partition", "recover", "--all"], "accept data loss"));
     [2, 3].into_iter().for_each(|node| three.start_one(node, &[]));
     until_said("(2)", || {
@@ -550,7 +552,7 @@ fn with_a_damaged_last_copy() -> Three {
     until_all_hold(&three, 2);
     let group = three.run(&["partition", "list", "--topic", "t"]).1[0]["group"].to_string();
     [2, 3].into_iter().for_each(|node| three.kill(node));
-    until_said("the metadata are recovered", || three.typing(&["cluster", "recover"], "accept data loss"));
+    until_said("Recovered the metadata", || three.typing(&["cluster", "recover"], "accept data loss"));
     three.kill(1);
     flip(&three, 1, &format!("groups/{group}/0000000000000001.segment"), |_| Some(20));
     three.start_one(1, &[]);
@@ -565,7 +567,7 @@ fn with_a_damaged_last_copy() -> Three {
 #[test]
 fn a_partition_whose_last_copy_is_damaged_begins_again_when_that_is_asked_for() {
     let three = with_a_damaged_last_copy();
-    until_said("--empty has a partition begin again", || {
+    until_said("--empty to recreate the partition", || {
         three.typing(&["partition", "recover", "--all"], "accept data loss")
     });
     let said = until_said("recovered: 1 of 1", || {
@@ -585,7 +587,7 @@ fn an_only_copy_is_named_before_it_is_given_up_though_others_are_awaited() {
         format!("voters: {}", nodes.matches(r#""voter":true"#).count())
     });
     three.kill(1);
-    until_said("ALL records are lost of t/0\n", || {
+    until_said("ALL records of t/0 will be lost\n", || {
         three.typing(&["cluster", "replace", "1", "--accept-loss"], "no")
     });
 }

@@ -23,7 +23,7 @@ fn without_founders() -> Three {
         cluster.run(&["cluster", "cordon", &node.to_string()]);
     }
     for node in 1..=3 {
-        until_said("no part of the cluster", || cluster.text(&["cluster", "remove", &node.to_string()]));
+        until_said("Removed node", || cluster.text(&["cluster", "remove", &node.to_string()]));
     }
     cluster
 }
@@ -96,7 +96,7 @@ fn the_survivor_of_a_recovery_gets_the_metadata_anew_from_a_log_that_begins_with
     let mut cluster = Three::start(1);
     cluster.write("t", "1\n");
     [1, 2].into_iter().for_each(|node| cluster.kill(node));
-    until_said("metadata are recovered", || cluster.typing(&["cluster", "recover"], "accept data loss"));
+    until_said("Recovered the metadata", || cluster.typing(&["cluster", "recover"], "accept data loss"));
     cluster.run(&["topic", "delete", "t"]);
     for topic in ["a", "b", "c"] {
         assert_eq!(cluster.run(&["topic", "create", topic, "--replication", "1"]).0, Some(0));

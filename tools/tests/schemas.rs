@@ -19,8 +19,11 @@ fn subjects_are_kept_checked_and_deleted() {
     let text = broker.text(&["schema", "register", "orders-value"], WITH_NOTE);
     assert_eq!(text, "version 2 of orders-value is schema 2\n");
     let said = broker.refused(&["schema", "check", "orders-value"], WITHOUT_DEFAULT);
-    assert!(said.contains("does not fit orders-value") && said.contains("/fields/1"), "{said}");
-    assert_eq!(broker.text(&["schema", "check", "orders-value"], ORDER), "the schema fits orders-value\n");
+    assert!(said.contains("is not compatible with orders-value") && said.contains("/fields/1"), "{said}");
+    assert_eq!(
+        broker.text(&["schema", "check", "orders-value"], ORDER),
+        "the schema is compatible with orders-value\n"
+    );
     assert_eq!(broker.text(&["schema", "get", "--id", "1"], b"").trim_end().as_bytes(), ORDER);
     assert_eq!(broker.text(&["schema", "get", "orders-value"], b"").trim_end().as_bytes(), WITH_NOTE);
     let described = broker.text(&["schema", "describe", "orders-value"], b"");

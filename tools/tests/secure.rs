@@ -157,9 +157,9 @@ fn security_is_switched_on_under_load_and_no_secret_shows() {
         cluster.say(&format!("consume __audit --until-end {ADMIN}"))
     });
 
-    assert_eq!(cluster.say(&format!("user create ann --password-stdin {ADMIN}")), "created user ann\n");
+    assert_eq!(cluster.say(&format!("user create ann --password-stdin {ADMIN}")), "Created user ann\n");
     assert!(
-        cluster.say(&format!("acl create ann write topic:t {ADMIN}")).contains("nothing is refused until")
+        cluster.say(&format!("acl create ann write topic:t {ADMIN}")).contains("ACLs are not enforced until")
     );
     let tls = Some(TlsConfig::from_files(Some(&cluster.folder.join("ca.pem")), None).unwrap());
     let credentials = Some(Credentials::Scram {
@@ -186,9 +186,10 @@ fn security_is_switched_on_under_load_and_no_secret_shows() {
         cluster.flags(1, "sasl+tls", "--acls=enforce --log-level=trace").replace("--http=", "--http=sasl://");
     cluster.three.start_one(1, &flags.split(' ').collect::<Vec<_>>());
     until_said(r#""healthy":true"#, || cluster.say(&format!("cluster health -o json {ADMIN}")));
-    for (flags, said) in
-        [("context create c --ca-cert @/ca.pem", "is made"), ("topic list --context c", "needs a login")]
-    {
+    for (flags, said) in [
+        ("context create c --ca-cert @/ca.pem", "Created context c"),
+        ("topic list --context c", "needs a login"),
+    ] {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_raftline"));
         command.args(cluster.placed(flags).split(' ')).args(["--brokers", &cluster.three.addresses[0]]);
         let told = command
@@ -246,7 +247,7 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
         (ADMIN, "user create bob", "password, shown only now"),
         (ADMIN, "user create bob", "exists"),
         (bob, "topic list", "wrong user name or password"),
-        (ADMIN, "user set-password bob --password-stdin --iterations 8192", "set the password"),
+        (ADMIN, "user set-password bob --password-stdin --iterations 8192", "Set the password"),
         (ADMIN, "user list", "bob SCRAM-SHA-512 8192"),
         (ADMIN, "acl create bob read topic:t group:g --prefixed", "allow User:bob read group g prefixed *"),
         (bob, "produce t", "lacks the permission"),
@@ -259,7 +260,7 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
         ),
         (ADMIN, "acl test bob read topic:t --host 10.1.1.1", "denied: by the ACL `deny User:* all"),
         (ADMIN, "acl list --resource topic:tt", "HOST allow User:bob read topic t prefixed *"),
-        (ADMIN, "acl delete bob read topic:t", "there is no ACL"),
+        (ADMIN, "acl delete bob read topic:t", "does not exist, so nothing was deleted"),
         (ADMIN, "acl delete bob read topic:t --prefixed", "allow User:bob"),
         (ADMIN, "acl test bob read topic:t", "denied: no ACL allows it"),
         (ADMIN, "quota create --user bob --default client-id consumer_byte_rate=1MiB", "1048576"),
@@ -268,7 +269,7 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
         (ADMIN, "quota delete --user bob --default client-id", "consumer_byte_rate"),
         (ADMIN, "quota list -o json", "[]"),
         (ADMIN, "user delete bob", "deleted"),
-        (ADMIN, "user describe bob", "there is no user"),
+        (ADMIN, "user describe bob", "user `bob` does not exist"),
         (ADMIN, "acl create ann describe cluster", "kafka-cluster"),
     ];
     let said = steps.map(|(who, line, expected)| {
@@ -308,7 +309,7 @@ fn rights_outlast_a_join_a_recovery_and_a_restore_and_these_are_written_down() {
     cluster.three.brokers.push(None);
     cluster.start_enforcing(4, &[format!("--join={}", cluster.three.addresses[0])]);
     cluster.until_audited("admit-broker", "broker:4");
-    cluster.until("cluster remove 4", "no part of the cluster");
+    cluster.until("cluster remove 4", "Removed node 4");
     cluster.until_audited("remove-broker", "broker:4");
     for node in [2, 1] {
         cluster.say(&format!("partition transfer t/0 --to {node} {ADMIN}"));
@@ -317,7 +318,7 @@ fn rights_outlast_a_join_a_recovery_and_a_restore_and_these_are_written_down() {
     assert_eq!(cluster.until("consume __audit --until-end", "admit").matches("broker:3").count(), 0);
 
     (2..=3).for_each(|node| cluster.three.kill(node));
-    cluster.until("cluster recover --to 1", "the metadata are recovered");
+    cluster.until("cluster recover --to 1", "Recovered the metadata");
     cluster.until("partition recover --all --to 1", "recovered: ");
     cluster.until_audited("unsafe-recovery", "cluster");
     cluster.until_audited("unsafe-recovery", "topic:t");
@@ -328,7 +329,7 @@ fn rights_outlast_a_join_a_recovery_and_a_restore_and_these_are_written_down() {
     assert!(
         cluster
             .say(&format!("cluster restore {} --to @/new", directory.display()))
-            .contains("the flags for TLS")
+            .contains("the original TLS")
     );
     std::fs::remove_dir_all(&directory).unwrap();
     std::fs::rename(cluster.folder.join("new/node-1"), directory).unwrap();

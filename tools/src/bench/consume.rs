@@ -19,20 +19,20 @@ use tokio::task::JoinSet;
 /// What to read.
 #[derive(Clone, Debug, Args)]
 pub struct ConsumeBenchArgs {
-    /// The topic; `raftline bench produce` fills one.
+    /// Topic to read. Fill it with `raftline bench produce`.
     #[arg(long, default_value = "bench")]
     topic: String,
-    /// Stop after this many records [default: all that are there].
+    /// Stop after this many records [default: all existing records].
     #[arg(long, short = 'n', value_name = "COUNT")]
     number: Option<u64>,
     /// Stop after this many seconds at the latest.
     #[arg(long, value_name = "S", default_value_t = 60.0)]
     duration: f64,
-    /// Bytes read ahead.
+    /// Maximum bytes to prefetch.
     #[arg(long, value_name = "BYTES", default_value_t = ConsumerConfig::default().prefetch_bytes)]
     prefetch_bytes: usize,
-    /// So many new consumer groups read the topic side by side, each all of it. Joining is part of the measured time;
-    /// afterwards they are deleted [default: one consumer without a group].
+    /// Read the whole topic with this many temporary consumer groups in parallel. The measured time includes joining
+    /// [default: one consumer without a group].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1000))]
     groups: Option<u16>,
     /// Members of each group.

@@ -64,7 +64,7 @@ impl DiskRate {
     /// A line for people.
     pub fn line(&self) -> String {
         format!(
-            "the disk alone, just before: {} writes of 4 KiB made durable a second, one by one; p50 {:.2} ms, p99 {:.2} ms\n",
+            "disk baseline: {} sequential 4 KiB writes with fsync per second; p50 {:.2} ms, p99 {:.2} ms\n",
             count(super::report::rounded(self.syncs_per_second)),
             self.sync_us_p50 as f64 / 1000.0,
             self.sync_us_p99 as f64 / 1000.0,

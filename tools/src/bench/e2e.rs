@@ -73,7 +73,7 @@ pub async fn run(common: &Common, args: LoadArgs) -> anyhow::Result<()> {
     let _ = total.send(Some(acknowledged));
     let read = tokio::time::timeout(common.timeout(), reader).await;
     let (latencies, bytes) = read.with_context(|| {
-        format!("not everything that was acknowledged arrived within --timeout {} s", common.timeout)
+        format!("some acknowledged records did not arrive within --timeout {} s", common.timeout)
     })???;
     bar.abort();
     let records = latencies.count();
@@ -126,7 +126,7 @@ async fn read(
         let record = tokio::select! {
             record = consumer.next() => record?,
             changed = expected.changed(), if all.is_none() => {
-                changed.context("the producers' side gave up")?;
+                changed.context("the producers stopped unexpectedly")?;
                 continue;
             }
         };

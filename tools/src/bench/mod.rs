@@ -31,76 +31,76 @@ use std::time::Duration;
 /// What to measure.
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// How fast records are acknowledged, and after how long.
+    /// Measure produce throughput and latency.
     Produce(LoadArgs),
-    /// How fast a topic's records are read.
+    /// Measure consume throughput.
     Consume(consume::ConsumeBenchArgs),
-    /// How long a record takes from the producer to a consumer.
+    /// Measure end-to-end latency from producer to consumer.
     E2e(LoadArgs),
 }
 
 /// What is sent, how fast, and for how long.
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
-    /// Made with --partitions if it does not exist, and kept for `bench consume`.
+    /// Topic to write. It is created if necessary, and kept for `bench consume`.
     #[arg(long, default_value = "bench")]
     pub topic: String,
-    /// Topics that get records in turn: --topic, and the same name with -2, -3 and so on.
+    /// Number of topics to write round-robin: --topic, then the same name with -2, -3 and so on.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub topics: u32,
-    /// Partitions of the topic if it is made.
+    /// Number of partitions if the topic is created.
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     pub partitions: u32,
-    /// Replicas of each partition if the topic is made [default: the cluster's].
+    /// Replication factor if the topic is created [default: the cluster's].
     #[arg(long, value_name = "R")]
     pub replication: Option<u32>,
-    /// Bytes of a record's value.
+    /// Size of each value in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = parse_size)]
     pub size: usize,
     /// Sizes are spread evenly from --size to this [default: all have --size].
     #[arg(long, value_name = "BYTES", value_parser = parse_size)]
     pub size_max: Option<usize>,
-    /// What the values are made of.
+    /// Content of the values.
     #[arg(long, value_enum, default_value_t)]
     pub values: Filling,
-    /// Records have so many keys in turn, which choose their partitions [default: no keys].
+    /// Number of distinct keys, which determine the partitions [default: no keys].
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     pub keys: Option<u64>,
-    /// Records a second, over all producers [default: as many as the cluster takes; 1000 for e2e].
+    /// Total records per second [default: unlimited; 1000 for e2e].
     #[arg(long, value_name = "R", value_parser = parse_rate, allow_negative_numbers = true)]
     pub rate: Option<f64>,
-    /// Seconds that are measured.
+    /// Length of the measurement in seconds.
     #[arg(long, value_name = "S", default_value_t = 10.0, value_parser = parse_seconds)]
     pub duration: f64,
-    /// Seconds before them that are not.
+    /// Seconds of unmeasured load before the measurement.
     #[arg(long, value_name = "S", default_value_t = 2.0, value_parser = parse_seconds)]
     pub warmup: f64,
-    /// Clients, each with connections of its own.
+    /// Number of producers, each with its own connections.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     pub producers: u32,
-    /// When a record counts as stored.
+    /// When the broker acknowledges a record.
     #[arg(long, value_enum, default_value_t)]
     pub acks: Acks,
-    /// How batches are packed. See --values.
+    /// Compression codec. See also --values.
     #[arg(long, short = 'z', value_enum, default_value_t)]
     pub compression: Packing,
-    /// A batch is closed at this size.
+    /// Maximum batch size in bytes.
     #[arg(long, value_name = "BYTES", default_value_t = ProducerConfig::default().batch_bytes)]
     pub batch_bytes: usize,
-    /// How long a batch waits for company, in milliseconds.
+    /// Milliseconds to wait for more records before sending a batch.
     #[arg(long, value_name = "MS", default_value_t = 0)]
     pub linger_ms: u64,
-    /// Bytes that a producer has under way at most.
+    /// Maximum unacknowledged bytes per producer.
     #[arg(long, value_name = "BYTES", default_value_t = ProducerConfig::default().in_flight_bytes)]
     pub in_flight_bytes: usize,
-    /// Measure, before the load begins, how fast the disk that holds this folder syncs, and print it beside the result.
+    /// Also measure the fsync latency of the disk that holds this directory, before the load starts.
     #[arg(long, value_name = "DIR")]
     pub disk_dir: Option<PathBuf>,
-    /// Also write the result, with its curves, as a page that needs nothing else.
+    /// Also write the results and charts to a self-contained HTML file.
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
-    /// Also write the latency of each measured record as CSV, with when it was due. Best on a disk that no broker uses.
-    /// A bench that is interrupted leaves out the last 8 KiB.
+    /// Also write each record's scheduled time and latency as CSV, preferably to a disk that no broker uses. An
+    /// interrupted run loses the last 8 KiB.
     #[arg(long, value_name = "FILE")]
     pub latency_log: Option<PathBuf>,
 }
@@ -108,10 +108,10 @@ pub struct LoadArgs {
 /// What values are made of.
 #[derive(Clone, Copy, Debug, Default, ValueEnum)]
 pub enum Filling {
-    /// Random bytes, which no codec packs.
+    /// Incompressible random bytes.
     #[default]
     Random,
-    /// Lines like those of a web server's log, which pack well.
+    /// Compressible lines that resemble a web server log.
     Text,
 }
 
@@ -197,7 +197,7 @@ async fn ensure_topic(client: &Client, name: &str, args: &LoadArgs) -> anyhow::R
         Err(error) if error.code() == Some(ErrorCode::NotAuthorized) => {
             partitions_of(client, name).await.context(error)
         }
-        Err(error) => Err(error).context("the topic for the bench cannot be made"),
+        Err(error) => Err(error).context("cannot create the benchmark topic"),
     }
 }
 
@@ -206,6 +206,6 @@ async fn partitions_of(client: &Client, topic: &str) -> anyhow::Result<u32> {
     match metadata.topics.into_iter().next() {
         Some(found) if found.error.is_none() => Ok(u32::try_from(found.partitions.len())?),
         Some(found) => bail!("{}", found.error.map(|error| error.message).unwrap_or_default()),
-        None => bail!("the broker says nothing about topic `{topic}`"),
+        None => bail!("the broker returned no metadata for topic `{topic}`"),
     }
 }

@@ -16,11 +16,8 @@ pub fn render(bench: &str, settings: &Value, figures: &str, measured: &Measured)
             "Latency by percentile, ms",
             &percentiles.map(|(rank, us)| (format!("p{rank}"), ms(us))).collect::<Vec<_>>(),
         ),
-        curve("Records acknowledged a second", &over_time(&|span| span.records_per_second)),
-        curve(
-            "p99 until the acknowledgement, ms, by when records were due",
-            &over_time(&|span| ms(span.p99_us)),
-        ),
+        curve("Records acknowledged per second", &over_time(&|span| span.records_per_second)),
+        curve("p99 acknowledgement latency, ms, by scheduled send time", &over_time(&|span| ms(span.p99_us))),
     ];
     let settings = serde_json::to_string_pretty(settings).unwrap_or_default();
     format!(

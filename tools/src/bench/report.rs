@@ -194,7 +194,8 @@ fn for_people(measured: &Measured) -> String {
     }
     if measured.unsent > 0 {
         let unsent = count(measured.unsent);
-        text += &format!("due and not sent by the end: {unsent}; so latencies are lower bounds\n");
+        text +=
+            &format!("records scheduled but never sent: {unsent}; latencies are therefore lower bounds\n");
     }
     if let Some(costs) = &measured.costs {
         text += &costs.lines(measured.records, seconds);

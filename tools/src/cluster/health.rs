@@ -46,12 +46,12 @@ impl Health {
             problems.push(NOT_FORMED.into());
         }
         if sight.metadata.coordinator_node.is_none() {
-            problems.push("the coordinator has no leader: a majority of its voters has to be up, with their replicas open".into());
+            problems.push("the metadata group has no leader: a majority of its voters must be up, with their replicas open".into());
         }
         for (node, status) in &sight.nodes {
             match status {
                 Err(error @ AdminError::NodeSilent { .. }) => problems.push(error.to_string()),
-                Err(error) => problems.push(format!("node {node} could not be asked: {error}")),
+                Err(error) => problems.push(format!("node {node} could not be queried: {error}")),
                 Ok(status) => {
                     problems.extend(of_peers(sight, status));
                     let own = Self::of_broker(status);
@@ -109,7 +109,10 @@ fn voters_to_come(sight: &Sight) -> Option<String> {
     let (now, wanted) = (sight.voters(), sight.voters_wanted());
     wanted.iter().any(|node| !now.contains(node)).then(|| {
         let (now, wanted) = (output::nodes(&now), output::nodes(&wanted));
-        format!("the coordinator's voters change from {now} to {wanted}: until that is done, a majority of each has to be up")
+        format!(
+            "the metadata group's voters are changing from {now} to {wanted}: a majority of both \
+            sets must stay up until the change completes"
+        )
     })
 }
 
@@ -118,8 +121,9 @@ fn few_voters(sight: &Sight) -> Option<String> {
     let (wanted, brokers) = (sight.voters_wanted(), sight.metadata.brokers.len());
     (matches!(wanted.len(), 1 | 2) && brokers >= 3).then(|| {
         format!(
-            "of {brokers} brokers only node {} may vote about the metadata, which cannot change while a voter is down: cordoned \
-             brokers are not taken in (`raftline cluster uncordon NODE`), nor more than were asked for (`raftline cluster voters 3`)",
+            "of {brokers} brokers, only node {} can vote in the metadata group, so the \
+                metadata cannot change while a voter is down. Uncordon brokers (`raftline cluster \
+                uncordon NODE`) or raise the voter count (`raftline cluster voters 3`)",
             output::nodes(&wanted)
         )
     })
@@ -142,35 +146,37 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     if free < reserve {
         let reserve = output::bytes(reserve);
         problems.push(format!(
-            "{}, less than its reserve of {reserve}: it takes no records from producers, and below half the reserve it stops copying them from leaders: \
-                               delete topics, lower their retention.bytes, or free some of the disk",
+            "{}, less than its reserve of {reserve}: it rejects produce requests, and below \
+                half the reserve it stops replicating. Delete topics, lower their retention.bytes, or \
+                free disk space",
             left()
         ));
     } else if free < reserve + reserve / 2 {
         let reserve = output::bytes(reserve);
-        problems.push(format!("{}: below {reserve} it takes no records any more", left()));
+        problems.push(format!("{}: below {reserve} it will reject produce requests", left()));
     }
     let (files_free, files_max) = (status.files_free, status.files_max);
     if files_free < FILES_FEW && files_free * 10 < files_max {
         problems.push(format!(
-            "node {node}: its disk takes {files_free} more files, of {files_max} (inodes), however much room is free: \
-             delete topics, or other files there"
+            "node {node}: its disk has only {files_free} of {files_max} inodes free: delete \
+                topics or other files on that disk"
         ));
     }
     let condition = status.condition.clone().unwrap_or_default();
     if !condition.stuck_shards.is_empty() {
         let what = match condition.stuck_shards.as_slice() {
-            [shard] => format!("shard {shard} does not go on, its thread or its disk hangs"),
+            [shard] => format!("shard {shard} is stalled: its thread or disk hangs"),
             shards => {
-                format!("shards {} do not go on, their threads or their disk hang", output::nodes(shards))
+                format!("shards {} are stalled: their threads or disk hang", output::nodes(shards))
             }
         };
         problems.push(format!("node {node}: {what}"));
     }
     if condition.clock_off {
         problems.push(format!(
-            "node {node}: its wall clock jumped or is off the others', so no record goes by age there: set it right; \
-             if it is, and there are no two others to confirm it, `raftline cluster trust-clock {node}` does"
+            "node {node}: its wall clock jumped or differs from the other brokers', so \
+                time-based retention is paused. Correct the clock. With fewer than three brokers, then \
+                run `raftline cluster trust-clock {node}`"
         ));
     }
     problems
@@ -178,24 +184,25 @@ fn of_node(status: &NodeStatus) -> Vec<String> {
     let (open, max) = (status.descriptors_open, status.descriptors_max);
     if status.descriptors_short {
         problems.push(format!(
-            "node {node}: logs waited for a descriptor in the last minute, its limit is {max}: raise it (ulimit -n) and \
-             start the broker again"
+            "node {node}: logs waited for a file descriptor in the last minute (limit \
+                {max}): raise the limit (ulimit -n) and restart the broker"
         ));
     } else if open * 10 > max * 9 {
         problems.push(format!(
-            "node {node} has {open} of {max} descriptors open: raise its limit (ulimit -n) and start it again"
+            "node {node} has {open} of {max} file descriptors open: raise its limit (ulimit -n) and restart it"
         ));
     }
     if status.connections_refused {
         problems.push(format!(
-            "node {node} had no place for some connections in the last minute: have clients close theirs, or \
-             raise its limit of descriptors (ulimit -n; above 16384 it makes no difference) and start it again"
+            "node {node} rejected connections in the last minute because it reached its \
+                limit: close idle clients, or raise its file descriptor limit (ulimit -n, effective up to \
+                16384) and restart it"
         ));
     }
     if status.alarm_count > 0 {
         let last = status.alarms.last().map_or(String::new(), |alarm| {
             let place = match (alarm.group, alarm.topic.as_str()) {
-                (0, _) => "the coordinator's log".to_owned(),
+                (0, _) => "the metadata log".to_owned(),
                 (group, "") => format!("group {group}"),
                 (_, topic) => format!("{topic}/{}", alarm.partition),
             };
@@ -227,7 +234,7 @@ fn of_peers(sight: &Sight, status: &NodeStatus) -> Vec<String> {
         .map(|peer| {
             let why =
                 if peer.last_error.is_empty() { String::new() } else { format!(" ({})", peer.last_error) };
-            format!("node {node} does not hear node {} at {}{why}", peer.node, peer.address)
+            format!("node {node} cannot reach node {} at {}{why}", peer.node, peer.address)
         })
         .collect()
 }
@@ -247,11 +254,7 @@ fn closed(status: &NodeStatus) -> Vec<String> {
 fn joining(status: &NodeStatus) -> Option<String> {
     let places: Vec<String> = status.replicas.iter().filter(|it| it.role == "joining").map(place).collect();
     (!places.is_empty()).then(|| {
-        format!(
-            "node {} does not vote in {} yet: it does once it has caught up with a leader",
-            status.node,
-            named(&places)
-        )
+        format!("node {} cannot vote in {} until it has caught up with a leader", status.node, named(&places))
     })
 }
 
@@ -272,7 +275,7 @@ fn leaderless(sight: &Sight) -> Vec<String> {
     }
     let line = |((replicas, has_witness), places): ((Vec<u32>, bool), Vec<String>)| {
         let witness =
-            if has_witness { ", and beside the witness the copy that was in sync last" } else { "" };
+            if has_witness { ", including the last in-sync replica besides the witness" } else { "" };
         let has = if places.len() == 1 { "has" } else { "have" };
         let (places, replicas) = (named(&places), output::nodes(&replicas));
         format!(
@@ -298,8 +301,9 @@ fn out_of_sync(sight: &Sight) -> Vec<String> {
     let line = |(node, places): (u32, Vec<String>)| match (is_there(node), named(&places)) {
         (true, places) => format!("node {node} is not in sync in {places}{}", remark(backlogs.of_node(node))),
         (false, places) => format!(
-            "a replica of {places} was lost with node {node}: start node {node} with an empty data directory and --join, or have others \
-             take its place (raftline cluster drain {node})"
+            "a replica of {places} was lost with node {node}: start node {node} with an \
+                empty data directory and --join, or move its replicas to other brokers (raftline cluster \
+                drain {node})"
         ),
     };
     lacking.into_iter().map(line).chain(last_copies(sight)).collect()
@@ -315,7 +319,8 @@ fn last_copies(sight: &Sight) -> Option<String> {
         partitions(sight).filter(|(_, it)| is_at_risk(it)).map(|(place, _)| place).collect();
     (!places.is_empty()).then(|| {
         format!(
-            "only one broker has the new records of {}, beside a witness: one more loss loses data",
+            "only one broker stores the new records of {}, because the other replica is a \
+                witness: one more failure loses data",
             named(&places)
         )
     })
@@ -373,8 +378,8 @@ fn unfinished(sight: &Sight) -> Option<String> {
     let levels = Levels::of(sight)?;
     let next = levels.next()?;
     Some(format!(
-        "the cluster is at feature level {}, and all brokers know {next}: `raftline cluster upgrade finalize` once none shall \
-         go back to an older version",
+        "the cluster is at feature level {}, and all brokers support {next}: run `raftline \
+            cluster upgrade finalize` once you no longer need to roll back",
         levels.now
     ))
 }
@@ -404,8 +409,9 @@ fn uneven(sight: &Sight) -> Option<String> {
     }
     let total: usize = led.values().sum();
     let (most, least) = (led.values().max()?, led.values().min()?);
-    let hint = "they are spread over brokers that have been well for a while, but for partitions whose replicas were named: \
-                `raftline partition move TOPIC/PARTITION --replicas NODE,... --unpinned` lifts that";
+    let hint = "leaders are rebalanced once brokers have been healthy for a while, except on pinned \
+        partitions. Unpin one with `raftline partition move TOPIC/PARTITION --replicas NODE,... \
+        --unpinned`";
     if led.len() > 1 && total >= led.len() && *most == total {
         let node = led.iter().find(|(_, count)| *count == most).map_or(0, |(node, _)| *node);
         return Some(format!(

@@ -55,7 +55,7 @@ impl Judged {
             Err(reason) => {
                 let silent = vec![format!("it does not answer ({reason})")];
                 let unknown =
-                    vec!["it does not answer, so what would be without it is not known: see `raftline cluster health`".into()];
+                    vec!["it does not answer, so the effect of stopping it is unknown: see `raftline cluster health`".into()];
                 let (not_live, not_ready) = (silent.clone(), silent);
                 return Self { not_live, not_ready, not_safe_to_stop: unknown, ..Self::default() };
             }
@@ -71,7 +71,7 @@ impl Judged {
             },
             None => {
                 let older =
-                    format!("its version {} does not say: see `raftline cluster health`", status.version);
+                    format!("version {} does not report this: see `raftline cluster health`", status.version);
                 Self { not_safe_to_stop: vec![older], problems, ..Self::default() }
             }
         }

@@ -16,10 +16,10 @@ use tokio::time::Instant;
 /// With whose copy, and whether really.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct RecoverArgs {
-    /// The broker whose copy goes on [default: the most complete one].
+    /// Broker whose copy to keep [default: the most complete copy].
     #[arg(long, value_name = "NODE")]
     to: Option<u32>,
-    /// Only say what may be lost.
+    /// Show what may be lost, without changing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -47,8 +47,9 @@ impl<'s> Survivors<'s> {
     fn choose(&self, to: Option<u32>, what: &str) -> anyhow::Result<(u32, &'s ReplicaStatus)> {
         let (most, best) = *self.0.last().with_context(|| {
             format!(
-                "no open copy of {what} answers: start a broker that has one. If all are damaged, put a file back as it was, or keep \
-                 what is sound in a new cluster (`raftline cluster restore`)"
+                "no open copy of {what} is reachable: start a broker that has one. If all \
+                    copies are damaged, restore the damaged file, or salvage the intact data into a new \
+                    cluster (`raftline cluster restore`)"
             )
         })?;
         let node = to.unwrap_or(most);
@@ -145,12 +146,14 @@ impl<'s> Loss<'s> {
         };
         match &self.survivor {
             Ok((node, ReplicaStatus { start_offset, end_offset, .. })) => format!(
-                "{place}: node {node} has the offsets from {start_offset} up to {end_offset}; what was acknowledged from {} on may be lost{closed}\n",
+                "{place}: node {node} has the offsets from {start_offset} up to \
+                    {end_offset}; acknowledged records from {} on may be lost{closed}\n",
                 self.unsure_from().unwrap_or_default()
             ),
             Err(why) => match self.anew {
                 Some(node) => format!(
-                    "{place}: ALL its records are lost, whatever node {} may hold: it begins again on node {node}, empty{closed}\n",
+                    "{place}: ALL its records are lost, including any on node {}: it \
+                        restarts empty on node {node}{closed}\n",
                     output::nodes(&self.partition.replicas)
                 ),
                 None if self.has_copy => format!("{place}: {why}{closed}\n"),
@@ -211,27 +214,28 @@ pub async fn partitions(
     let sight = look_now(common).await?;
     ensure!(
         Survivors::of(&sight, 0).is_led(),
-        "the metadata have no leader: start more brokers, or run `raftline cluster recover` first"
+        "the metadata group has no leader: start more brokers, or run `raftline cluster recover` first"
     );
     let scope = Scope { only, to: args.to, may_be_empty };
     let losses = Loss::all(&sight, scope);
     ensure!(
         !losses.is_empty(),
-        "nothing is to be recovered where there is a leader: for a lost broker run `raftline cluster replace NODE`"
+        "nothing to recover: only leaderless partitions need recovery. For a lost broker, \
+            run `raftline cluster replace NODE`"
     );
     let orders: Vec<Order> = losses.iter().filter_map(Loss::order).collect();
     let plan: String = losses.iter().map(Loss::line).collect();
     let lacks_a_copy = losses.iter().any(|loss| !loss.has_copy && loss.anew.is_none());
     let without_copy = match (lacks_a_copy, may_be_empty) {
         (false, _) => "",
-        (true, false) => "Where no copy will come back, --empty has a partition begin again without records",
+        (true, false) => "If no copy will return, add --empty to recreate the partition without records",
         (true, true) => {
-            "To begin again, a partition needs a broker that answers, has no files of it and never was its witness: choose one with --to, add \
-             one, or delete the topic"
+            "Recreating a partition requires a reachable broker that has none of its files \
+                and was never its witness: choose one with --to, add one, or delete the topic"
         }
     };
     ensure!(!orders.is_empty(), "{}", format!("{plan}{without_copy}").trim_end());
-    let plan = plan + "The other replicas are deleted when their brokers are back, and copied anew.\n";
+    let plan = plan + "The other replicas are deleted and rebuilt when their brokers return.\n";
     let document =
         json!({ "partitions": losses.iter().map(Loss::json).collect::<Vec<_>>(), "done": !args.dry_run });
     if args.dry_run {
@@ -243,7 +247,7 @@ pub async fn partitions(
     while Loss::all(&look_now(common).await?, scope).len() > losses.len() - orders.len() {
         ensure!(
             Instant::now() < until,
-            "the recovery is decided, and not through yet: `raftline cluster health` says what is wrong"
+            "the recovery is committed but has not finished: see `raftline cluster health`"
         );
         tokio::time::sleep(POLL).await;
     }
@@ -255,7 +259,7 @@ pub async fn partitions(
     tell(common, &document, &done)?;
     ensure!(
         orders.len() == losses.len(),
-        "the others have no leader still, unless their brokers come back. {without_copy}"
+        "the other partitions remain leaderless unless their brokers return. {without_copy}"
     );
     Ok(())
 }
@@ -302,7 +306,7 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
     let (node, replica) = survivors.choose(args.to.filter(|_| !survivors.is_led()), "the metadata")?;
     if lost.is_empty() || survivors.is_led() {
         bail!(
-            "nothing is to be recovered while a majority answers: for a lost broker run `raftline cluster replace NODE`"
+            "nothing to recover: a majority is reachable. For a lost broker, run `raftline cluster replace NODE`"
         );
     }
     let (nodes, losses): (Vec<u32>, _) =
@@ -310,14 +314,16 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
     let unsure = match replica.last_index.saturating_sub(replica.commit_index) {
         0 => String::new(),
         count => format!(
-            "Entries of the metadata that node {node} does not know to be committed: {count}. They are kept; partitions that they make \
-             or move are named afterwards, by `raftline partition recover --all`. A broker that they add is given up, too, unless it answers.\n"
+            "Metadata entries on node {node} that may be uncommitted: {count}. They are \
+                kept. Afterwards, `raftline partition recover --all` lists the partitions that they \
+                create or move. A broker that they add is also abandoned unless it is reachable.\n"
         ),
     };
     let plan = format!(
-        "The metadata go on with the copy on node {node}: topics, configs and schemas that it has not heard of are lost.\n\
-         So are such changes of users and ACLs: a password or a right that was taken away may hold again.\n\
-         The data directories of node {} are given up for good, with all their replicas. Partitions without a leader: {}\n{}{unsure}",
+        "The metadata will be recovered from node {node}. Topics, configs and schemas that \
+            it has not received are lost.\nUser and ACL changes may be lost too: a revoked password or \
+            permission may become valid again.\nThe data directories of node {} are permanently \
+            abandoned, with all their replicas. Partitions without a leader: {}\n{}{unsure}",
         output::nodes(&nodes),
         losses.len(),
         losses.iter().map(Loss::line).collect::<String>()
@@ -329,8 +335,8 @@ pub async fn metadata(common: &Common, args: RecoverArgs) -> anyhow::Result<()> 
     }
     confirm(&plan).await?;
     common.client().await?.admin().recover_metadata(NodeId(node), &lost).await?;
-    let next = "the metadata are recovered. Next: `raftline partition recover --all`; then start the lost brokers with empty data \
-                directories, --join and no --peer\n";
+    let next = "Recovered the metadata. Next: `raftline partition recover --all`; then start the lost \
+        brokers with empty data directories, --join and no --peer\n";
     tell(common, &document, next)
 }
 
@@ -345,13 +351,13 @@ async fn look_now(common: &Common) -> anyhow::Result<Sight> {
 pub(super) async fn confirm(plan: &str) -> anyhow::Result<()> {
     writeln!(
         io::stderr(),
-        "{plan}Keep the lost brokers from starting: by themselves they would take records, and lose them.\n\
-         This cannot be undone. To go on, type `{CONFIRMATION}`:"
+        "{plan}Do not let the lost brokers start: they could accept records and then lose \
+            them.\nThis cannot be undone. To continue, type `{CONFIRMATION}`:"
     )?;
     let typed = tokio::task::spawn_blocking(|| io::stdin().lines().next()).await?.transpose()?;
     ensure!(
         typed.as_deref().map(str::trim) == Some(CONFIRMATION),
-        "nothing is recovered: `{CONFIRMATION}` was not typed"
+        "nothing was recovered: `{CONFIRMATION}` was not typed"
     );
     Ok(())
 }

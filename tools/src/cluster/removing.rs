@@ -30,8 +30,11 @@ pub async fn set_cordoned(common: &Common, node: u32, cordoned: bool) -> anyhow:
 /// What the cluster says.
 pub async fn set_priority(common: &Common, node: u32, priority: u32) -> anyhow::Result<()> {
     common.client().await?.admin().set_leader_priority(NodeId(node), priority).await?;
-    let follows =
-        if priority == 0 { "it hands over what another can lead" } else { "leaders follow in a while" };
+    let follows = if priority == 0 {
+        "it transfers leadership wherever another replica can lead"
+    } else {
+        "leaders will be rebalanced shortly"
+    };
     tell(
         common,
         &json!({ "node": node, "priority": priority }),
@@ -51,8 +54,8 @@ pub async fn remove(common: &Common, node: u32) -> anyhow::Result<()> {
     let moved = drain(&admin, &metadata, node).await?;
     admin.remove_broker(broker, Removal::Drained).await?;
     let said = format!(
-        "node {node} is no part of the cluster any more: its process ends, and its data directory is not needed (partitions moved \
-         before: {moved})"
+        "Removed node {node} from the cluster. Its process exits, and its data directory can \
+            be deleted (partitions moved: {moved})"
     );
     tell(common, &json!({ "node": node, "removed": true, "moved": moved }), &said)
 }
@@ -74,7 +77,7 @@ pub async fn replace(common: &Common, node: u32, removal: Removal, no_wait: bool
             Err(refused)
                 if removal == Removal::LostWithRecords && refused.to_string().contains("--accept-loss") =>
             {
-                confirm(&format!("ALL records are lost of {}\n", alone.join(", "))).await?;
+                confirm(&format!("ALL records of {} will be lost\n", alone.join(", "))).await?;
                 admin.remove_broker(broker, removal).await?;
             }
             answer => answer?,
@@ -86,12 +89,13 @@ pub async fn replace(common: &Common, node: u32, removal: Removal, no_wait: bool
     let rest = match alone.len() {
         0 => String::new(),
         count => format!(
-            ". Partitions that had no other copy: {count}; `raftline partition recover --all` has them begin again, empty"
+            ". Partitions that had no other copy: {count}; `raftline partition recover --all` recreates them empty"
         ),
     };
     if no_wait {
         let said = format!(
-            "node {node}'s data directory is given up: start node {node} with an empty one, {JOIN}, and its replicas are made anew{rest}"
+            "Abandoned the data directory of node {node}. To rebuild its replicas, start \
+                node {node} with an empty one, {JOIN}{rest}"
         );
         return tell(common, &json!({ "node": node, "done": false }), &said);
     }
@@ -135,7 +139,8 @@ pub async fn count_voters(common: &Common, count: u32) -> anyhow::Result<()> {
         common,
         &json!({ "voters": count }),
         &format!(
-            "brokers that are to decide about the metadata: {count}, as soon as so many are up and not cordoned"
+            "Set the number of metadata voters to {count}. This takes effect once that many \
+                brokers are up and not cordoned"
         ),
     )
 }

@@ -12,13 +12,13 @@ use std::path::PathBuf;
 /// From where, and where to.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
-    /// Copies of the old cluster's data directories, one for each broker of the new one. They are only read.
+    /// Backups of the old data directories, one per new broker. They are not modified.
     #[arg(required = true, value_name = "DIR")]
     copies: Vec<PathBuf>,
-    /// Where the new data directories are made, as node-1, node-2 and so on.
+    /// Directory in which to create node-1, node-2 and so on.
     #[arg(long, value_name = "DIR", required_unless_present = "dry_run")]
     to: Option<PathBuf>,
-    /// Only say what each partition would hold.
+    /// Show what each partition would contain, without writing anything.
     #[arg(long)]
     dry_run: bool,
 }
@@ -28,21 +28,30 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
     let mut lines: Vec<String> = restore.partitions.iter().map(line).collect();
     if restore.are_metadata_cut {
         lines.push(
-            "THE METADATA ARE CUT, since each copy is damaged: later topics, configs, schemas, users and ACLs are missing"
+            "THE METADATA IS TRUNCATED because every copy is damaged: later topics, configs, \
+                schemas, users and ACLs are missing"
                 .to_owned(),
         );
     }
     if !restore.metadata_passed_over.is_empty() {
-        lines.push(format!("the metadata are restored{}", damaged(&restore.metadata_passed_over)));
+        lines.push(format!("Restored the metadata{}", damaged(&restore.metadata_passed_over)));
     }
     if restore.nodes.len() < 3 {
-        lines.push("Once more brokers have joined, `raftline topic alter TOPIC --replication 3` makes more copies: of __consumer_offsets, too".to_owned());
+        lines.push(
+            "After more brokers have joined, add replicas with `raftline topic alter TOPIC \
+            --replication 3`, also for __consumer_offsets"
+                .to_owned(),
+        );
     }
     match args.to.as_ref().filter(|_| !args.dry_run).map(std::path::absolute).transpose()? {
-        None => lines.push("nothing is written: this was a dry run".to_owned()),
+        None => lines.push("Dry run: nothing was written".to_owned()),
         Some(to) => {
             restore.write(&to)?;
-            lines.push("The new cluster has another id. Start its brokers. One whose directory was moved to another disk prints an --adopt-copy-token to add:".to_owned());
+            lines.push(
+                "The new cluster has a new id. Start its brokers as follows. If you move a \
+                directory to another disk, add the --adopt-copy-token that its broker prints:"
+                    .to_owned(),
+            );
             let peers: Vec<String> =
                 restore.nodes.keys().map(|node| format!("--peer {node}=HOST:PORT")).collect();
             let (name, peers) = (&restore.cluster_name, peers.join(" "));
@@ -54,7 +63,11 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
                 )
             }));
             if restore.has_access_records() {
-                lines.push("Add the flags for TLS, logins and ACLs that they had. Users, ACLs and quotas are as in the copies: what was taken away since holds again".to_owned());
+                lines.push(
+                    "Add the original TLS, authentication and ACL flags. Users, ACLs and quotas \
+                    come from the backup, so anything revoked since then is valid again"
+                        .to_owned(),
+                );
             }
         }
     }
@@ -69,10 +82,10 @@ pub(super) fn run(common: &Common, args: &RestoreArgs) -> anyhow::Result<()> {
 
 fn line(RestoredPartition { name, record, source }: &RestoredPartition) -> String {
     let Some(BestLog { node, offsets, is_cut, passed_over, .. }) = source else {
-        return format!("{name}: EMPTY, since no directory has a log of it that can be read");
+        return format!("{name}: EMPTY, because no directory has a readable log for it");
     };
     let cut =
-        if *is_cut { "; CUT THERE, since the copy is damaged or was made while it was written" } else { "" };
+        if *is_cut { "; TRUNCATED, because the copy is damaged or was taken during a write" } else { "" };
     format!(
         "{name}: the offsets from {} up to {}, from node {node}; replicas: {}{cut}{}",
         offsets.start,

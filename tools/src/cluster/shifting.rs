@@ -90,7 +90,7 @@ async fn until_empty(admin: &Admin, node: u32) -> anyhow::Result<()> {
             let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
             ensure!(
                 !partitions.any(|found| found.replicas.contains(&node)),
-                "node {node} has got replicas meanwhile: run `raftline cluster cordon {node}`, and the same command again"
+                "node {node} received new replicas in the meantime: run `raftline cluster cordon {node}`, then retry"
             );
             return Ok(());
         };
@@ -110,14 +110,16 @@ fn drained(metadata: &ClusterMetadata, node: u32) -> anyhow::Result<Vec<Placed>>
     let stuck = without_majority(metadata, node);
     ensure!(
         stuck.is_empty(),
-        "nothing is moved: no majority of the replicas of {} answers, or none with all records. Start their brokers. If node {node}'s disk is lost, see `raftline \
-         cluster replace {node}` and `raftline partition recover`",
+        "nothing was moved: {} lacks a reachable majority, or a reachable replica with all \
+            records. Start the missing brokers. If node {node}'s disk is lost, see `raftline cluster \
+            replace {node}` and `raftline partition recover`",
         some_of(&stuck)
     );
     Layout::of(metadata).without(node).map_err(|stuck| {
         anyhow::anyhow!(
-            "nothing is moved: no other broker that answers and is not cordoned can take the replicas of {}. Add a broker \
-             (raftlined --join), or have fewer copies (raftline topic alter TOPIC --replication N)",
+            "nothing was moved: no other reachable, uncordoned broker can take the replicas \
+                of {}. Add a broker (raftlined --join), or lower the replication factor (raftline topic \
+                alter TOPIC --replication N)",
             some_of(&stuck)
         )
     })
@@ -161,10 +163,10 @@ pub async fn replicate(
     let metadata = admin.overview(Vec::new()).await?;
     formed(&metadata)?;
     if metadata.topics.iter().all(|known| known.name != topic) {
-        bail!("topic `{topic}` does not exist: `raftline topic list` names those that do");
+        bail!("topic `{topic}` does not exist: see `raftline topic list`");
     }
     let moves = Layout::of(&metadata).with_replicas(topic, count as usize).map_err(|most| {
-        anyhow::anyhow!("{count} replicas need as many brokers that answer, and there are {most}")
+        anyhow::anyhow!("{count} replicas need as many reachable brokers, but there are only {most}")
     })?;
     let moved = carry_out(admin, moves, no_wait).await?;
     let said = format!("each partition of {topic} has {count} replicas");
@@ -191,9 +193,9 @@ async fn cancel(common: &Common, admin: &Admin, metadata: &ClusterMetadata, node
         OutputFormat::Json => print_json(&json!({ "node": node, "taken_back": taken_back }))?,
         OutputFormat::Text if taken_back.is_empty() && !refused.is_empty() => {}
         OutputFormat::Text if taken_back.is_empty() => {
-            print(&format!("nothing is on its way to node {node}, or from it\n"))?;
+            print(&format!("No replicas are moving to or from node {node}\n"))?;
         }
-        OutputFormat::Text => print(&format!("taken back: {}\n", taken_back.join(", ")))?,
+        OutputFormat::Text => print(&format!("Cancelled moves: {}\n", taken_back.join(", ")))?,
     }
     ensure!(refused.is_empty(), "{}", refused.join("\n"));
     Ok(())
@@ -213,7 +215,8 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
             let asked = admin.move_with(topic, PartitionIndex(*partition), &replicas, options).await;
             asked.with_context(|| {
                 format!(
-                    "{topic}/{partition} stays where it is; {done} of {} are moved, and {} on their way: the same command goes on",
+                    "{topic}/{partition} was not moved; {done} of {} are moved and {} in \
+                        progress: run the command again to continue",
                     moves.len(),
                     under_way.len()
                 )
@@ -247,7 +250,7 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
             said = Instant::now();
             let _ = writeln!(
                 io::stderr(),
-                "{done} of {} partitions are moved, {} on their way{backlog}",
+                "{done} of {} partitions are moved, {} in progress{backlog}",
                 moves.len(),
                 under_way.len()
             );
@@ -273,7 +276,7 @@ fn tell(
         }
         OutputFormat::Text if moved.is_empty() => print(&format!("{said} already: nothing moves\n"))?,
         OutputFormat::Text if no_wait => print(&format!(
-            "{} partitions move: `raftline partition list` tells when they are there\n",
+            "Moving {} partitions: follow the progress with `raftline partition list`\n",
             moved.len()
         ))?,
         OutputFormat::Text => print(&format!("{said} now; partitions moved: {}\n", moved.len()))?,

@@ -15,12 +15,13 @@ use std::process::ExitCode;
 /// What to do about it.
 #[derive(Clone, Copy, Debug, Subcommand)]
 pub enum UpgradeCommand {
-    /// The cluster's feature level, and which one each broker knows.
+    /// Show the cluster's feature level and the highest level that each broker supports.
     Status,
-    /// Let the cluster write what is new, once all brokers run the newer version. No older one can take part from then on, nor
-    /// read their directories.
+    /// Raise the feature level after all brokers are upgraded.
+    ///
+    /// Afterwards, older versions can neither join the cluster nor read its data directories.
     Finalize {
-        /// Not further than this feature level; without it the highest that all brokers know.
+        /// Target feature level [default: the highest that all brokers support].
         #[arg(long, value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..))]
         to: Option<u32>,
     },
@@ -64,7 +65,7 @@ pub(super) async fn finalize(common: &Common, to: Option<u32>) -> anyhow::Result
     match common.output {
         OutputFormat::Json => print_json(&json!({ "feature_level": level }))?,
         OutputFormat::Text => {
-            let highest = if to.is_none() { ", the highest that all its brokers know" } else { "" };
+            let highest = if to.is_none() { ", the highest that all its brokers support" } else { "" };
             print(&format!("the cluster is at feature level {level}{highest}\n"))?;
         }
     }
@@ -90,19 +91,19 @@ pub(super) fn show(sight: &Sight, output: OutputFormat) -> anyhow::Result<()> {
         }))?;
         return Ok(());
     }
-    let Some(levels) = levels else { anyhow::bail!("no broker says which feature level it knows") };
+    let Some(levels) = levels else { anyhow::bail!("no broker reported its supported feature level") };
     let hint = match (levels.next(), levels.known_by_all) {
         (Some(next), _) => format!(
-            "all brokers know {next}: `raftline cluster upgrade finalize` once none shall go back to an older version"
+            "all brokers support {next}: run `raftline cluster upgrade finalize` once you no longer need to roll back"
         ),
         (None, None) => "not all brokers answer".to_owned(),
-        (None, Some(_)) => "there is none higher that all brokers know".to_owned(),
+        (None, Some(_)) => "no higher level is supported by all brokers".to_owned(),
     };
     let rows = sight.nodes.iter().map(|(node, status)| match status {
         Ok(status) => vec![node.to_string(), status.version.clone(), knows(status).to_string()],
         Err(_) => vec![node.to_string(), "-".into(), "DOWN".into()],
     });
     let rows: Vec<Vec<String>> = rows.collect();
-    let brokers = table(&[">NODE", "VERSION", ">KNOWS"], &rows);
+    let brokers = table(&[">NODE", "VERSION", ">MAX LEVEL"], &rows);
     Ok(print(&format!("feature level {}; {hint}\n\n{brokers}", levels.now))?)
 }

@@ -14,14 +14,13 @@ use tokio::time::{Instant, sleep, timeout_at};
 /// Whose health, and for how long.
 #[derive(Clone, Debug, Args)]
 pub struct HealthArgs {
-    /// Only this broker, by its node id: whether its process turns, serves clients, and could be stopped now without
-    /// harm (which does not count for the exit code).
+    /// Check only this broker: whether it is live, ready and safe to stop. The last does not affect the exit code.
     #[arg(long, value_name = "NODE")]
     broker: Option<u32>,
-    /// Ask again until all is well, or --timeout is over.
+    /// Retry until the cluster is healthy or --timeout expires.
     #[arg(long)]
     wait: bool,
-    /// Ask every second until Ctrl-C, and print each change with its time.
+    /// Check every second until Ctrl-C, and print each change with its time.
     #[arg(long, conflicts_with = "wait")]
     watch: bool,
 }
@@ -89,8 +88,8 @@ async fn of_cluster(common: &Common) -> anyhow::Result<Health> {
     let looked = patience::within(common, async { look(&common.client().await?.admin(), until).await }).await;
     let looked = looked.unwrap_or_else(|| {
         Err(anyhow::anyhow!(
-            "the brokers have not said how they are within --timeout {} s: see in their logs whether they hang, and \
-             whether the network between here and {} is well",
+            "the brokers did not report their health within --timeout {} s: check their \
+                logs, and the network connection to {}",
             common.timeout,
             common.brokers.join(", ")
         ))

@@ -6,17 +6,17 @@ use base64::prelude::{BASE64_STANDARD, Engine as _};
 pub(super) enum Decoder {
     Hex,
     Base64,
-    /// Signed, of 2 bytes, big-endian as all numbers.
+    /// 16-bit signed integer, big-endian.
     Short,
-    /// Signed, of 4 bytes.
+    /// 32-bit signed integer, big-endian.
     Integer,
-    /// Signed, of 8 bytes.
+    /// 64-bit signed integer, big-endian.
     Long,
-    /// IEEE 754, of 4 bytes.
+    /// 32-bit IEEE 754 number, big-endian.
     Float,
-    /// IEEE 754, of 8 bytes.
+    /// 64-bit IEEE 754 number, big-endian.
     Double,
-    /// Of 16 bytes.
+    /// 16-byte UUID.
     Uuid,
 }
 

@@ -102,8 +102,8 @@ pub(super) async fn run(
     ended.map_err(|error| explained(error, group))?;
     Ok(closed.with_context(|| {
         format!(
-            "the group's coordinator did not answer the last commit within --timeout {} s: what was read since the one \
-             before will be read again",
+            "the group's coordinator did not answer the last commit within --timeout {} s: \
+                records read since the previous commit will be read again",
             common.timeout
         )
     })??)
@@ -145,7 +145,7 @@ struct Own {
 impl Own {
     fn new(common: &Common, group: &str, topic: &str) -> Self {
         let text = format!(
-            "the other members of group `{group}` have all partitions of `{topic}`: this one waits until one is free"
+            "all partitions of `{topic}` are assigned to other members of group `{group}`: waiting for an assignment"
         );
         Self { partitions: RefCell::default(), idle: RefCell::new(Notice::new(common, text)) }
     }
@@ -197,8 +197,9 @@ struct Until {
 
 impl Until {
     fn new(common: &Common, admin: Admin, group: &str, End { missing }: End) -> Self {
-        let text =
-            format!("all is read here: waiting for the other members of group `{group}` to commit the rest");
+        let text = format!(
+            "finished the assigned partitions: waiting for the other members of group `{group}` to commit the rest"
+        );
         let others_are_late = Notice::new(common, text);
         Self { admin, group: group.to_owned(), missing, news: true, asked: None, others_are_late }
     }
@@ -246,8 +247,8 @@ impl Until {
 fn explained(error: GroupConsumeError, group: &str) -> anyhow::Error {
     match error {
         GroupConsumeError::Consume(ref error @ ConsumeError::OffsetOutOfRange { ref topic, .. }) => anyhow!(
-            "{error}: `raftline group reset {group} --topic {topic} --to-earliest` has the group go on with what is \
-             there"
+            "{error}: run `raftline group reset {group} --topic {topic} --to-earliest` to \
+                resume from the earliest record"
         ),
         other => other.into(),
     }

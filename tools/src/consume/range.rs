@@ -82,7 +82,7 @@ impl End {
         }
         if missing.is_empty() && matches!(args.from, StartAt::Timestamp(_)) && args.until.is_none() {
             // If stderr is gone, the outcome is the same.
-            let _ = writeln!(io::stderr(), "{}: no record is as late as that", args.topics);
+            let _ = writeln!(io::stderr(), "{}: no record at or after that time", args.topics);
         }
         Ok(Some(Self { missing }))
     }

@@ -14,11 +14,11 @@ use tokio::sync::mpsc;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct TopicsArgs {
-    /// One or more; `-f '%t %s\n'` tells their records apart.
+    /// Topics to read. Use `-f '%t %s\n'` to show each record's topic.
     #[arg(required = true, value_name = "TOPIC")]
     names: Vec<String>,
-    /// The topics are regular expressions for whole names; those that begin with `__` are left out. Topics that are made later are
-    /// read, too, but not with --group.
+    /// Treat the topics as regular expressions that match whole names, excluding `__` topics. Without --group, topics
+    /// created later are read too.
     #[arg(long, short)]
     regex: bool,
     /// Only this partition. May be repeated [default: all].
@@ -40,7 +40,7 @@ impl TopicsArgs {
         let found = self.look(admin).await?;
         ensure!(
             !found.topic_ids.is_empty(),
-            "no topic's whole name is like `{self}`, leaving out `__…`: see `raftline topic list`"
+            "no topic name fully matches `{self}` (`__…` topics are excluded): see `raftline topic list`"
         );
         Ok(found)
     }
@@ -111,7 +111,7 @@ impl Matched {
             if gone.insert(topic.clone()) {
                 let _ = writeln!(
                     io::stderr(),
-                    "topic {topic} was deleted; a new one of its name is read from its start"
+                    "topic {topic} was deleted; if it is recreated, it will be read from the start"
                 );
             }
         }

@@ -19,7 +19,7 @@ pub fn read(path: &Path) -> anyhow::Result<Vec<Bytes>> {
     let lines: Result<Vec<Bytes>, _> = Lines::new(file).collect();
     let lines = lines.with_context(|| format!("cannot read {}", path.display()))?;
     if lines.is_empty() {
-        bail!("{} has no lines: give a file with some, or none to have lines made", path.display());
+        bail!("{} has no lines: use a non-empty file, or omit it to generate lines", path.display());
     }
     Ok(lines)
 }

@@ -33,16 +33,16 @@ use verify::Findings;
 /// What to show.
 #[derive(Debug, Args)]
 pub struct DemoArgs {
-    /// Broker processes.
+    /// Number of brokers.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(3..=9))]
     nodes: u32,
-    /// A file whose lines are written [default: 200,000 lines of a made-up access log].
+    /// File whose lines to produce [default: 200,000 generated access log lines].
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Over how many seconds the lines are spread, at least.
+    /// Minimum number of seconds over which to send the lines.
     #[arg(long, value_name = "SECONDS", default_value_t = 8)]
     spread: u64,
-    /// Keep the data and the logs, and say where.
+    /// Keep the data and logs, and print their location.
     #[arg(long)]
     keep: bool,
 }
@@ -84,7 +84,7 @@ async fn show(common: &Common, args: &DemoArgs) -> anyhow::Result<ExitCode> {
     let mut processes = Processes::start(args.nodes)?;
     teller.say(&format!("starting {} brokers in {}", args.nodes, processes.folder().display()));
     if let Some(address) = processes.http() {
-        teller.say(&format!("broker 1 tells of itself meanwhile: curl http://{address}/metrics"));
+        teller.say(&format!("broker 1 serves metrics during the demo: curl http://{address}/metrics"));
     }
     let mut stage = Stage { teller: &teller, nodes: args.nodes, processes: &mut processes };
     let result = stage.play(&lines, Duration::from_secs(args.spread)).await;
@@ -93,7 +93,7 @@ async fn show(common: &Common, args: &DemoArgs) -> anyhow::Result<ExitCode> {
         Err(error) => {
             let folder = processes.keep();
             return Err(error).with_context(|| {
-                format!("the demo broke off; data and logs are kept in {}", folder.display())
+                format!("the demo was aborted; data and logs are kept in {}", folder.display())
             });
         }
     };
@@ -188,7 +188,7 @@ impl Stage<'_> {
         progress.finish();
         let histories = load.finish().await?;
         let write_time = began.elapsed();
-        self.teller.say(&format!("every line is settled after {:.1} s", write_time.as_secs_f64()));
+        self.teller.say(&format!("finished producing after {:.1} s", write_time.as_secs_f64()));
         let caught_up = self.catch_up(&client, restarted).await?;
         self.teller.say(&format!("node {killed_node} has caught up; reading everything back"));
         let mut findings = Findings::default();
@@ -242,7 +242,7 @@ impl Stage<'_> {
         self.wait(load, progress, |load| load.counts.acknowledged() >= total / 3 * 2 || load.is_finished())
             .await?;
         self.processes.restart(node)?;
-        progress.tell(self.teller, &format!("node {node} is started again, on the data that it left"));
+        progress.tell(self.teller, &format!("restarted node {node} with its existing data"));
         Ok(())
     }
 
@@ -274,7 +274,7 @@ impl Stage<'_> {
             }
             if since.elapsed() > CATCH_UP_MAX {
                 bail!(
-                    "the cluster is not whole again {CATCH_UP_MAX:?} after the restart: {}",
+                    "the cluster has not recovered {CATCH_UP_MAX:?} after the restart: {}",
                     problems.join("; ")
                 );
             }

@@ -153,7 +153,7 @@ impl Report {
         let same = if self.replicas_identical { "hold the same bytes" } else { "DO NOT hold the same bytes" };
         text += &format!("  all {} replicas of every partition {same}\n", self.replication);
         if self.failed > 0 {
-            text += &format!("  {} lines were given up without an acknowledgement\n", count(self.failed));
+            text += &format!("  {} lines failed without an acknowledgement\n", count(self.failed));
         }
         for example in &findings.examples {
             text += &format!("  - {example}\n");

@@ -91,7 +91,8 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
         let offset = record.offset;
         if offset.get() != position as u64 {
             findings.altered += 1;
-            findings.example(|| format!("offset {offset} stands in place {position}: offsets are not dense"));
+            findings
+                .example(|| format!("offset {offset} is at position {position}: offsets are not contiguous"));
         }
         let Some((line, place)) = record.line.and_then(|line| Some((line, *places.get(&line)?))) else {
             findings.unexpected += 1;
@@ -106,9 +107,8 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
         }
         if furthest.is_some_and(|furthest| place < furthest) {
             findings.reordered += 1;
-            findings.example(|| {
-                format!("line {line} stands at offset {offset}, after lines that were sent later")
-            });
+            findings
+                .example(|| format!("line {line} is at offset {offset}, after lines that were sent later"));
         }
         furthest = furthest.max(Some(place));
         match &history.sent[place].1 {
@@ -123,7 +123,7 @@ pub fn compare(history: &PartitionHistory, found: &[ReadBack], lines: &[Bytes], 
             Fate::NotStored(why) => {
                 findings.unexpected += 1;
                 findings.example(|| {
-                    format!("line {line} is at offset {offset}, and was said not to be stored: {why}")
+                    format!("line {line} is at offset {offset}, but was reported as not stored: {why}")
                 });
             }
         }

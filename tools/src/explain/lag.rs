@@ -62,7 +62,11 @@ pub(super) async fn explain(
         let pace = if is_plain {
             String::new()
         } else {
-            format!("; in {seconds:.0} s {} came and {} were committed", count(it.came), count(it.read))
+            format!(
+                "; in {seconds:.0} s, {} were produced and {} were committed",
+                count(it.came),
+                count(it.read)
+            )
         };
         format!("{}: {lag} behind, read by {member}{pace}", it.now.partition)
     });
@@ -122,14 +126,13 @@ fn cause(
     let behind: Vec<_> = paces.iter().filter(|it| it.is_behind).collect();
     let sum = |of: fn(&PartitionPace<'_>) -> u64| behind.iter().map(|it| of(it)).sum::<u64>() as f64;
     let (came, read) = (sum(|it| it.came) / seconds, sum(|it| it.read) / seconds);
-    let rates = format!("where it is behind, {came:.0} records a second come and it commits {read:.0}");
+    let rates =
+        format!("the lagging partitions receive {came:.0} records per second and it commits {read:.0}");
     match behind.iter().find(|it| it.read == 0).map(|it| (&it.now.partition, &it.now.member_id)) {
         _ if behind.is_empty() => {
-            ("none", "it has committed all that was there when it was asked about".to_owned())
+            ("none", "it has committed all records that existed when the check began".to_owned())
         }
-        _ if after.members.is_empty() => {
-            ("no-members", "it has no members, so nobody reads. Start its consumers".to_owned())
-        }
+        _ if after.members.is_empty() => ("no-members", "it has no members. Start its consumers".to_owned()),
         Some(_) if before.group.state != "Stable" && after.group.state != "Stable" => (
             "rebalancing",
             format!(
@@ -156,7 +159,7 @@ fn cause(
             let remedy = if members < paces.len() && behind.len() > 1 {
                 "More members would help"
             } else {
-                "More members would not help: a partition has one at a time"
+                "More members would not help: each partition is read by only one member"
             };
             ("too-slow", format!("its members are too slow; {rates}. {remedy}"))
         }

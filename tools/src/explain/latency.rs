@@ -30,7 +30,7 @@ pub(super) async fn explain(
     window: Duration,
 ) -> anyhow::Result<Explanation> {
     let cluster = admin.overview(vec![topic.to_owned()]).await?;
-    let info = cluster.topics.first().context("the broker tells of no topic")?;
+    let info = cluster.topics.first().context("the broker returned no topic metadata")?;
     if let Some(refusal) = &info.error {
         return Err(refusal.clone().into());
     }
@@ -46,8 +46,18 @@ pub(super) async fn explain(
     let after = read_all(admin, &cluster).await?;
     let seen = intervals(&before, &after);
     let evidence = seen.iter().map(|(node, it)| {
-        let [commit, fetched, sync, turn, trip] = [(COMMIT, Some(topic)), (END_TO_END, Some(topic)), (SYNC, None), (TURN, None), (ROUND_TRIP, None)].map(|(name, label)| milliseconds(it.mean(name, label)));
-        format!("broker {node}, on average: to commit {commit}, to the first fetch {fetched}; a sync {sync}, a turn {turn}, to a peer and back {trip}")
+        let [commit, fetched, sync, turn, trip] = [
+            (COMMIT, Some(topic)),
+            (END_TO_END, Some(topic)),
+            (SYNC, None),
+            (TURN, None),
+            (ROUND_TRIP, None),
+        ]
+        .map(|(name, label)| milliseconds(it.mean(name, label)));
+        format!(
+            "broker {node}, averages: commit {commit}, first fetch {fetched}, fsync {sync}, \
+            processing time {turn}, peer round trip {trip}"
+        )
     });
     let slowest = seen
         .iter()
@@ -57,7 +67,9 @@ pub(super) async fn explain(
         None => (
             "no-traffic",
             format!(
-                "No batch of {topic} was acknowledged in {} s, or it is not among the topics that metrics tell of. `raftline trace produce SCRATCH_TOPIC` times one record. It writes a real record, so use a scratch topic",
+                "No batch of {topic} was acknowledged in {} s, or the topic has no per-topic \
+                    metrics. `raftline trace produce SCRATCH_TOPIC` times one record. It writes a real \
+                    record, so use a scratch topic",
                 window.as_secs()
             ),
         ),
@@ -116,28 +128,31 @@ fn cause(
         (
             "quota",
             format!(
-                "clients there, of this topic or another, are held up by quotas for {throttled:.1} s a second. See `raftline quota list`"
+                "quotas throttle that broker's clients (of any topic) for {throttled:.1} s \
+                    per second. See `raftline quota list`"
             ),
         )
     } else if busy > BUSY_SHARE_MIN {
         (
             "busy",
             format!(
-                "a shard's thread on {threads} is busy for {:.0} % of the time, so its batches wait for their turn",
+                "a shard thread on {threads} is busy {:.0} % of the time, so batches are queued",
                 busy.min(1.0) * 100.0
             ),
         )
     } else if sync.max(trip) < took * CAUSE_SHARE_MIN {
-        ("unknown", "neither syncs, the network nor a busy thread account for that. `raftline trace produce SCRATCH_TOPIC` shows where one record waits. It writes a real record, so use a scratch topic".to_owned())
+        (
+            "unknown",
+            "fsync, network and thread load do not explain the delay. `raftline trace produce \
+            SCRATCH_TOPIC` shows where one record waits. It writes a real record, so use a scratch topic"
+                .to_owned(),
+        )
     } else if sync >= trip {
-        ("disk", format!("it waits for disks above all; a sync takes {} on {disks}", milliseconds(sync)))
+        ("disk", format!("it mostly waits for disks; an fsync takes {} on {disks}", milliseconds(sync)))
     } else {
         (
             "network",
-            format!(
-                "it waits for the network above all; the way to {far} and back takes {}",
-                milliseconds(trip)
-            ),
+            format!("it mostly waits for the network; a round trip to {far} takes {}", milliseconds(trip)),
         )
     }
 }

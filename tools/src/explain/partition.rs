@@ -16,7 +16,7 @@ pub(super) fn explain(sight: &Sight, topic: &str, info: &PartitionInfo) -> Expla
     let (cause, what) = match info.leader_node {
         None => ("no-leader", seen.without_leader()),
         Some(leader) if seen.status(leader).is_some_and(is_full) => {
-            ("disk-full", format!("can be read, and takes no records: {}", hindered.join("; ")))
+            ("disk-full", format!("is readable but rejects writes: {}", hindered.join("; ")))
         }
         Some(leader) if !info.adding.is_empty() || !info.removing.is_empty() => {
             let rest: String = hindered.iter().map(|line| format!("; {line}")).collect();
@@ -37,7 +37,7 @@ pub(super) fn explain(sight: &Sight, topic: &str, info: &PartitionInfo) -> Expla
         Some(leader) => (
             "none",
             format!(
-                "is well: broker {leader} leads it in term {}, and it is in sync on {}",
+                "is healthy: broker {leader} leads it in term {}, and it is in sync on {}",
                 info.term,
                 brokers(&info.in_sync)
             ),
@@ -86,7 +86,7 @@ impl SeenPartition<'_> {
         nodes.sort_by_key(|node| (Some(*node) != last, *node));
         if nodes.iter().all(|node| self.hindrance(*node).is_none()) {
             return format!(
-                "{how_long}: all its replicas are up and hear each other, so an election is under way"
+                "{how_long}: all its replicas are up and connected, so an election is in progress"
             );
         }
         let clauses = nodes.iter().map(|node| match self.hindrance(*node) {
@@ -106,7 +106,7 @@ impl SeenPartition<'_> {
     /// The first thing that keeps this replica from doing its part.
     fn hindrance(&self, node: u32) -> Option<String> {
         if !self.sight.nodes.contains_key(&node) {
-            return Some(format!("broker {node}'s replica was given up with its disk"));
+            return Some(format!("broker {node}'s replica was abandoned with its disk"));
         }
         let Some(status) = self.status(node) else { return Some(format!("broker {node} is down")) };
         let Some(own) = replica(self.sight, node, self.info.group)
@@ -129,9 +129,9 @@ impl SeenPartition<'_> {
             _ if is_full(status) => "its disk is full".to_owned(),
             _ if is_in_sync => return None,
             _ if !unheard.is_empty() && own.last_index < committed => {
-                format!("does not hear {} and lacks entries through {committed}", brokers(&unheard))
+                format!("cannot reach {} and lacks entries through {committed}", brokers(&unheard))
             }
-            _ if !unheard.is_empty() => format!("does not hear {}", brokers(&unheard)),
+            _ if !unheard.is_empty() => format!("cannot reach {}", brokers(&unheard)),
             _ if own.last_index < committed => format!("lacks entries through {committed}"),
             _ if self.info.leader_node.is_some() => "is not in sync yet".to_owned(),
             _ if self.info.witnesses.contains(&node) => "is a witness, which never leads".to_owned(),

@@ -4,9 +4,9 @@ use raftline_broker::config::{Arity, KEYS, Key};
 
 /// `#key = value` is a line to take in; `# ` begins an explanation.
 pub(super) fn sample() -> String {
-    let head = "# Configuration of raftlined. Flags and RAFTLINE_* variables go before it.\n\
-                # node-id, cluster and data-dir have to be set. `raftlined --config FILE --check` says whether it would do.\n\
-                # Values are the defaults, or else say in capitals what is expected.\n";
+    let head = "# Configuration of raftlined. Flags and RAFTLINE_* variables override this file.\n# \
+        node-id, cluster and data-dir are required. Validate the file with `raftlined --config FILE \
+        --check`.\n# Values are the defaults, or placeholders in capitals.\n";
     let entries = KEYS.iter().map(|key| format!("\n# {}\n#{} = {}\n", key.help, key.name, written(key)));
     head.to_owned() + &entries.collect::<String>()
 }

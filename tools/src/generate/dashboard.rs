@@ -72,7 +72,7 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
         &[
             ("Brokers ready", "none", Sum("raftline_ready", "")),
             ("Partitions", "none", Max("raftline_partitions", "")),
-            ("Without a leader", "none", Max("raftline_partitions_leaderless", "")),
+            ("Leaderless partitions", "none", Max("raftline_partitions_leaderless", "")),
             ("Under-replicated", "none", Sum("raftline_partitions_under_replicated", "")),
             ("Replicas closed", "none", Sum("raftline_replicas_closed", "")),
             ("Alarms", "none", Sum("raftline_alarms_total", "")),
@@ -87,7 +87,7 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
             ("Lag, in records", "short", Sum("raftline_group_lag_records", "group")),
             ("Requests", "reqps", Rate("raftline_request_duration_seconds_count", "door, work")),
             ("Refusals", "reqps", Rate("raftline_partition_refusals_total", "reason")),
-            ("Duration, p99 (fetches wait)", "s", P99("raftline_request_duration_seconds", "work")),
+            ("Duration, p99 (includes fetch wait)", "s", P99("raftline_request_duration_seconds", "work")),
             ("Errors", "reqps", Rate("raftline_api_errors_total", "door, api")),
             ("Arrival to commit, p99", "s", P99("raftline_topic_commit_latency_seconds", "topic")),
             ("Arrival to first fetch, p99", "s", P99("raftline_topic_end_to_end_latency_seconds", "topic")),
@@ -102,7 +102,7 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
         &[
             ("Partitions led", "short", Sum("raftline_partitions_led", "instance")),
             ("Elections", "ops", Rate("raftline_elections_total", "instance")),
-            ("Entries that a broker lacks", "short", Sum("raftline_peer_lag_entries", "peer")),
+            ("Replication lag, in entries", "short", Sum("raftline_peer_lag_entries", "peer")),
             ("Round trip, p99", "s", P99("raftline_peer_round_trip_seconds", "peer")),
         ],
     ),
@@ -116,9 +116,9 @@ const ROWS: [(&str, (usize, usize), &[Panel]); 4] = [
             ("Topics, all replicas", "bytes", Sum("raftline_topic_size_bytes", "topic")),
             ("Read from disk", "Bps", Rate("raftline_page_cache_missed_bytes_total", "instance")),
             ("Memory by budget", "bytes", Max("raftline_memory_budget_used_bytes", "budget")),
-            ("Processors busy", "short", Rate("process_cpu_seconds_total", "instance")),
+            ("CPU cores in use", "short", Rate("process_cpu_seconds_total", "instance")),
             ("Memory, with mapped logs", "bytes", Sum("process_resident_memory_bytes", "instance")),
-            ("A shard's turn, p99", "s", P99("raftline_shard_turn_duration_seconds", "instance")),
+            ("Shard processing time, p99", "s", P99("raftline_shard_turn_duration_seconds", "instance")),
         ],
     ),
 ];

@@ -18,7 +18,7 @@ pub(super) fn parse(text: &str) -> anyhow::Result<Offsets> {
         if text.trim_start().starts_with(['[', '{']) { parse_json(text)? } else { parse_csv(text)? };
     ensure!(
         !offsets.is_empty(),
-        "there is nothing to import: `raftline group export GROUP` prints the lines that are expected"
+        "nothing to import: expected lines in the format of `raftline group export GROUP`"
     );
     Ok(offsets)
 }
@@ -172,7 +172,7 @@ mod tests {
             ("off\u{200b},0,4\n", r"line 1: `off\u{200b}` is not a topic name"),
             ("[\n{\"topic\": \"off\"},\n]", "invalid JSON: trailing comma at line 2"),
             (r#"[{"partition": 0, "offset": 4}]"#, "entry 1: the topic is missing"),
-            ("topic,partition,offset\n", "there is nothing to import"),
+            ("topic,partition,offset\n", "nothing to import"),
         ] {
             let message = format!("{:#}", parse(text).expect_err(text));
             assert!(message.starts_with(expected), "{message}");

@@ -19,7 +19,7 @@ use std::path::PathBuf;
 pub struct ResetArgs {
     #[command(flatten)]
     change: OffsetChange,
-    /// May be repeated.
+    /// Topic whose offsets to reset. May be repeated.
     #[arg(long, value_name = "TOPIC", value_delimiter = ',', required_unless_present = "all_topics")]
     topic: Vec<String>,
     /// Every topic in which the group has offsets.
@@ -47,7 +47,7 @@ struct OffsetChange {
     /// Show what would change, and change nothing.
     #[arg(long)]
     dry_run: bool,
-    /// Make the group, if there is none of this name yet.
+    /// Create the group if it does not exist.
     #[arg(long)]
     new: bool,
 }
@@ -55,20 +55,21 @@ struct OffsetChange {
 #[derive(Debug, Args)]
 #[group(required = true, multiple = false)]
 struct To {
-    /// With the first record that is there.
+    /// Reset to the log start offset.
     #[arg(long)]
     to_earliest: bool,
-    /// With what comes next.
+    /// Reset to the end of the log.
     #[arg(long)]
     to_latest: bool,
-    /// With this offset.
+    /// Reset to this offset.
     #[arg(long, value_name = "OFFSET")]
     to_offset: Option<u64>,
-    /// With the first record of this time or later: 2026-11-22T08:30+01:00, -15m, '2 hours ago', or seconds or
+    /// Reset to the first record at or after this time: 2026-11-22T08:30+01:00, -15m, '2 hours ago', or seconds or
     /// milliseconds since 1970.
     #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
     to_time: Option<i64>,
-    /// So many offsets further, or back, as far as each partition goes. Those without a committed offset stay so.
+    /// Shift by this many offsets (negative to rewind), within the log's range. Skips partitions without a committed
+    /// offset.
     #[arg(long, value_name = "COUNT", allow_negative_numbers = true)]
     shift_by: Option<i64>,
 }
@@ -90,7 +91,7 @@ pub(super) async fn reset(common: &Common, admin: &Admin, args: ResetArgs) -> an
     }
     ensure!(
         !resets.is_empty(),
-        "group `{group}` has no offsets there: `raftline group describe {group}` shows those it has"
+        "group `{group}` has no offsets there: see `raftline group describe {group}`"
     );
     change.commit(common, admin, &resets).await
 }
@@ -152,7 +153,7 @@ impl OffsetChange {
         }
         admin.group_members(&self.group).await.map(drop).map_err(|error| match error.code() {
             Some(ErrorCode::GroupNotFound) => {
-                anyhow!("{error}; to prepare a group that is yet to come, add --new")
+                anyhow!("{error}; add --new to create the group")
             }
             _ => error.into(),
         })
@@ -217,8 +218,8 @@ fn reset_text(group: &str, resets: &[OffsetReset], dry_run: bool) -> String {
     let rows: Vec<Vec<String>> = resets.iter().map(row).collect();
     let table = table(&["TOPIC", ">PARTITION", ">FROM", ">TO"], &rows);
     if dry_run {
-        format!("group {group} would go on here; nothing was changed, as --dry-run says:\n\n{table}")
+        format!("Dry run, nothing was changed. New offsets of group {group} would be:\n\n{table}")
     } else {
-        format!("group {group} goes on here:\n\n{table}")
+        format!("New offsets of group {group}:\n\n{table}")
     }
 }

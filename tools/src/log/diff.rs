@@ -90,7 +90,7 @@ fn compare_entries(logs: &[Option<Log<OfflineDisk>>], comparison: &mut Compariso
             if other != entry && !is_compacted(&entry, &other, *gaps_through) {
                 let what = if other.0 == entry.0 { "payload" } else { "header" };
                 comparison.difference = Some(format!(
-                    "entry {} of copy {one} and {} of copy {copy} have another {what}",
+                    "entry {} of copy {one} and {} of copy {copy} differ in {what}",
                     entry.0.id, other.0.id,
                 ));
                 return Ok(());
@@ -168,7 +168,7 @@ pub fn compare_all(dirs: &[PathBuf]) -> anyhow::Result<BTreeMap<GroupId, Compari
             format!("{} of group {}", dir.display(), groups.join(", "))
         });
         let what: Vec<String> = what.collect();
-        bail!("these are no copies of one log, but logs {}: name copies of the same group", what.join("; "));
+        bail!("cannot compare different logs ({}): specify copies of the same group", what.join("; "));
     }
     let groups: BTreeSet<GroupId> = by_dir.iter().flat_map(|places| places.keys().copied()).collect();
     let mut comparisons = BTreeMap::new();
@@ -185,9 +185,9 @@ fn result(comparison: &Comparison) -> String {
         (Some(damage), _) => format!("DAMAGED: {damage}"),
         (None, Some(difference)) => format!("DIFFERENT: {difference}"),
         (None, None) if comparison.identical() => "identical".into(),
-        (None, None) if comparison.judged => "identical as far as all reach".into(),
+        (None, None) if comparison.judged => "identical up to the shortest log".into(),
         (None, None) => {
-            format!("identical as far as all reach; whether the end of one is missing is unknown: {WHERE}")
+            format!("identical up to the shortest log; whether the end of one is missing is unknown: {WHERE}")
         }
     }
 }
@@ -226,7 +226,7 @@ pub fn run(common: &Common, dirs: &[PathBuf]) -> anyhow::Result<ExitCode> {
         ]);
     }
     if common.output == OutputFormat::Text {
-        print(&table(&[">GROUP", ">COMPARED", "LAST INDEX OF EACH", "RESULT"], &rows))?;
+        print(&table(&[">RAFT GROUP", ">COMPARED", "LAST INDEXES", "RESULT"], &rows))?;
     }
     Ok(if different { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }

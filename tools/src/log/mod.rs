@@ -26,12 +26,12 @@ use std::process::ExitCode;
 /// What to do with logs.
 #[derive(Debug, Subcommand)]
 pub enum LogCommand {
-    /// Print the entries of logs.
+    /// Print log entries.
     Dump(DumpArgs),
-    /// Check every checksum, index, term and offset. Exit code 1 if anything is damaged, or may be.
+    /// Check every checksum, index, term and offset. Exit code 1 on actual or possible corruption.
     Verify {
-        /// A broker's data directory, or one group's directory in it: the state file beside `groups` says how much has to
-        /// be there. May be repeated.
+        /// A broker's data directory, or a Raft group's directory inside it. The state file beside `groups` is needed
+        /// to detect missing data. May be repeated.
         #[arg(required = true)]
         dirs: Vec<PathBuf>,
     },
@@ -48,7 +48,7 @@ pub enum LogCommand {
 pub struct DumpArgs {
     /// A broker's data directory, or one group's directory.
     dir: PathBuf,
-    /// Only this group; 0 is the coordinator.
+    /// Only this Raft group; 0 is the metadata group.
     #[arg(long, short)]
     group: Option<u64>,
     /// Only entries from this index on.
@@ -290,6 +290,6 @@ fn dump_segments(common: &Common, place: &LogPlace) -> anyhow::Result<()> {
             ]
         })
         .collect();
-    let headings = ["FILE", ">SIZE", ">FROM INDEX", ">UP TO", ">FROM OFFSET", ">USED", "STATE"];
+    let headings = ["FILE", ">SIZE", ">BASE INDEX", ">END INDEX", ">BASE OFFSET", ">USED", "STATE"];
     Ok(print(&format!("group {}\n{}\n", place.group, table(&headings, &rows)))?)
 }

@@ -127,9 +127,8 @@ pub fn lost_part(path: &Path) -> anyhow::Result<Option<(PathBuf, String)>> {
     };
     let promised = Identity::promised(&data_dir)?;
     let checked = check_promised(&ReadOnlyDisk, &data_dir, &promised, Copies::Taken);
-    let of_journal = |file: &PathBuf| {
-        format!("{} is not as it was written: logs may lack their last entries", file.display())
-    };
+    let of_journal =
+        |file: &PathBuf| format!("{} is corrupt: logs may be missing their last entries", file.display());
     let damaged = journals(&data_dir)?.damaged().first().map(of_journal);
     Ok(checked.err().map(|error| error.to_string()).or(damaged).map(|damage| (data_dir, damage)))
 }
@@ -155,7 +154,7 @@ fn of_group(path: &Path) -> anyhow::Result<LogPlace> {
     }
     if segments.is_empty() {
         bail!(
-            "{} holds no logs: name a broker's data directory, or the directory of one group's segments in its `groups`",
+            "{} holds no logs: specify a broker's data directory, or one group's directory under `groups`",
             path.display()
         );
     }
@@ -169,7 +168,7 @@ fn of_group(path: &Path) -> anyhow::Result<LogPlace> {
             });
         }
     }
-    bail!("{}: none of the segment files has a header that can be read", path.display())
+    bail!("{}: no segment file has a readable header", path.display())
 }
 
 /// The data directory in whose `groups` this directory lies, and the group whose it is by its name.

@@ -37,20 +37,20 @@ impl Checked {
         match (&self.damage, self.judged, self.tail_bytes) {
             (Some(damage), _, _) => format!("DAMAGED: {damage}"),
             (None, true, 0) => "ok".into(),
-            (None, true, bytes) => format!("ok, {bytes} bytes of a torn tail would be cut"),
+            (None, true, bytes) => format!("ok, {bytes} bytes of a torn tail would be truncated"),
             (None, false, 0) => {
                 format!("ok as far as it goes; whether its end is missing is unknown: {WHERE}")
             }
             (None, false, bytes) => {
-                format!("UNKNOWN: {bytes} bytes behind the end are a torn tail, or damage: {WHERE}")
+                format!("UNKNOWN: {bytes} bytes after the last entry are a torn tail, or damage: {WHERE}")
             }
         }
     }
 }
 
 /// Why the end of a log cannot be judged.
-pub(super) const WHERE: &str = "the shard's state file says how much was durable, and it is not here. Name the directory \
-    as it lies in the broker's data directory, with `shard-N` beside `groups`";
+pub(super) const WHERE: &str = "the shard's state file, which records the durable length, was not found. Specify the \
+    directory in its original place, with `shard-N` beside `groups`";
 
 /// Checks one log: the chain of its entries through storage, and every batch's checksum, counts and records.
 pub fn check(place: &LogPlace) -> Checked {

@@ -20,19 +20,20 @@ use tokio::time::Instant;
 pub struct MoveArgs {
     /// TOPIC/PARTITION.
     partition: PartitionArg,
-    /// The brokers that are to have its replicas, the preferred leader first, for example 4,1,2.
+    /// Target brokers, preferred leader first, for example 4,1,2.
     #[arg(long, value_name = "NODE,...", value_delimiter = ',', required_unless_present = "cancel")]
     replicas: Vec<u32>,
-    /// One more broker, which votes but keeps no records and never leads. It must never have had them, and never can.
+    /// Add a witness: a broker that votes, but stores no records and never leads. It can never hold a full replica of
+    /// this partition, before or after.
     #[arg(long, value_name = "NODE", conflicts_with = "cancel")]
     witness: Option<u32>,
-    /// Let the cluster choose which of them is preferred, to spread leaders. Without this the first one stays so.
+    /// Let the cluster choose the preferred leader for balance. By default, the first replica stays preferred.
     #[arg(long, conflicts_with = "cancel")]
     unpinned: bool,
-    /// Take back the move that is under way.
+    /// Cancel the move in progress.
     #[arg(long, conflicts_with = "replicas")]
     cancel: bool,
-    /// Do not wait until the replicas are there.
+    /// Do not wait for the replicas to move.
     #[arg(long)]
     no_wait: bool,
 }
@@ -83,7 +84,8 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
             print(&format!("the replicas of {topic}/{partition} are on {} now\n", output::nodes(&wanted)))?;
         }
         OutputFormat::Text => print(&format!(
-            "the replicas of {topic}/{partition} move to {}: `raftline partition change {topic}/{partition} {change}` tells when they are there\n",
+            "Moving the replicas of {topic}/{partition} to {}: follow the progress with \
+                `raftline partition change {topic}/{partition} {change}`\n",
             output::nodes(&wanted)
         ))?,
     }
@@ -107,7 +109,8 @@ pub(crate) fn check_aim(topic: &str, partition: &PartitionInfo, asked: &[u32]) -
     let is_there = aim.iter().collect::<BTreeSet<_>>() == asked.iter().collect();
     anyhow::ensure!(
         is_there || is_moving(partition),
-        "the move of {topic}/{} was called off, by an operator or to rebuild a damaged replica: it is on {}. The same command begins it again",
+        "the move of {topic}/{} was cancelled, by an operator or to rebuild a damaged \
+            replica. Its replicas are on {}. Run the command again to retry",
         partition.partition,
         output::nodes(&aim)
     );

@@ -18,7 +18,7 @@ pub(super) struct InputArgs {
     /// Files to read; `-` is stdin.
     #[arg(default_value = STDIN)]
     files: Vec<PathBuf>,
-    /// What ends a line: any text, with \n \r \t \0 \\ and \xHH as in C.
+    /// Record delimiter: any text, with \n \r \t \0 \\ and \xHH as in C.
     #[arg(long, short = 'D', value_name = "TEXT", default_value = r"\n", value_parser = parse_delimiter, allow_hyphen_values = true)]
     delimiter: Bytes,
     /// Treat the input as bytes: keep a byte order mark, and do not check the encoding or the line endings.
@@ -26,7 +26,7 @@ pub(super) struct InputArgs {
     binary: bool,
     #[arg(long, value_name = "TEXT", value_parser = Template::parse, conflicts_with_all = ["files", "delimiter"], help = template::HELP)]
     template: Option<Template>,
-    /// How many lines --template makes.
+    /// Number of lines to generate with --template.
     #[arg(long, short = 'n', value_name = "COUNT", default_value_t = 1, requires = "template", conflicts_with_all = ["files", "delimiter"])]
     count: u64,
 }

@@ -35,7 +35,8 @@ impl<'a> JsonRecord<'a> {
         (record.key, record.value) = (self.take_bytes("key")?, self.take_bytes("value")?);
         let partition =
             self.take("partition").map(|written| whole(written.trim_matches('"')).parse()).transpose();
-        record.partition = partition.context("its partition is no number from 0")?.map(PartitionIndex);
+        record.partition =
+            partition.context("its partition is not a non-negative integer")?.map(PartitionIndex);
         record.timestamp = self.take("timestamp").map(timestamp).transpose()?;
         if let Some(written) = self.take("headers") {
             let expected =
@@ -69,7 +70,7 @@ impl<'a> JsonRecord<'a> {
     }
 
     fn finish(self, known: &str) -> anyhow::Result<()> {
-        self.0.keys().next().map_or(Ok(()), |name| Err(anyhow!("`{name}` is no field: there are {known}")))
+        self.0.keys().next().map_or(Ok(()), |name| Err(anyhow!("unknown field `{name}`: expected {known}")))
     }
 }
 

@@ -15,29 +15,30 @@ use std::sync::Arc;
 
 #[derive(Debug, Args)]
 pub(super) struct ShapeArgs {
-    /// The partition of all records [default: by the key, or in turns without one].
+    /// Send all records to this partition [default: by key, or round-robin without a key].
     #[arg(long, short, value_name = "P")]
     partition: Option<u32>,
-    /// The key of lines that have none.
+    /// Key for lines that have none.
     #[arg(long, short, value_name = "KEY")]
     key: Option<String>,
-    /// What stands before the first SEPARATOR of a line is its key. Escapes are as of --delimiter.
+    /// Split each line into key and value at the first SEPARATOR. Accepts the same escapes as --delimiter.
     #[arg(long, short = 'K', value_name = "SEPARATOR", value_parser = crate::format::parse_delimiter)]
     key_separator: Option<Bytes>,
-    /// Each line is an object with `value` (null: a tombstone) and any of `key`, `headers`, `timestamp` and `partition`, as
-    /// `consume -o json` prints them. Headers may be an object, too; a key or value that is no string is sent as its JSON.
+    /// Each line is an object with `value` (null: a tombstone) and any of `key`, `headers`, `timestamp` and
+    /// `partition`, as `consume -o json` prints them. Headers may be an object, too; a key or value that is not a
+    /// string is sent as its JSON.
     #[arg(long, conflicts_with = "key_separator")]
     pub(super) json: bool,
-    /// With --json: choose partitions by the keys, whatever the lines say.
+    /// With --json: partition by key, ignoring the `partition` field.
     #[arg(long, requires = "json")]
     repartition: bool,
-    /// An empty value is sent as none, which takes its key out of a compacted topic.
+    /// Send empty values as tombstones, which delete their keys from a compacted topic.
     #[arg(long, short = 'Z')]
     tombstone: bool,
-    /// A header of every record. May be repeated.
+    /// Add this header to every record. May be repeated.
     #[arg(long = "header", short = 'H', value_name = "NAME=VALUE", value_parser = parse_config)]
     headers: Vec<(String, String)>,
-    /// The time of lines that have none: 2026-11-22T08:30+01:00, '2 hours ago' [default: when each is sent].
+    /// Timestamp for lines that have none: 2026-11-22T08:30+01:00, '2 hours ago' [default: the send time].
     #[arg(long, value_name = "TIME", value_parser = time::parse_flag, allow_hyphen_values = true)]
     timestamp: Option<i64>,
 }
@@ -93,7 +94,7 @@ impl ShapeArgs {
         let is_only_cr = |value: &Bytes| value == "\r" && !self.json && input.leaves_carriage_returns();
         record.value.take_if(|value| self.tombstone && (value.is_empty() || is_only_cr(value)));
         if let (Some(codec), Some(value)) = (codec, &mut record.value) {
-            *value = codec.encode(value).context("it does not fit the schema")?.into();
+            *value = codec.encode(value).context("it does not match the schema")?.into();
         }
         Ok(record)
     }

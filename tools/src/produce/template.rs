@@ -17,15 +17,15 @@ enum TemplatePart {
     Random(usize),
 }
 
-pub(super) const HELP: &str = "Make lines of this text instead of reading them, in which {{count}} is the line's number from 1, \
-{{time}} and {{unix_ms}} the time, {{uuid}} a new UUID, and {{random N}} so many letters and digits";
+pub(super) const HELP: &str = "Generate lines from this template instead of reading input. Fields: {{count}} (line number \
+    from 1), {{time}}, {{unix_ms}}, {{uuid}} and {{random N}} (N letters and digits)";
 
 impl Template {
     pub(super) fn parse(mut text: &str) -> Result<Self, String> {
         let mut parts = Vec::new();
         while let Some((before, rest)) = text.split_once("{{") {
             let (name, after) = rest.split_once("}}").ok_or("`{{` has no `}}` after it")?;
-            let field = field(name.trim()).ok_or_else(|| format!("`{name}` is no field. {HELP}"))?;
+            let field = field(name.trim()).ok_or_else(|| format!("unknown field `{name}`. {HELP}"))?;
             parts.extend([TemplatePart::Text(before.into()), field]);
             text = after;
         }

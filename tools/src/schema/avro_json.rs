@@ -35,7 +35,7 @@ pub(super) fn defined<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Resu
             types
                 .get(&name)
                 .copied()
-                .ok_or_else(|| anyhow!("the schema names `{name}`, which nothing defines"))
+                .ok_or_else(|| anyhow!("the schema refers to the undefined type `{name}`"))
         }
         schema => Ok(schema),
     }
@@ -46,16 +46,16 @@ pub(super) fn defined<'s>(schema: &'s Schema, types: &Types<'s>) -> anyhow::Resu
 /// # Errors
 /// It is none: says where and why.
 pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow::Result<AvroValue> {
-    let wrong = |wanted: &str| anyhow!("{wanted} is wanted, not {value}");
+    let wrong = |wanted: &str| anyhow!("expected {wanted}, found {value}");
     Ok(match defined(schema, types)? {
         Schema::Null if value.is_null() => AvroValue::Null,
         Schema::Null => return Err(wrong("null")),
         Schema::Boolean => AvroValue::Boolean(value.as_bool().ok_or_else(|| wrong("true or false"))?),
         Schema::Int => {
             let number = value.as_i64().and_then(|number| i32::try_from(number).ok());
-            AvroValue::Int(number.ok_or_else(|| wrong("a whole number of 32 bits"))?)
+            AvroValue::Int(number.ok_or_else(|| wrong("a 32-bit integer"))?)
         }
-        Schema::Long => AvroValue::Long(value.as_i64().ok_or_else(|| wrong("a whole number of 64 bits"))?),
+        Schema::Long => AvroValue::Long(value.as_i64().ok_or_else(|| wrong("a 64-bit integer"))?),
         #[allow(clippy::cast_possible_truncation, reason = "that is what a float has")]
         Schema::Float => match fraction(value).ok_or_else(|| wrong("a number"))? as f32 {
             rounded if value.is_number() && rounded.is_infinite() => {
@@ -69,7 +69,7 @@ pub(super) fn read(value: &Value, schema: &Schema, types: &Types<'_>) -> anyhow:
         Schema::Fixed(fixed) => {
             let bytes = bytes(value)?;
             if bytes.len() != fixed.size {
-                bail!("{} bytes are wanted, and there are {}", fixed.size, bytes.len());
+                bail!("expected {} bytes, found {}", fixed.size, bytes.len());
             }
             AvroValue::Fixed(bytes.len(), bytes)
         }
@@ -163,7 +163,7 @@ fn variant(value: &Value, variants: &[Schema], types: &Types<'_>) -> anyhow::Res
             Err(error) => why.push(format!("{name}: {error:#}")),
         }
     }
-    bail!("it is none of the union's types ({})", why.join("; "))
+    bail!("it matches none of the union's types ({})", why.join("; "))
 }
 
 fn variant_name(schema: &Schema) -> String {
@@ -177,11 +177,10 @@ fn variant_name(schema: &Schema) -> String {
 fn bytes(value: &Value) -> anyhow::Result<Vec<u8>> {
     let text = value
         .as_str()
-        .ok_or_else(|| anyhow!("a text is wanted, whose characters are the bytes, not {value}"))?;
+        .ok_or_else(|| anyhow!("expected a string with one character per byte, found {value}"))?;
     let byte = |one: char| u8::try_from(u32::from(one));
     text.chars().map(byte).collect::<Result<_, _>>().with_context(|| {
-        "a character is none of the 256 that stand for bytes (\\u0000 to \\u00ff): write each byte as one"
-            .to_owned()
+        "a character is outside the byte range (\\u0000 to \\u00ff): write one character per byte".to_owned()
     })
 }
 
@@ -190,14 +189,14 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
     let text = match value {
         Value::String(text) => text.clone(),
         Value::Number(number) => number.to_string(),
-        other => bail!("a decimal is wanted, such as \"12.34\", not {other}"),
+        other => bail!("expected a decimal such as \"12.34\", found {other}"),
     };
     let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
     let fraction = fraction.trim_end_matches('0');
     let digits = whole.trim_start_matches('-').trim_start_matches('0').len() + decimal.scale;
     if fraction.len() > decimal.scale || digits > decimal.precision {
         bail!(
-            "`{text}` does not fit {} digits, {} of them behind the point",
+            "`{text}` does not fit {} digits, {} of them after the decimal point",
             decimal.precision,
             decimal.scale
         );
@@ -205,7 +204,7 @@ fn unscaled(value: &Value, decimal: &DecimalSchema) -> anyhow::Result<Vec<u8>> {
     let padded = format!("{whole}{fraction:0<width$}", width = decimal.scale);
     let number: i128 = padded
         .parse()
-        .with_context(|| format!("`{text}` is no decimal of up to 38 digits, such as \"12.34\""))?;
+        .with_context(|| format!("`{text}` is not a decimal of up to 38 digits, such as \"12.34\""))?;
     let bytes = number.to_be_bytes();
     let sign = if number < 0 { 0xff } else { 0 };
     let more = bytes.windows(2).take_while(|pair| pair[0] == sign && (pair[1] ^ sign) < 0x80).count();

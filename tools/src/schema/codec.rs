@@ -45,15 +45,17 @@ impl Codec {
     pub async fn of_subject(admin: &Admin, subject: &str, message: Option<&str>) -> anyhow::Result<Self> {
         if subject.starts_with(":.") && !subject.starts_with(":.:") {
             bail!(
-                "{subject} is in a context of its own, whose ids count by themselves: whoever reads the records would look them up among \
-                 others. Use a subject of the default context"
+                "{subject} is in a non-default schema context, so consumers would resolve \
+                    its id to the wrong schema. Use a subject in the default context"
             );
         }
         let found = admin.schema(&SchemaName::Latest(subject.to_owned())).await?;
         let mut codec = Self::new(admin, found).await?;
         match (&mut codec.kind, message) {
             (Kind::Protobuf { file, message }, wanted) => *message = Some(chosen(file, wanted)?),
-            (_, Some(_)) => bail!("--schema-message is for Protobuf, and the schema of {subject} is none"),
+            (_, Some(_)) => {
+                bail!("--schema-message requires Protobuf, but {subject} has another schema type")
+            }
             (_, None) => {}
         }
         Ok(codec)
@@ -65,7 +67,11 @@ impl Codec {
         let others: Vec<Reference<'_>> = others.iter().map(|(name, text)| Reference { name, text }).collect();
         let language = Language::named(&schema.language);
         let language = language.ok_or_else(|| {
-            anyhow!("schema {} is written in {}, which this version does not know", found.id, schema.language)
+            anyhow!(
+                "schema {} is written in {}, which this version does not support",
+                found.id,
+                schema.language
+            )
         })?;
         let kind = match language {
             Language::Avro => {
@@ -88,7 +94,7 @@ impl Codec {
         let mut bytes = framing::head(self.id).to_vec();
         match &self.kind {
             Kind::Avro { schema, others } => {
-                let value: Value = serde_json::from_slice(text).context("it is no JSON")?;
+                let value: Value = serde_json::from_slice(text).context("it is not valid JSON")?;
                 let all: Vec<&apache_avro::Schema> = [&**schema].into_iter().chain(others).collect();
                 let mut types = avro_json::Types::new();
                 all.iter().for_each(|schema| avro_json::define(schema, &mut types));
@@ -99,7 +105,7 @@ impl Codec {
                     .write_value(&mut bytes, written)?;
             }
             Kind::Json(validator) => {
-                let value: Value = serde_json::from_slice(text).context("it is no JSON")?;
+                let value: Value = serde_json::from_slice(text).context("it is not valid JSON")?;
                 let validator = (**validator).as_ref().map_err(|error| {
                     anyhow!("records cannot be validated against schema {}: {error}", self.id)
                 })?;
@@ -133,7 +139,8 @@ impl Codec {
             }
             Kind::Json(_) => data.to_vec(),
             Kind::Protobuf { file, .. } => {
-                let (place, data) = framing::message(data).context("it does not say which message it is")?;
+                let (place, data) =
+                    framing::message(data).context("its Protobuf message index is missing or invalid")?;
                 let kind = framing::message_at(file, &place).context("the schema has no such message")?;
                 serde_json::to_vec(&DynamicMessage::decode(kind, data)?)?
             }
@@ -169,14 +176,14 @@ impl SchemaReader {
                 let is_its_own =
                     error.downcast_ref().is_none_or(|error| matches!(error, AdminError::Refused(_)));
                 let told = error.context(format!(
-                    "the value at offset {offset} of partition {partition} cannot be read by a schema"
+                    "the value at offset {offset} of partition {partition} cannot be decoded with a schema"
                 ));
                 if !(self.skips && is_its_own) {
                     return Err(told.context(
-                        "stopped: --skip-unreadable goes on after such records, and without --schema they are printed as they are",
+                        "stopped: add --skip-unreadable to skip such records, or omit --schema to print them undecoded",
                     ));
                 }
-                crate::output::note(&format!("left out: {told:#}"));
+                crate::output::note(&format!("skipped: {told:#}"));
                 return Ok(None);
             }
         }
@@ -184,7 +191,7 @@ impl SchemaReader {
     }
 
     async fn decode(&mut self, value: &[u8]) -> anyhow::Result<Bytes> {
-        let (id, data) = framing::split(value).context("it does not begin with a schema's id")?;
+        let (id, data) = framing::split(value).context("it does not begin with a schema id")?;
         if !self.known.contains_key(&id) {
             let found = self.admin.schema(&SchemaName::Id(SchemaId(id))).await?;
             self.known.insert(id, Codec::new(&self.admin, found).await?);
@@ -229,7 +236,7 @@ fn chosen(file: &FileDescriptor, wanted: Option<&str>) -> anyhow::Result<Message
     found.ok_or_else(|| match wanted {
         Some(wanted) => anyhow!("the schema has no message `{wanted}`: choose one of {}", names.join(", ")),
         None => {
-            anyhow!("the schema has several messages: choose one by --schema-message: {}", names.join(", "))
+            anyhow!("the schema has several messages: choose one with --schema-message: {}", names.join(", "))
         }
     })
 }

@@ -31,7 +31,7 @@ impl<'b> Survey<'b> {
 
     fn value(&mut self, schema: &Schema, types: &Types<'_>, depth: usize) -> anyhow::Result<()> {
         if depth > DEPTH_MAX {
-            bail!("it has values more than {DEPTH_MAX} deep within each other");
+            bail!("its values are nested more than {DEPTH_MAX} levels deep");
         }
         self.values_left =
             self.values_left.checked_sub(1).context("it has more values than its size allows")?;

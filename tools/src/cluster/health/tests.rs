@@ -67,8 +67,8 @@ fn voters_of_the_coordinator_count_once_the_change_is_committed() {
             status.replicas.push(ReplicaStatus::default().voters(voters).voters_before(voters_before));
         }
     };
-    check(change(&[1], &[]), "voters change from 1 to 1,2,3");
-    check(change(&[1, 2, 3], &[1]), "voters change from 1 to 1,2,3");
+    check(change(&[1], &[]), "voters are changing from 1 to 1,2,3");
+    check(change(&[1, 2, 3], &[1]), "voters are changing from 1 to 1,2,3");
     assert_eq!(of(change(&[1, 2, 3], &[])), Health::default());
 }
 
@@ -76,7 +76,7 @@ fn voters_of_the_coordinator_count_once_the_change_is_committed() {
 fn one_voter_among_three_brokers_is_warned_of() {
     let broker = |node| BrokerInfo::default().node(node).voter(node == 3);
     let health = of(|sight, _| sight.metadata.brokers = (1..=3).map(broker).collect());
-    assert!(health.problems.is_empty() && health.warnings[0].contains("only node 3 may vote"), "{health:?}");
+    assert!(health.problems.is_empty() && health.warnings[0].contains("only node 3 can vote"), "{health:?}");
     assert_eq!(of(|sight, _| sight.metadata.brokers = (2..=3).map(broker).collect()), Health::default());
 }
 
@@ -84,7 +84,7 @@ fn one_voter_among_three_brokers_is_warned_of() {
 fn every_ill_is_named() {
     assert_eq!(Health::of(&healthy()), Health::default());
     check(|sight, _| sight.metadata.cluster_id.clear(), "not formed");
-    check(|sight, _| sight.metadata.coordinator_node = None, "coordinator");
+    check(|sight, _| sight.metadata.coordinator_node = None, "the metadata group has no leader");
     check(|sight, _| sight.metadata.topics[0].partitions[0].leader_node = None, "t/0 has no leader");
     let leaderless = |sight: &mut Sight, _: &mut NodeStatus| {
         for partition in &mut sight.metadata.topics[0].partitions {
@@ -92,26 +92,29 @@ fn every_ill_is_named() {
         }
     };
     check(leaderless, "t/0, t/1, t/2 have no leader: a majority of nodes 1,2,3");
-    check(|_, status| status.disk_free_bytes = 99, "it takes no records");
-    check(|_, status| status.disk_free_bytes = 149, "any more");
+    check(|_, status| status.disk_free_bytes = 99, "it rejects produce requests");
+    check(|_, status| status.disk_free_bytes = 149, "it will reject produce requests");
     check(|_, status| status.replicas[0].failure = "bad sector".into(), "closed t/0: bad sector");
-    check(|_, status| status.replicas[1].role = "joining".into(), "node 1 does not vote in t/1 yet");
+    check(|_, status| status.replicas[1].role = "joining".into(), "node 1 cannot vote in t/1 until");
     let untold = |role: &str| ReplicaStatus::default().group(2).role(role.into());
     check(|_, status| status.replicas[1] = untold("opening"), "node 1 has not opened group 2 yet");
-    check(|_, status| status.descriptors_open = 91, "91 of 100 descriptors");
+    check(|_, status| status.descriptors_open = 91, "91 of 100 file descriptors");
     let slow = Some(Condition::default().disk_slow(true));
     check(|_, status| (status.slow_sync_ms, status.condition) = (3200, slow), "took 3 s");
     let once = of(|_, status| status.slow_sync_ms = 3200);
     assert!(once.problems.is_empty() && once.warnings[0].contains("took 3 s"), "{once:?}");
-    check(|_, status| status.descriptors_short = true, "logs waited for a descriptor");
-    check(|_, status| (status.files_free, status.files_max) = (8, 90), "its disk takes 8 more files, of 90");
-    check(|_, status| status.connections_refused = true, "no place for some connections");
+    check(|_, status| status.descriptors_short = true, "logs waited for a file descriptor");
+    check(
+        |_, status| (status.files_free, status.files_max) = (8, 90),
+        "its disk has only 8 of 90 inodes free",
+    );
+    check(|_, status| status.connections_refused = true, "rejected connections");
     let clock = Condition::default().clock_off(true);
     check(|_, status| status.condition = Some(clock), "wall clock");
     let stuck = Condition::default().stuck_shards(vec![2]);
     check(
         |_, status| (status.condition, status.replicas[1]) = (Some(stuck), untold("stuck")),
-        "shard 2 does not go on",
+        "shard 2 is stalled",
     );
     let alarm = AlarmStatus::default().group(2).topic("t".into()).partition(1).text("Odd".into());
     check(
@@ -119,7 +122,7 @@ fn every_ill_is_named() {
         "4 alarms since its start, the last one in t/1: Odd",
     );
     let peer = PeerStatus::default().node(2).address("b:9".into());
-    check(|_, status| status.peers = vec![peer.clone()], "does not hear node 2 at b:9");
+    check(|_, status| status.peers = vec![peer.clone()], "cannot reach node 2 at b:9");
     // One that nobody hears is one line, as long as nobody lacks it.
     let down = AdminError::NodeSilent { node: 2, reason: "refused".into() };
     check(
