@@ -35,8 +35,8 @@ pub use offsets::OffsetReset;
 pub use schemas::SchemaName;
 pub use topics::NewTopic;
 
-/// Asks the cluster to change or to tell. Every question goes to whoever can answer it, is repeated where that helps,
-/// and given up after [`crate::ClientConfig::request_timeout`].
+/// A client for administrative requests. Each request is routed to a broker that can handle it, and is retried after
+/// retriable errors until [`crate::ClientConfig::request_timeout`] expires.
 ///
 /// ```no_run
 /// # async fn example(client: raftline_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -98,7 +98,7 @@ impl Admin {
         Self { cluster }
     }
 
-    /// Brokers, and the named topics (empty: all), as the first broker that answers knows them.
+    /// Returns the brokers and the named topics (all topics if empty), as seen by the first broker that responds.
     ///
     /// # Errors
     /// No broker answered in time.
@@ -124,7 +124,7 @@ impl Admin {
         }
     }
 
-    /// The first, the next, or the offset at a timestamp, as the partition's leader knows it.
+    /// Returns a partition's start offset, end offset or offset at a timestamp, as reported by its leader.
     ///
     /// # Errors
     /// The partition does not exist, or has no leader in time.
@@ -167,10 +167,10 @@ impl Admin {
         Ok(Offset(reply.offset))
     }
 
-    /// Hands a partition's leadership to `to`, or to the best placed replica. Returns when the hand-over has begun.
+    /// Transfers a partition's leadership to `to`, or to the most suitable replica. Returns once the transfer has started.
     ///
     /// # Errors
-    /// `to` holds no copy, or is not caught up.
+    /// `to` has no replica of the partition, or is not caught up.
     pub async fn transfer(
         &self,
         topic: &str,
@@ -187,8 +187,8 @@ impl Admin {
         Ok(())
     }
 
-    /// A node's own replicas and peers, in detail. Asked once: a node that is down is an answer, too. Whether it is safe to stop only
-    /// [`Admin::node_health`] tells.
+    /// Returns the status of a broker's replicas and peers. The request is not retried. Use [`Admin::node_health`] to check
+    /// whether the broker is safe to stop.
     ///
     /// # Errors
     /// There is no such node, or it does not answer.
@@ -196,7 +196,7 @@ impl Admin {
         self.ask_status(node, api::NodeStatusRequest { groups: Vec::new(), without_safe_to_stop: true }).await
     }
 
-    /// The same, and whether it is safe to stop, for which it asks the other brokers.
+    /// Like [`Admin::node_status`], but the broker also queries its peers to determine whether it is safe to stop.
     ///
     /// # Errors
     /// There is no such node, or it does not answer.
@@ -204,7 +204,7 @@ impl Admin {
         self.ask_status(node, api::NodeStatusRequest::default()).await
     }
 
-    /// What a broker's process has done since it began; `None` if its version does not say.
+    /// Returns a broker's resource usage since it started, or `None` if its version does not report it.
     ///
     /// # Errors
     /// There is no such node, or it does not answer.
@@ -241,11 +241,11 @@ impl Admin {
         }
     }
 
-    /// Lets the cluster write what is newer, up to feature level `to` or, without it, the highest that all brokers know. Returns
-    /// the level that it is at then. No older version can take part from then on.
+    /// Raises the cluster's feature level to `to`, or by default to the highest level that all brokers support. Returns the
+    /// resulting level. Brokers that do not support that level can no longer join.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidRequest`] names the brokers that do not know the level, or do not answer.
+    /// [`ErrorCode::InvalidRequest`] lists the brokers that do not support the level or do not respond.
     pub async fn finalize_upgrade(&self, to: Option<u32>) -> Result<u32, AdminError> {
         let request = api::FinalizeUpgradeRequest { feature_level: to.unwrap_or(0) };
         let reply = self
@@ -256,8 +256,8 @@ impl Admin {
         Ok(reply.feature_level)
     }
 
-    /// Has a node trust its wall clock, which it doubts since it jumped: for whoever has set it right. Tells what that
-    /// clock says. Asked once.
+    /// Makes a broker trust its wall clock again after a clock jump. Call this after correcting the clock. Returns the
+    /// broker's current time. The request is not retried.
     ///
     /// # Errors
     /// There is no such node, or it does not answer.

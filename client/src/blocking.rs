@@ -1,6 +1,6 @@
-//! The client for programs without `async`. One thread of its own sends, reads ahead and heartbeats between their calls.
+//! A synchronous client. A background thread sends records, prefetches and sends heartbeats between calls.
 //!
-//! Each method does what that of the wrapped type does, and fails as it does. None may be called from within a tokio runtime: it panics.
+//! Each method has the same behaviour and errors as its async counterpart. Calling one inside a tokio runtime panics.
 
 use crate::{
     Admin, Client, ClientConfig, CommitError, ConnectError, ConsumeError, ConsumedRecord, Consumer,
@@ -12,7 +12,8 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 
-/// A [`Client`], or something that was made from one. The thread ends with the last of them: close producers and members before.
+/// A blocking wrapper around a [`Client`] or a handle created from it. The background thread stops when the last wrapper is
+/// dropped, so close producers and group consumers first.
 #[derive(Clone, Debug)]
 pub struct Blocking<T> {
     inner: T,
@@ -23,7 +24,7 @@ pub struct Blocking<T> {
 /// See [`Client::connect`].
 ///
 /// # Panics
-/// If the system gives no thread.
+/// If the background thread cannot be started.
 pub fn connect(
     brokers: impl IntoIterator<Item = impl Into<String>>,
     config: ClientConfig,
@@ -37,7 +38,7 @@ pub fn connect(
 }
 
 impl<T> Blocking<T> {
-    /// Calls any method of what is wrapped, and waits for it: `admin.call(async |admin| admin.list_topics().await)`.
+    /// Runs any async method of the wrapped value to completion: `admin.call(async |admin| admin.list_topics().await)`.
     pub fn call<R>(&mut self, call: impl AsyncFnOnce(&mut T) -> R) -> R {
         self.runtime.block_on(async { call(&mut self.inner).await })
     }
@@ -53,19 +54,19 @@ impl<T> Blocking<T> {
 }
 
 impl Blocking<Client> {
-    /// Threads may share it, or clones of it.
+    /// Creates a producer, which threads can share or clone.
     #[must_use]
     pub fn producer(&self, config: ProducerConfig) -> Blocking<Producer> {
         self.wrap(|client| client.producer(config))
     }
 
-    /// With nothing assigned yet.
+    /// Creates a consumer with no assigned partitions.
     #[must_use]
     pub fn consumer(&self, config: ConsumerConfig) -> Blocking<Consumer> {
         self.wrap(|client| client.consumer(config))
     }
 
-    /// Joins in the background.
+    /// Creates a group consumer, which joins its group in the background.
     #[must_use]
     pub fn group_consumer(
         &self,
@@ -76,7 +77,7 @@ impl Blocking<Client> {
         self.wrap(|client| client.group_consumer(group, topics, config))
     }
 
-    /// To be asked through [`Blocking::call`].
+    /// Creates an admin client. Call its methods through [`Blocking::call`].
     #[must_use]
     pub fn admin(&self) -> Blocking<Admin> {
         self.wrap(Client::admin)
@@ -84,36 +85,36 @@ impl Blocking<Client> {
 }
 
 impl Blocking<Producer> {
-    /// Hands a record over, and waits only while too much is in flight.
+    /// Queues a record. Blocks while the producer is at its in-flight limit.
     pub fn send(&self, record: Record) -> Result<Blocking<Ticket>, SendError> {
         self.runtime.block_on(self.inner.send(record)).map(|ticket| self.wrap(|_| ticket))
     }
 
-    /// Waits until everything handed over is settled.
+    /// Waits until every queued record is acknowledged or has failed.
     pub fn flush(&self) -> Result<(), DeliveryError> {
         self.runtime.block_on(self.inner.flush())
     }
 
-    /// Takes no more records, and waits for the rest.
+    /// Stops accepting records and waits for the queued ones.
     pub fn close(self) -> Result<(), DeliveryError> {
         self.runtime.block_on(self.inner.close())
     }
 }
 
 impl Blocking<Ticket> {
-    /// Until the record is acknowledged or given up.
+    /// Waits until the record is acknowledged or has failed.
     pub fn wait(self) -> Result<Delivery, DeliveryError> {
         self.runtime.block_on(self.inner)
     }
 }
 
 impl Blocking<Consumer> {
-    /// Reads every partition, and tells how many there are.
+    /// Assigns every partition of a topic, and returns the partition count.
     pub fn assign_topic(&mut self, topic: &str, start: StartAt) -> Result<u32, ConsumeError> {
         self.runtime.block_on(self.inner.assign_topic(topic, start))
     }
 
-    /// Up to `records_max` as soon as there is one; none after `wait`.
+    /// Returns up to `records_max` records as soon as one is available, or none after `wait`.
     pub fn poll(&mut self, records_max: usize, wait: Duration) -> Result<Vec<ConsumedRecord>, ConsumeError> {
         self.call(async |consumer| tokio::time::timeout(wait, consumer.next_batch(records_max)).await)
             .unwrap_or(Ok(Vec::new()))
@@ -121,7 +122,8 @@ impl Blocking<Consumer> {
 }
 
 impl Blocking<GroupConsumer> {
-    /// Up to `records_max` as soon as there is one; none after `wait`. Those of the last call count as read.
+    /// Returns up to `records_max` records as soon as one is available, or none after `wait`. The records from the previous
+    /// call now count as processed.
     pub fn poll(
         &mut self,
         records_max: usize,
@@ -131,7 +133,7 @@ impl Blocking<GroupConsumer> {
         Ok(first.map(|first| self.inner.batch_from(first, records_max)).unwrap_or_default())
     }
 
-    /// Commits what is processed.
+    /// Commits the offsets of the processed records.
     pub fn commit(&mut self) -> Result<(), CommitError> {
         self.runtime.block_on(self.inner.commit())
     }

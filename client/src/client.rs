@@ -12,7 +12,7 @@ use crate::producer::Producer;
 use raftline_proto::WRONG_DOOR;
 use std::sync::Arc;
 
-/// A cluster, seen from outside. Cheap to clone; all clones share connections and metadata.
+/// A connection to a cluster. Cheap to clone; all clones share connections and metadata.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -32,11 +32,11 @@ pub struct Client {
 }
 
 impl Client {
-    /// Finds the cluster through any of its brokers (`host:port` of their gRPC listeners). One that answers is
-    /// enough: the others are learnt from it. Tries for [`ClientConfig::connect_timeout`].
+    /// Connects through bootstrap brokers (the `host:port` of their gRPC listeners). One reachable broker is enough to
+    /// discover the others. Retries for [`ClientConfig::connect_timeout`].
     ///
     /// # Errors
-    /// No broker answered, or an address is none, or all are ports for Kafka clients, or none lets this client in.
+    /// No broker responded, an address is invalid, all addresses are Kafka listeners, or authentication failed.
     pub async fn connect(
         brokers: impl IntoIterator<Item = impl Into<String>>,
         config: ClientConfig,
@@ -69,21 +69,20 @@ impl Client {
         Err(ConnectError::Unreachable { tried })
     }
 
-    /// A producer. Must be called within a tokio runtime, as it starts a task there.
+    /// Creates a producer. Must be called within a tokio runtime, because it spawns a task.
     #[must_use]
     pub fn producer(&self, config: ProducerConfig) -> Producer {
         Producer::start(self.cluster.clone(), config)
     }
 
-    /// A consumer with nothing assigned yet.
+    /// Creates a consumer with no assigned partitions.
     #[must_use]
     pub fn consumer(&self, config: ConsumerConfig) -> Consumer {
         Consumer::new(self.cluster.clone(), config)
     }
 
-    /// A consumer that shares the partitions of these topics with the other members of its group. Joins in the
-    /// background; what is wrong with that, [`GroupConsumer::next`] says. Must be called within a tokio runtime, as it
-    /// starts a task there.
+    /// Creates a consumer that shares these topics with the other members of its group. It joins in the background, and
+    /// [`GroupConsumer::next`] reports any failure. Must be called within a tokio runtime, because it spawns a task.
     #[must_use]
     pub fn group_consumer(
         &self,
@@ -95,7 +94,7 @@ impl Client {
         GroupConsumer::start(self, group.into(), topics, config)
     }
 
-    /// The same for the topics whose whole names match a regular expression, now and later.
+    /// Creates a group consumer for all current and future topics whose full name matches a regular expression.
     #[must_use]
     pub fn group_consumer_matching(
         &self,
@@ -106,7 +105,7 @@ impl Client {
         self.group_consumer(group, None::<String>, config.pattern(pattern))
     }
 
-    /// Topics, nodes, leadership, consumer groups.
+    /// Creates an admin client.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(self.cluster.clone())

@@ -14,25 +14,25 @@ use std::time::Duration;
 
 pub use crate::wire::{Compression, Durability};
 
-/// How a [`crate::Client`] reaches its brokers.
+/// Connection settings for a [`crate::Client`].
 #[derive(Clone, Debug)]
 pub struct ClientConfig {
-    /// How long finding the cluster may take, and dialling one broker. One that has just been started alone answers after 3 s.
+    /// The timeout for bootstrapping and for connecting to one broker. A newly started single broker responds after 3 s.
     pub connect_timeout: Duration,
-    /// How long an administrative question may take, retries included; also how long a producer or consumer
-    /// waits for metadata of a topic that is not there yet.
+    /// The timeout for an admin request, including retries. Also limits how long a producer or consumer waits for the
+    /// metadata of a new topic.
     pub request_timeout: Duration,
-    /// The first pause after a failure; doubled with every further one, a third of it drawn at random.
+    /// The initial retry backoff. It doubles after each failure, and a third of it is random jitter.
     pub backoff_min: Duration,
-    /// The longest pause.
+    /// The maximum retry backoff.
     pub backoff_max: Duration,
-    /// `None`: plain text. A broker's certificate has to name the host that it is advertised by.
+    /// TLS settings, or `None` for plaintext. A broker's certificate must match its advertised host.
     #[cfg(feature = "security")]
     pub tls: Option<TlsConfig>,
-    /// `None`: the user of the client's certificate, or else the anonymous one.
+    /// SASL credentials. With `None`, the client is identified by its certificate, or is anonymous.
     #[cfg(feature = "security")]
     pub credentials: Option<Credentials>,
-    /// What quotas and the audit log know this client by, in ASCII.
+    /// The ASCII name that identifies this client in quotas and the audit log.
     pub client_id: Option<String>,
 }
 
@@ -62,60 +62,61 @@ setters!(ClientConfig {
 setters!(ClientConfig { tls: impl Into<Option<TlsConfig>>, credentials: impl Into<Option<Credentials>> });
 
 impl ClientConfig {
-    /// Says what quotas and the audit log know this client by.
+    /// Sets the name that identifies this client in quotas and the audit log.
     #[must_use]
     pub fn client_id(self, client_id: impl Into<String>) -> Self {
         Self { client_id: Some(client_id.into()), ..self }
     }
 }
 
-/// Whether brokers recognise a retry.
+/// Whether brokers deduplicate retried batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Idempotence {
-    /// Every record is stored once and in order, retries notwithstanding (KIP-98).
+    /// Every record is stored once and in order, even when it is retried (KIP-98).
     #[default]
     On,
-    /// Nothing is retried whose outcome is unknown, and a retry may overtake later batches.
+    /// A batch with an unknown outcome is not retried. Other retries can reorder batches.
     Off,
 }
 
-/// What happens to a topic that does not exist.
+/// The producer's behaviour when a topic does not exist.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MissingTopic {
     /// Sending fails.
     #[default]
     Refuse,
-    /// The broker is asked to make it, if its configuration allows that.
+    /// The broker creates the topic, if its configuration allows automatic creation.
     Create,
 }
 
-/// How a [`crate::Producer`] batches, bounds and retries.
+/// Batching, memory and retry settings for a [`crate::Producer`].
 #[derive(Clone, Debug)]
 pub struct ProducerConfig {
-    /// When a record counts as delivered; a record may ask for another level.
+    /// The durability required for an acknowledgement. A record can override it.
     pub durability: Durability,
-    /// How batches are packed.
+    /// The compression codec for batches.
     pub compression: Compression,
-    /// How hard gzip (1 to 9) and zstd (up to 22; below 1 its fast modes) try; beyond that the nearest. `None`: 6 and 3. The others have no levels.
+    /// The level for gzip (1 to 9, default 6) or zstd (up to 22, default 3; levels below 1 are its fast modes). Values out
+    /// of range are clamped. Other codecs ignore it.
     pub compression_level: Option<i32>,
     /// A batch is closed at this size (before compression). Never over the topic's `max.message.bytes`.
     pub batch_bytes: usize,
-    /// How long a batch waits for company. Zero: it leaves as soon as one of the partition's slots in flight is
-    /// free, with whatever has gathered by then.
+    /// How long a batch waits for more records. With zero, a batch is sent as soon as its partition has a free in-flight
+    /// slot.
     ///
-    /// While its broker has more than 128 batches of this producer to answer, a batch that is not full waits longer: until its partition has none
-    /// in flight, and at least 0.2 ms for each of those beyond, up to 250 ms.
+    /// While a broker has more than 128 unacknowledged batches from this producer, a partial batch waits longer: until its
+    /// partition has none in flight, and at least 0.2 ms per excess batch, up to 250 ms.
     pub linger: Duration,
-    /// Records handed over and not yet settled, in bytes: above it, sending waits.
+    /// The limit on the bytes of queued and unacknowledged records. Sending waits at this limit.
     pub in_flight_bytes: usize,
-    /// Batches of one partition under way at once, 1 to 5.
+    /// The maximum number of unacknowledged batches per partition, from 1 to 5.
     pub in_flight_batches: usize,
-    /// From hand-over to the last attempt. Afterwards the ticket fails and says what is known of the outcome. It begins anew whenever the
-    /// partition's broker acknowledges a batch that a quota has held up.
+    /// The time allowed to deliver a record, including retries. After it, the ticket fails and reports whether the record
+    /// may have been stored. The timer restarts whenever the partition's broker acknowledges a throttled batch.
     pub delivery_timeout: Duration,
-    /// Whether brokers recognise a retry.
+    /// Whether brokers deduplicate retried batches.
     pub idempotence: Idempotence,
-    /// What happens to a topic that does not exist.
+    /// The behaviour when a topic does not exist.
     pub missing_topic: MissingTopic,
     #[doc(hidden)]
     pub partitioner: Option<Hook<dyn Partitioner>>,
@@ -156,13 +157,13 @@ setters!(ProducerConfig {
 });
 
 impl ProducerConfig {
-    /// Has this choose for records that name no partition.
+    /// Sets the partitioner for records without an explicit partition.
     #[must_use]
     pub fn partitioner(self, partitioner: impl Partitioner) -> Self {
         Self { partitioner: Some(Hook(Arc::new(partitioner))), ..self }
     }
 
-    /// Adds one, which is called after those before it.
+    /// Adds an interceptor. Interceptors run in the order in which they were added.
     #[must_use]
     pub fn interceptor(mut self, interceptor: impl ProducerInterceptor) -> Self {
         self.interceptors.push(Hook(Arc::new(interceptor)));
@@ -170,25 +171,25 @@ impl ProducerConfig {
     }
 }
 
-/// What a consumer does when the offset that it wants is not there (any more).
+/// A consumer's behaviour when its offset is out of range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OutOfRange {
-    /// [`crate::ConsumeError::OffsetOutOfRange`], which names what is there.
+    /// Return [`crate::ConsumeError::OffsetOutOfRange`], which gives the valid range.
     #[default]
     Fail,
-    /// Go on with the first record that is there.
+    /// Resume at the log start offset.
     Start,
-    /// Go on with what comes next.
+    /// Resume at the end of the partition.
     End,
 }
 
-/// How a [`crate::Consumer`] reads ahead.
+/// Prefetch and offset reset settings for a [`crate::Consumer`].
 #[derive(Clone, Debug)]
 pub struct ConsumerConfig {
-    /// Bytes received and not yet handed out, over all partitions. One message of each partition may come on top,
-    /// and what the broker has pushed into the connections' windows (8 MiB for each 200 partitions of a broker).
+    /// The limit on prefetched bytes across all partitions. Memory use can exceed it by one response per partition, plus the
+    /// HTTP/2 windows (8 MiB for each 200 partitions of a broker).
     pub prefetch_bytes: usize,
-    /// What to do when the wanted offset is not there.
+    /// The behaviour when the offset is out of range.
     pub out_of_range: OutOfRange,
     /// How long a partition may be unknown to all brokers before [`crate::ConsumeError::UnknownPartition`].
     pub unknown_timeout: Duration,
@@ -210,7 +211,7 @@ impl Default for ConsumerConfig {
 setters!(ConsumerConfig { prefetch_bytes: usize, out_of_range: OutOfRange, unknown_timeout: Duration });
 
 impl ConsumerConfig {
-    /// Adds one, which is called after those before it.
+    /// Adds an interceptor. Interceptors run in the order in which they were added.
     #[must_use]
     pub fn interceptor(mut self, interceptor: impl ConsumerInterceptor) -> Self {
         self.interceptors.push(Hook(Arc::new(interceptor)));
@@ -218,74 +219,74 @@ impl ConsumerConfig {
     }
 }
 
-/// When a record that was handed out may be committed.
+/// The point at which a returned record counts as processed, so that its offset can be committed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Processed {
-    /// Once more is asked for, or a commit: for a loop that is done with a record before it takes the next.
+    /// When the caller requests more records or commits. Suits a loop that finishes each record before it takes the next.
     #[default]
     WhenNextIsAsked,
     /// Once [`crate::Acknowledger::acknowledge`] was called for it and for all before it in its partition, in any order.
     WhenAcknowledged,
 }
 
-/// Who commits how far a group has read.
+/// The policy for committing offsets automatically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AutoCommit {
-    /// The consumer: this often, when a partition goes to another member, and when it is closed.
+    /// Commit at this interval, when a partition is revoked, and on close.
     Every(Duration),
-    /// [`crate::GroupConsumer::commit`] does; the consumer only when a partition goes to another member, and when it is closed.
+    /// Commit only when a partition is revoked and on close. Call [`crate::GroupConsumer::commit`] for other commits.
     AtRelease,
-    /// Only [`crate::GroupConsumer::commit`] does.
+    /// Commit only when [`crate::GroupConsumer::commit`] is called.
     Never,
 }
 
-/// Who in a group gets which partitions: the brokers decide, by this rule.
+/// The strategy that the brokers use to assign partitions to group members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Assignor {
     /// Evenly over all topics, moving as few partitions as possible.
     #[default]
     Uniform,
-    /// Neighbours topic by topic: equal numbers of several topics go to the same member.
+    /// Assigns contiguous ranges per topic, so equally numbered partitions of several topics go to the same member.
     Range,
 }
 
-/// How a [`crate::GroupConsumer`] lives in its group.
+/// Membership and commit settings for a [`crate::GroupConsumer`].
 #[derive(Clone, Debug)]
 pub struct GroupConsumerConfig {
-    /// How it reads its partitions.
+    /// The settings for reading the assigned partitions.
     pub consumer: ConsumerConfig,
-    /// Where a partition begins of which the group has no committed offset. One that does not have this offset begins at
-    /// the nearest that it has.
+    /// Where to start in a partition without a committed offset. An offset that is out of range is clamped.
     pub start: StartAt,
     pub auto_commit: AutoCommit,
     pub processed: Processed,
-    /// With [`Processed::WhenAcknowledged`]: while so many records are not acknowledged, no more are handed out. At least 1.
+    /// With [`Processed::WhenAcknowledged`], the number of unacknowledged records at which the consumer pauses. At least 1.
     pub unacknowledged_max: usize,
-    /// How long a partition that has to go is kept for the hook of [`Self::on_rebalance`], and for records that are not acknowledged
-    /// yet. At most half of `rebalance_timeout` is.
+    /// How long a revoked partition waits for the [`Self::on_rebalance`] hook and for outstanding acknowledgements. Capped
+    /// at half of `rebalance_timeout`.
     pub revoke_timeout: Duration,
     /// Also reads the topics whose whole names match this regular expression (RE2's syntax), now and later.
     /// Internal ones such as `__audit` are not left out.
     pub pattern: Option<String>,
-    /// Makes it a static member (KIP-345): after it has closed, its partitions wait for one of the same id until its session is over.
-    /// A second one is refused meanwhile, and so is the heir of one that died without closing, for that long.
+    /// Enables static membership (KIP-345). After a close, the partitions stay reserved for this id until the session times
+    /// out. A second consumer with the id is rejected while the first is a member, which after a crash lasts until that
+    /// timeout.
     pub instance_id: Option<String>,
     #[doc(hidden)]
     pub on_rebalance: Option<Hook<RebalanceListener>>,
-    /// The longest time between two calls of [`crate::GroupConsumer::next`] while partitions move between members:
-    /// one that does not give up in time what it has to is put out of the group.
+    /// The maximum time between calls to [`crate::GroupConsumer::next`] during a rebalance. A member that does not release
+    /// its revoked partitions in time is removed from the group.
     pub rebalance_timeout: Duration,
-    /// How long the group's coordinator may fail to let this consumer in (it cannot be reached, or cannot write) before
-    /// [`crate::GroupConsumer::next`] says so. `None`: it waits for as long as that takes.
+    /// How long joining may fail (the coordinator is unreachable or cannot write) before [`crate::GroupConsumer::next`]
+    /// returns an error. `None` waits indefinitely.
     pub join_timeout: Option<Duration>,
-    /// The longest time between two heartbeats, should the brokers want fewer. News of the group do not wait for it.
+    /// An upper limit on the heartbeat interval that the brokers request. Assignment changes arrive without waiting for it.
     pub heartbeat_interval_max: Duration,
-    /// By which rule partitions are shared. Where members differ, most of them decide.
+    /// The preferred assignor. If members disagree, the most common choice wins.
     pub assignor: Assignor,
-    /// Shown to whoever describes the group.
+    /// The client id shown in the group's description.
     pub client_id: String,
 }
 
@@ -331,14 +332,14 @@ impl GroupConsumerConfig {
         Self { pattern: Some(pattern.into()), ..self }
     }
 
-    /// Makes it a static member.
+    /// Enables static membership with this instance id.
     #[must_use]
     pub fn instance_id(self, instance_id: impl Into<String>) -> Self {
         Self { instance_id: Some(instance_id.into()), ..self }
     }
 
-    /// Has `hook` run as a task whenever partitions come or go. The consumer hands out nothing meanwhile, and drops the task at
-    /// [`Rebalance::deadline`].
+    /// Runs `hook` as a task whenever partitions are assigned, revoked or lost. The consumer returns no records meanwhile,
+    /// and cancels the task at [`Rebalance::deadline`].
     #[must_use]
     pub fn on_rebalance<F: Future<Output = ()> + Send + 'static>(
         self,

@@ -1,4 +1,4 @@
-//! What [`Admin`](crate::Admin) tells of a cluster, and what it takes. Later versions add fields, so programs begin one with `default()`.
+//! The request and response types of [`Admin`](crate::Admin). Later versions add fields, so build values from `default()`.
 
 /// Structs that have fields of a message, under the same names.
 macro_rules! received {

@@ -8,18 +8,18 @@ use std::time::Duration;
 
 pub use crate::wire::ErrorCode;
 
-/// A broker's refusal, as it came.
+/// An error returned by a broker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 #[non_exhaustive]
 pub struct Refusal {
-    /// For programs.
+    /// The machine-readable error code.
     pub code: ErrorCode,
-    /// For people.
+    /// The human-readable explanation.
     pub message: String,
 }
 
-/// One broker that was tried, and what came of it.
+/// A failed attempt to reach one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Attempt {
@@ -43,14 +43,14 @@ impl fmt::Display for Attempts {
     }
 }
 
-/// Why there is no client.
+/// An error from connecting to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConnectError {
     /// An empty list was given.
     #[error("no broker address was given: name at least one as HOST:GRPC_PORT")]
     NoBrokers,
-    /// Not an address.
+    /// An address is malformed.
     #[error("`{address}` is no broker address ({reason}): write HOST:GRPC_PORT, for example 127.0.0.1:9192")]
     InvalidAddress {
         /// As given.
@@ -66,10 +66,10 @@ pub enum ConnectError {
         /// All that were tried.
         tried: Attempts,
     },
-    /// The brokers do not take this client's certificate or credentials, or it does not take their certificates.
+    /// The brokers rejected this client's certificate or credentials, or the client rejected their certificates.
     #[error("{tried}")]
     NotAuthenticated { tried: Attempts },
-    /// The brokers run, but what was given are other ports of theirs.
+    /// The brokers are running, but the addresses are not their gRPC listeners.
     #[error("{tried}: give the gRPC address")]
     WrongPort {
         /// All that were tried; each names the right port.
@@ -77,7 +77,7 @@ pub enum ConnectError {
     },
 }
 
-/// Why a record was not taken by [`crate::Producer::send`]: nothing of it was sent.
+/// An error from [`crate::Producer::send`]. The record was not sent.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SendError {
@@ -87,15 +87,15 @@ pub enum SendError {
     /// No broker knows the topic.
     #[error("topic `{topic}` does not exist: create it first (`raftline topic create {topic}`)")]
     UnknownTopic {
-        /// As asked for.
+        /// The requested topic.
         topic: String,
     },
     /// The topic cannot be used.
     #[error("topic `{topic}` cannot be used: {refusal}")]
     Refused {
-        /// As asked for.
+        /// The requested topic.
         topic: String,
-        /// The broker's words.
+        /// The broker's error.
         refusal: Refusal,
     },
     /// The record asks for a partition that the topic does not have.
@@ -107,7 +107,7 @@ pub enum SendError {
         /// How many there are.
         partitions: u32,
     },
-    /// The record alone is over the bound of a batch.
+    /// The record exceeds the maximum batch size.
     #[error(
         "a record of {bytes} bytes is over the {bytes_max} bytes that topic `{topic}` takes in a batch: raise \
          max.message.bytes of the topic (at most 16 MiB) or send less"
@@ -127,19 +127,19 @@ pub enum SendError {
         /// How many it has.
         found: usize,
     },
-    /// No broker told where the topic lives.
+    /// No broker returned metadata for the topic.
     #[error("nothing is known about topic `{topic}`, as no broker answered for {} ({tried})", shown(*waited))]
     Unreachable {
-        /// As asked for.
+        /// The requested topic.
         topic: String,
-        /// How long was tried.
+        /// The time spent retrying.
         waited: Duration,
         /// The last attempts.
         tried: Attempts,
     },
 }
 
-/// What is known of a record that was not acknowledged.
+/// Whether an unacknowledged record may have been stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// It is not in the log, and will not be.
@@ -161,15 +161,15 @@ impl fmt::Display for Outcome {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum DeliveryError {
-    /// The broker will not take it, however often it is sent.
+    /// The broker rejected the record with an error that is not retriable.
     #[error("topic `{topic}` partition {partition} refused the record, it was not stored: {refusal}")]
     Refused {
         topic: String,
         partition: PartitionIndex,
-        /// The broker's words.
+        /// The broker's error.
         refusal: Refusal,
     },
-    /// No answer that settles it within the delivery timeout.
+    /// The delivery timeout expired.
     #[error(
         "no acknowledgement from topic `{topic}` partition {partition} within {}, {outcome}; last failure: \
          {last_failure}",
@@ -180,12 +180,12 @@ pub enum DeliveryError {
         partition: PartitionIndex,
         /// The delivery timeout.
         waited: Duration,
-        /// What is known.
+        /// Whether the record may have been stored.
         outcome: Outcome,
         /// Why the last attempt failed.
         last_failure: String,
     },
-    /// An attempt ended without an answer, and a further one could store the record twice.
+    /// An attempt got no response, and a retry could duplicate the record.
     #[error(
         "topic `{topic}` partition {partition}: whether the record was stored is unknown, and sending it again could \
          store it twice: {last_failure}"
@@ -196,18 +196,18 @@ pub enum DeliveryError {
         /// Why the last attempt failed.
         last_failure: String,
     },
-    /// The producer's runtime was shut down before the record was settled.
+    /// The producer's runtime shut down before the delivery completed.
     #[error(
         "the producer stopped before the record was settled, {outcome}: close the producer before the runtime"
     )]
     Stopped {
-        /// What is known.
+        /// Whether the record may have been stored.
         outcome: Outcome,
     },
 }
 
 impl DeliveryError {
-    /// What is known of the record.
+    /// Returns whether the record may have been stored.
     #[must_use]
     pub fn outcome(&self) -> Outcome {
         match self {
@@ -218,12 +218,12 @@ impl DeliveryError {
     }
 }
 
-/// Why a consumer does not go on. Leader changes and broken connections are not among the reasons: they are
-/// followed for as long as it takes.
+/// An error that stops a consumer from reading a partition. Leader changes and broken connections are retried indefinitely
+/// and are not reported.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ConsumeError {
-    /// The wanted offset is not there (any more).
+    /// The requested offset is out of range.
     #[error(
         "topic `{topic}` partition {partition} has no offset {asked}: it has {start} up to {high_watermark} (exclusive); \
          start within that range"
@@ -231,11 +231,11 @@ pub enum ConsumeError {
     OffsetOutOfRange {
         topic: String,
         partition: PartitionIndex,
-        /// What was wanted.
+        /// The requested offset.
         asked: Offset,
-        /// The first that is there.
+        /// The log start offset.
         start: Offset,
-        /// The one after the last that is there.
+        /// The offset after the last committed record.
         high_watermark: Offset,
     },
     /// No broker knows the partition.
@@ -246,15 +246,15 @@ pub enum ConsumeError {
     UnknownPartition {
         topic: String,
         partition: PartitionIndex,
-        /// How long was tried.
+        /// The time spent retrying.
         waited: Duration,
     },
-    /// The topic was deleted and made anew, so the position is one in another log. A group's member starts over by itself.
+    /// The topic was deleted and recreated, so the position is no longer valid. A group consumer restarts automatically.
     #[error(
         "topic `{topic}` was deleted and made anew while partition {partition} was read: seek to its start"
     )]
     TopicReplaced { topic: String, partition: PartitionIndex },
-    /// What arrived is not what was written.
+    /// A received batch is corrupt.
     #[error(
         "topic `{topic}` partition {partition}: the batch at or after offset {offset} is damaged ({reason}): nothing of \
          it was handed out; look at the broker's log, or seek past it"
@@ -262,17 +262,17 @@ pub enum ConsumeError {
     Corrupt {
         topic: String,
         partition: PartitionIndex,
-        /// Where reading stands.
+        /// The consumer's position.
         offset: Offset,
         /// What is wrong.
         reason: String,
     },
-    /// The broker will not serve it.
+    /// The broker rejected the read.
     #[error("topic `{topic}` partition {partition} cannot be read: {refusal}")]
     Refused {
         topic: String,
         partition: PartitionIndex,
-        /// The broker's words.
+        /// The broker's error.
         refusal: Refusal,
     },
     /// The partition is not among those assigned.
@@ -280,36 +280,34 @@ pub enum ConsumeError {
     NotAssigned { topic: String, partition: PartitionIndex },
 }
 
-/// Why a member of a group does not go on. A coordinator that moves, or that cannot be reached for a while, is not
-/// among the reasons.
+/// An error from a group consumer. A coordinator that moves or is briefly unreachable causes retries, not errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum GroupConsumeError {
-    /// One of its partitions cannot be read. The others go on with the next call.
+    /// An assigned partition cannot be read. The next call continues with the others.
     #[error(transparent)]
     Consume(#[from] ConsumeError),
-    /// The group does not take it.
+    /// The coordinator rejected the consumer.
     #[error("cannot be in group `{group}`: {refusal}")]
     Refused {
         group: String,
-        /// The broker's words.
+        /// The broker's error.
         refusal: Refusal,
     },
-    /// The group's coordinator has not let it in for [`crate::GroupConsumerConfig::join_timeout`]. The next call goes on
-    /// waiting.
+    /// The consumer could not join within [`crate::GroupConsumerConfig::join_timeout`]. The next call keeps waiting.
     #[error("group `{group}` has not let this consumer in for {}: {last_failure}", shown(*waited))]
     NotJoined {
         group: String,
-        /// How long was tried.
+        /// The time spent retrying.
         waited: Duration,
-        /// What came of the last attempt.
+        /// Why the last attempt failed.
         last_failure: String,
     },
-    /// Where to go on could not be found out. The next call tries again.
+    /// The offsets to resume from could not be fetched. The next call retries.
     #[error("where group `{group}` stands is not known: {error}")]
     Offsets {
         group: String,
-        /// What came of asking.
+        /// The error from the lookup.
         error: AdminError,
     },
     /// The consumer's runtime was shut down.
@@ -317,7 +315,7 @@ pub enum GroupConsumeError {
     Stopped { group: String },
 }
 
-/// Why offsets were not committed. What is not committed is read again by whoever gets the partition.
+/// An error from committing offsets. The partition's next owner reads the uncommitted records again.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CommitError {
@@ -351,7 +349,7 @@ pub enum AdminError {
     TimedOut {
         /// What was asked.
         question: String,
-        /// How long was tried.
+        /// The time spent retrying.
         waited: Duration,
         /// The last thing that went wrong.
         last_failure: String,

@@ -8,7 +8,7 @@ use std::fmt;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// Chooses where records go. A closure is one.
+/// A strategy that chooses a record's partition. Closures implement this trait.
 pub trait Partitioner: Send + Sync + 'static {
     /// One below `partitions`, else sending fails. `None` leaves it to the producer: by Kafka's hash of the key, or in turns.
     fn partition(&self, record: &Record, partitions: u32) -> Option<PartitionIndex>;
@@ -44,22 +44,22 @@ pub trait ConsumerInterceptor: Send + Sync + 'static {
     fn on_commit(&self, _offsets: &BTreeMap<TopicPartition, Offset>) {}
 }
 
-/// Partitions come to a member of a group, or go.
+/// A change to a group member's assignment.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Rebalance {
     pub kind: RebalanceKind,
-    /// Only those that move; never none.
+    /// The affected partitions. Never empty.
     pub partitions: BTreeSet<TopicPartition>,
-    /// When the consumer goes on without the hook.
+    /// The time at which the consumer cancels the hook and continues.
     pub deadline: std::time::Instant,
     pub(crate) positions: tokio::sync::watch::Sender<BTreeMap<TopicPartition, Offset>>,
 }
 
 impl Rebalance {
-    /// Says which offset comes next in one of these partitions, for programs that keep their own. One that is assigned is read from
-    /// there. For one that is being revoked it is committed, whatever is unacknowledged, and even with
-    /// [`AutoCommit::Never`](crate::AutoCommit::Never). Does nothing for any other partition, nor once the consumer has gone on.
+    /// Sets the next offset of an affected partition, for applications that store their own offsets. An assigned partition
+    /// is read from there. For a revoked partition the offset is committed, even with unacknowledged records or
+    /// [`AutoCommit::Never`](crate::AutoCommit::Never). Does nothing for other partitions, or after the hook has ended.
     pub fn set_position(&self, partition: &TopicPartition, next: Offset) {
         if self.kind != RebalanceKind::Lost && self.partitions.contains(partition) {
             self.positions.send_modify(|positions| {
@@ -73,19 +73,20 @@ impl Rebalance {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RebalanceKind {
-    /// Their first records come after the hook.
+    /// The partitions were assigned. Their first records are returned after the hook ends.
     Assigned,
-    /// They are still this member's, and no more of their records come. What is processed by the end of the hook is committed,
-    /// unless that is [`AutoCommit::Never`](crate::AutoCommit::Never); then another member gets them. Also when the consumer is closed.
+    /// The partitions are being revoked, or the consumer is closing. The member still owns them but returns no more of their
+    /// records. When the hook ends, processed offsets are committed, except with
+    /// [`AutoCommit::Never`](crate::AutoCommit::Never).
     Revoking,
-    /// The group has put this member out. Others may have them already, and nothing of them is committed any more.
+    /// The member was removed from the group. Others may already own the partitions, and their offsets are not committed.
     Lost,
 }
 
 /// The callback that [`crate::GroupConsumerConfig::on_rebalance`] stores.
 pub type RebalanceListener = dyn Fn(Rebalance) -> Pin<Box<dyn Future<Output = ()> + Send>> + Send + Sync;
 
-/// A program's code in a config, which can be cloned and printed.
+/// An application callback, wrapped so that a config can be cloned and printed.
 pub struct Hook<T: ?Sized>(pub(crate) Arc<T>);
 
 impl<T: ?Sized> Clone for Hook<T> {

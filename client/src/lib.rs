@@ -1,13 +1,12 @@
 //! Raftline's client: [`Producer`], [`Consumer`], [`GroupConsumer`] and [`Admin`] over one [`Client`].
 //!
-//! It speaks the native gRPC API (`proto/proto/api.proto`), finds leaders by itself, and follows them when they change.
-//! The defaults are the safe ones: a record is acknowledged when a majority of its partition's replicas has it on
-//! stable storage, is stored exactly once however often the connection breaks, and stays in order within its
-//! partition. What failed says what is known of its outcome ([`Outcome`]).
+//! The client uses the native gRPC API (`proto/proto/api.proto`), discovers partition leaders, and follows leader changes.
+//! By default, a record is acknowledged once a majority of its partition's replicas has fsynced it. Retries neither
+//! duplicate records nor reorder them within a partition. A delivery error reports whether the record may have been stored
+//! ([`Outcome`]).
 //!
-//! It never holds more than it was told to: bytes on their way to the brokers
-//! ([`ProducerConfig::in_flight_bytes`]) and bytes read ahead ([`ConsumerConfig::prefetch_bytes`]) are bounded, and
-//! whoever sends more waits.
+//! Memory use is bounded by [`ProducerConfig::in_flight_bytes`] for unacknowledged records and by
+//! [`ConsumerConfig::prefetch_bytes`] for prefetched records. Sending waits while the producer is at its limit.
 //!
 //! ```no_run
 //! # #[tokio::main(flavor = "current_thread")]
@@ -29,8 +28,8 @@
 //! # }
 //! ```
 //!
-//! Features, all on by default: `security` (TLS, SASL, client certificates), `metrics` (for the facade of that name), `blocking`.
-//! docs/client.md is the guide, with an example of each thing.
+//! Cargo features, all enabled by default: `security` (TLS, SASL, client certificates), `metrics` (reports to the `metrics`
+//! crate) and `blocking` (a synchronous API). See docs/client.md for a guide with examples.
 //!
 //! In reading order: `client` (the entrance), `config`, `error`, `record`; `cluster` (what is known of the cluster),
 //! `ask` and `connection`; `producer`, `partitioner`, `consumer`, `group_consumer`, `admin`.

@@ -5,7 +5,7 @@ use crate::limits::STICKY_BYTES;
 use raftline_proto::ids::PartitionIndex;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 
-/// The partition of a key, as Kafka's default partitioner has it.
+/// Returns the partition that Kafka's default partitioner chooses for a key.
 ///
 /// # Panics
 /// If `partitions` is 0: a topic has at least one.

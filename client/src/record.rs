@@ -29,7 +29,7 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// A name and a value beside a record. Names may repeat; the order is kept.
+/// A record header. Names may repeat, and the order is preserved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     pub name: String,
@@ -46,24 +46,24 @@ pub struct Header {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// The topic. Cheap to clone: make it once.
+    /// The topic name. Create it once and clone it, which is cheap.
     pub topic: Arc<str>,
-    /// The partition; `None`: by the key, or, without a key, in turns.
+    /// The partition. With `None`, the key determines it; records without a key rotate among the partitions.
     pub partition: Option<PartitionIndex>,
     /// The key, if any. Records of one key stay in one partition, and so in order.
     pub key: Option<Bytes>,
     /// The value; `None` is Kafka's tombstone.
     pub value: Option<Bytes>,
-    /// Beside it.
+    /// The headers, in order.
     pub headers: Vec<Header>,
-    /// When it happened; `None`: the time of sending.
+    /// The event time. `None` uses the time of sending.
     pub timestamp: Option<Timestamp>,
-    /// When it counts as delivered; `None`: as the producer is configured.
+    /// The durability required for an acknowledgement. `None` uses the producer's setting.
     pub durability: Option<Durability>,
 }
 
 impl Record {
-    /// An empty record to a topic.
+    /// Creates an empty record for a topic.
     #[must_use]
     pub fn to(topic: impl Into<Arc<str>>) -> Self {
         Self {
@@ -77,42 +77,42 @@ impl Record {
         }
     }
 
-    /// Sends it there, whatever its key.
+    /// Sets the partition, regardless of the key.
     #[must_use]
     pub fn partition(mut self, partition: PartitionIndex) -> Self {
         self.partition = Some(partition);
         self
     }
 
-    /// Records of one key go to one partition, in their order, and a compacted topic keeps the last of them.
+    /// Sets the key. Records with the same key go to one partition in order, and a compacted topic keeps the latest.
     #[must_use]
     pub fn key(mut self, key: impl Into<Bytes>) -> Self {
         self.key = Some(key.into());
         self
     }
 
-    /// Without one it is a tombstone: a compacted topic lets go of its key.
+    /// Sets the value. A record without a value is a tombstone, which deletes its key from a compacted topic.
     #[must_use]
     pub fn value(mut self, value: impl Into<Bytes>) -> Self {
         self.value = Some(value.into());
         self
     }
 
-    /// With one header more.
+    /// Appends a header.
     #[must_use]
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Bytes>) -> Self {
         self.headers.push(Header { name: name.into(), value: Some(value.into()) });
         self
     }
 
-    /// Says when it happened, where that is not the moment in which it is sent.
+    /// Sets the event time. The default is the time of sending.
     #[must_use]
     pub fn timestamp(mut self, timestamp: Timestamp) -> Self {
         self.timestamp = Some(timestamp);
         self
     }
 
-    /// With this durability instead of the producer's. A batch holds records of one level only.
+    /// Overrides the producer's durability. Records with different levels go into separate batches.
     #[must_use]
     pub fn durability(mut self, durability: Durability) -> Self {
         self.durability = Some(durability);
@@ -120,23 +120,23 @@ impl Record {
     }
 }
 
-/// Where an acknowledged record is.
+/// The location and durability of an acknowledged record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     /// The partition it went to.
     pub partition: PartitionIndex,
-    /// Its offset for ever.
+    /// The record's offset.
     pub offset: Offset,
     /// The leader's term.
     pub term: Term,
     /// The replicas known to have it on stable storage when it was acknowledged.
     pub durable_on: Arc<[NodeId]>,
-    /// It had been stored by an earlier attempt whose answer was lost.
+    /// True if an earlier attempt, whose response was lost, had already stored the record.
     pub duplicate: bool,
 }
 
-/// A record as it was read. Key, value and headers are slices of the received message: keep one, and you keep the
-/// message (at most some MiB); copy it if you keep few of many.
+/// A consumed record. Its key, value and headers share the buffer of the broker's response (up to a few MiB) and keep it
+/// allocated. Copy them if you retain only a few of many records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumedRecord {
     pub topic: Arc<str>,
@@ -154,7 +154,7 @@ pub struct ConsumedRecord {
 }
 
 impl ConsumedRecord {
-    /// Where it was read.
+    /// Returns the record's topic and partition.
     #[must_use]
     pub fn topic_partition(&self) -> TopicPartition {
         TopicPartition::new(self.topic.clone(), self.partition)

@@ -26,15 +26,15 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tower::ServiceExt;
 
-/// Whom a client trusts, and which certificate it shows. Any configuration of rustls converts into one.
+/// The trusted CAs and the optional client certificate. Any rustls client configuration converts into this type.
 #[derive(Clone, Debug)]
 pub struct TlsConfig(pub(crate) Arc<rustls::ClientConfig>);
 
 impl TlsConfig {
-    /// Trusts the authorities in that PEM file, or else those of the system. `own` are the files of a certificate and its key.
+    /// Loads the trusted CAs from a PEM file, or uses the system's. `own` gives the client's certificate and key files.
     ///
     /// # Errors
-    /// A file cannot be used, or others can read the key.
+    /// A file is unreadable or invalid, or other users can read the key file.
     pub fn from_files(authorities: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<Self, FileError> {
         tls::client_config(authorities, own).map(Self::from)
     }
@@ -56,18 +56,18 @@ impl From<rustls::ClientConfig> for TlsConfig {
     }
 }
 
-/// How a client logs in where the listener has SASL.
+/// Credentials for a listener that requires SASL.
 #[derive(Clone)]
 #[non_exhaustive]
 pub enum Credentials {
     /// The password never leaves this process, and each broker proves that it knows the user.
     Scram { user: String, password: Secret, mechanism: ScramMechanism },
-    /// Gives the JWT that is valid now, or says why there is none. Asked before each call, so it must be quick.
+    /// A callback that returns a valid JWT or an error message. It runs before each request, so it must be fast.
     Token(Arc<dyn Fn() -> Result<Secret, String> + Send + Sync>),
 }
 
 impl Credentials {
-    /// By SCRAM-SHA-256.
+    /// Creates SCRAM-SHA-256 credentials.
     #[must_use]
     pub fn password(user: impl Into<String>, password: impl Into<String>) -> Self {
         Self::Scram {

@@ -11,10 +11,10 @@ use raftline_security::{Secret, random_bytes, scram};
 use std::net::IpAddr;
 
 impl Admin {
-    /// Ascending by name.
+    /// Lists the SCRAM users, sorted by name.
     ///
     /// # Errors
-    /// Without the right to describe the cluster.
+    /// The client lacks permission to describe the cluster.
     pub async fn users(&self) -> Result<Vec<UserInfo>, AdminError> {
         self.ask("list users", Whom::Coordinator, |mut stub| async move {
             stub.list_users(api::ListUsersRequest {}).await
@@ -23,10 +23,11 @@ impl Admin {
         .map(|reply| reply.users.convert())
     }
 
-    /// Makes a user, or gives it another password, for both mechanisms of SCRAM. The password is salted here, which takes milliseconds.
+    /// Creates a user or changes its password, for both SCRAM mechanisms. The client salts the password, which takes
+    /// milliseconds.
     ///
     /// # Errors
-    /// Without the right to alter the cluster, or with other than 4,096 to 16,384 iterations.
+    /// The client lacks permission to alter the cluster, or the iteration count is outside 4,096 to 16,384.
     #[cfg(feature = "security")]
     pub async fn set_password(
         &self,
@@ -47,10 +48,10 @@ impl Admin {
         .map(drop)
     }
 
-    /// Its ACLs and quotas stay. That there is no such user is no error.
+    /// Deletes a user, but keeps its ACLs and quotas. Succeeds if the user does not exist.
     ///
     /// # Errors
-    /// Without the right to alter the cluster.
+    /// The client lacks permission to alter the cluster.
     pub async fn delete_user(&self, user: &str) -> Result<(), AdminError> {
         let request = &api::SetUserRequest { name: user.to_owned(), ..Default::default() };
         self.ask("delete a user", Whom::Coordinator, |mut stub| async move {
@@ -60,10 +61,10 @@ impl Admin {
         .map(drop)
     }
 
-    /// All of them, and whether they are enforced.
+    /// Lists all ACLs and reports whether they are enforced.
     ///
     /// # Errors
-    /// Without the right to describe the cluster.
+    /// The client lacks permission to describe the cluster.
     pub async fn acls(&self) -> Result<AclListing, AdminError> {
         let reply = self
             .ask("list ACLs", Whom::Coordinator, |mut stub| async move {
@@ -74,10 +75,10 @@ impl Admin {
         Ok(AclListing { acls, enforced: reply.enforced })
     }
 
-    /// Up to 1,000 changes hold together or not at all.
+    /// Creates and deletes ACLs atomically, up to 1,000 per call.
     ///
     /// # Errors
-    /// Without the right to alter the cluster.
+    /// The client lacks permission to alter the cluster.
     pub async fn alter_acls(&self, create: &[Acl], delete: &[Acl]) -> Result<(), AdminError> {
         let [create, delete] = [create, delete].map(|acls| acls.iter().map(api::Acl::from).collect());
         let request = &api::AlterAclsRequest { create, delete };
@@ -88,10 +89,11 @@ impl Admin {
         .map(drop)
     }
 
-    /// Whether a principal (`User:NAME`) would be allowed something, and by which rule. Without a host: from one that no ACL names.
+    /// Checks whether the ACLs allow an operation for a principal (`User:NAME`), and returns the deciding ACL. Without a
+    /// host, the check assumes a host that no ACL names.
     ///
     /// # Errors
-    /// Without the right to describe the cluster.
+    /// The client lacks permission to describe the cluster.
     pub async fn test_acl(
         &self,
         principal: &str,
@@ -114,10 +116,10 @@ impl Admin {
         Ok(AclVerdict { allowed, reason, acl: acl.and_then(|acl| Acl::try_from(&acl).ok()), enforced })
     }
 
-    /// All that are set.
+    /// Lists all configured quotas.
     ///
     /// # Errors
-    /// Without the right to describe the cluster's configs.
+    /// The client lacks permission to describe the cluster's configs.
     pub async fn quotas(&self) -> Result<Vec<Quota>, AdminError> {
         let read = |quota: &api::Quota| {
             Ok(Quota {
@@ -134,10 +136,10 @@ impl Admin {
         reply.quotas.iter().map(read).collect::<Result<_, String>>().map_err(too_new)
     }
 
-    /// Sets those with a rate, and takes the others away.
+    /// Sets the quotas that have a rate, and removes those that have none.
     ///
     /// # Errors
-    /// Without the right to alter the cluster's configs, or a key does not go with its entity.
+    /// The client lacks permission to alter the cluster's configs, or a quota key is invalid for its entity type.
     pub async fn alter_quotas(&self, quotas: &[Quota]) -> Result<(), AdminError> {
         let quotas = quotas.iter().map(|quota| api::Quota {
             entity: api::QuotaEntityPart::split(&quota.entity),

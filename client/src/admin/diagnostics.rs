@@ -12,7 +12,7 @@ use raftline_proto::api;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 
 impl Admin {
-    /// In Prometheus' text format. Asked once.
+    /// Returns a broker's metrics in the Prometheus text format. The request is not retried.
     ///
     /// # Errors
     /// The node does not answer, or this client may not describe the cluster.
@@ -23,7 +23,7 @@ impl Admin {
             .text)
     }
 
-    /// Its configuration and the end of its log. Asked once.
+    /// Returns a broker's configuration and most recent log lines. The request is not retried.
     ///
     /// # Errors
     /// The node does not answer, or this client may not alter the cluster.
@@ -36,11 +36,11 @@ impl Admin {
         .map(Convert::convert)
     }
 
-    /// **Writes the record**, and tells where to, and where its time went. Without a partition or a key it goes to partition 0. It is
-    /// not idempotent: if its leader fails meanwhile, it may be stored twice.
+    /// **Writes the record**, and returns its location and a latency breakdown. A record without a partition or key goes to
+    /// partition 0. The write is not idempotent: a leader failure can duplicate the record.
     ///
     /// # Errors
-    /// As a producer would be refused.
+    /// The broker rejects the record, for the same reasons as for a producer.
     pub async fn trace_produce(&self, record: &Record) -> Result<(PartitionIndex, ProduceTrace), AdminError> {
         let topic = &*record.topic;
         let partitions =

@@ -13,42 +13,41 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// A group at one moment.
+/// A snapshot of a consumer group's members and offsets.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct GroupDescription {
     /// Its name, state and coordinator.
     pub group: ConsumerGroupInfo,
-    /// Who assigns partitions.
+    /// The name of the partition assignor.
     pub assignor: String,
-    /// Moves with every change of members or subscriptions; 0 of a classic group.
+    /// Increases with every change of members or subscriptions. Always 0 for a classic group.
     pub group_epoch: i32,
     /// By member id.
     pub members: Vec<ConsumerGroupMember>,
-    /// Every partition that somebody reads or that has a committed offset, by topic and number.
+    /// Every partition that is assigned or has a committed offset, sorted by topic and partition.
     pub partitions: Vec<GroupPartition>,
 }
 
-/// How far a group is in a partition.
+/// A consumer group's progress in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct GroupPartition {
     pub partition: TopicPartition,
     /// The next offset to read, if one was committed.
     pub committed: Option<Offset>,
-    /// What the group noted with it.
+    /// The metadata committed with the offset.
     pub metadata: String,
-    /// The first offset that is there; `None` if nobody could say.
+    /// The log start offset, or `None` if it could not be fetched.
     pub start: Option<Offset>,
-    /// The offset after the last one; `None` if nobody could say.
+    /// The high watermark, or `None` if it could not be fetched.
     pub end: Option<Offset>,
-    /// Who reads it.
+    /// The member that the partition is assigned to.
     pub member_id: Option<String>,
 }
 
 impl GroupPartition {
-    /// Records that are committed to the log and not yet read by the group, as its committed offset says. Records
-    /// that retention took before the group read them are not counted.
+    /// Returns the number of records after the group's committed offset. Records deleted by retention do not count.
     #[must_use]
     pub fn lag(&self) -> Option<u64> {
         let from = self.committed?.get().max(self.start?.get());
@@ -57,7 +56,7 @@ impl GroupPartition {
 }
 
 impl Admin {
-    /// All groups of the cluster, by name; of these states and types only (Kafka's words, empty: all).
+    /// Lists consumer groups, sorted by name. The filters take Kafka's state and type names; an empty filter matches all.
     ///
     /// # Errors
     /// Not all coordinators answered in time.
@@ -76,10 +75,10 @@ impl Admin {
         Ok(reply.groups.convert())
     }
 
-    /// A group's state and members.
+    /// Returns a group's state and members.
     ///
     /// # Errors
-    /// [`crate::ErrorCode::GroupNotFound`] if there is none.
+    /// [`crate::ErrorCode::GroupNotFound`] if it does not exist.
     pub async fn group_members(&self, group: &str) -> Result<GroupMembers, AdminError> {
         let question = format!("describe group `{group}`");
         self.ask(&question, Whom::Anyone, |mut stub| {
@@ -90,10 +89,10 @@ impl Admin {
         .map(Convert::convert)
     }
 
-    /// A group's state and members, and how far it is in every partition.
+    /// Returns a group's state, members and progress in each partition.
     ///
     /// # Errors
-    /// [`crate::ErrorCode::GroupNotFound`] if there is none.
+    /// [`crate::ErrorCode::GroupNotFound`] if it does not exist.
     pub async fn describe_group(&self, group: &str) -> Result<GroupDescription, AdminError> {
         let described = self.group_members(group).await?;
         let mut partitions: BTreeMap<TopicPartition, GroupPartition> = BTreeMap::new();
@@ -186,8 +185,8 @@ impl Admin {
     /// Deletes a group without members, with all its offsets.
     ///
     /// # Errors
-    /// [`crate::ErrorCode::GroupNotFound`]: also if an earlier attempt whose answer was lost deleted it;
-    /// [`crate::ErrorCode::GroupNotEmpty`].
+    /// [`crate::ErrorCode::GroupNotEmpty`] if the group has members. [`crate::ErrorCode::GroupNotFound`] if it does not
+    /// exist, which includes a deletion by an earlier attempt whose response was lost.
     pub async fn delete_group(&self, group: &str) -> Result<(), AdminError> {
         let question = format!("delete group `{group}`");
         self.ask(&question, Whom::Anyone, |mut stub| {

@@ -9,12 +9,12 @@ use crate::wire::{Convert, Pinning};
 use raftline_proto::api;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 
-/// What else there is to say of a move.
+/// Options for a partition reassignment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MoveOptions {
-    /// One more broker, which votes, keeps no records, and never leads.
+    /// An additional broker that votes, but stores no records and never leads.
     pub witness: Option<NodeId>,
-    /// Whether the first replica stays the preferred leader, as it does by default, or the coordinator may put another one first.
+    /// Whether the first replica stays the preferred leader (the default), or the controller may choose another.
     pub pinning: Pinning,
 }
 
@@ -23,20 +23,21 @@ setters!(MoveOptions { witness: impl Into<Option<NodeId>>, pinning: Pinning });
 /// Why a broker is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// It has no replicas, and is not needed. Its process ends.
+    /// The broker has no replicas left. Its process exits.
     Drained,
-    /// It is down, and its disk is lost. Its replicas are made anew once it comes back with an empty data directory.
+    /// The broker is down and its disk is lost. Its replicas are rebuilt when it returns with an empty data directory.
     Lost,
-    /// The same, and partitions of which it has the only replica **lose all their records**.
+    /// Like `Lost`, but partitions whose only replica was on this broker **lose all their records**.
     LostWithRecords,
 }
 
 impl Admin {
-    /// Moves a partition's replicas to these brokers, the preferred leader first; to none: back to where they were before the move that is under
-    /// way. Done as soon as that is decided, and long before they are there: [`Admin::overview`] tells who comes and who goes.
+    /// Reassigns a partition to these brokers, with the preferred leader first. An empty list cancels the reassignment in
+    /// progress. Returns before the data is copied; [`Admin::overview`] shows the replicas being added and removed.
     ///
     /// # Errors
-    /// [`ErrorCode::UnknownTopicOrPartition`] if there is none, [`ErrorCode::InvalidRequest`] if the replicas cannot be there.
+    /// [`ErrorCode::UnknownTopicOrPartition`] if the partition does not exist, [`ErrorCode::InvalidRequest`] if the replica
+    /// list is invalid.
     pub async fn move_partition(
         &self,
         topic: &str,
@@ -46,7 +47,7 @@ impl Admin {
         self.move_with(topic, partition, replicas, MoveOptions::default()).await
     }
 
-    /// The same with a witness, or without pinning the preferred leader.
+    /// Like [`Admin::move_partition`], but can add a witness or leave the preferred leader unpinned.
     ///
     /// # Errors
     /// As [`Admin::move_partition`].
@@ -74,10 +75,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Takes a broker, as [`Admin::overview`] tells it, out of the cluster for good.
+    /// Permanently removes a broker from the cluster. Take `broker` from [`Admin::overview`].
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidRequest`] says why it cannot go yet, and what to do.
+    /// [`ErrorCode::InvalidRequest`] if the broker cannot be removed yet. The message gives the next step.
     pub async fn remove_broker(&self, broker: &BrokerInfo, removal: Removal) -> Result<(), AdminError> {
         let (node, incarnation) = (broker.node, broker.incarnation.clone());
         let (is_lost, accepts_loss) = (removal != Removal::Drained, removal == Removal::LostWithRecords);
@@ -90,10 +91,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Has so many brokers decide about the cluster's metadata: an odd number, and no more than there are.
+    /// Sets the number of voters in the metadata group. It must be odd and at most the number of brokers.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidRequest`] says what would do.
+    /// [`ErrorCode::InvalidRequest`] if the number is invalid.
     pub async fn count_voters(&self, wanted: u32) -> Result<(), AdminError> {
         let request = api::CountVotersRequest { wanted };
         self.ask("change who decides about the metadata", Whom::Coordinator, |mut stub| async move {
@@ -103,10 +104,10 @@ impl Admin {
         Ok(())
     }
 
-    /// Has a snapshot of the metadata taken now. Brokers keep the last two, and let go of the log before them.
+    /// Takes a metadata snapshot now. Brokers keep the last two snapshots and delete the log before them.
     ///
     /// # Errors
-    /// The metadata have no leader, or the cluster's feature level is too low.
+    /// There is no controller, or the cluster's feature level is too low.
     pub async fn snapshot_metadata(&self) -> Result<(), AdminError> {
         self.ask("take a snapshot of the metadata", Whom::Coordinator, |mut stub| async move {
             stub.snapshot_metadata(api::SnapshotMetadataRequest {}).await
@@ -115,7 +116,7 @@ impl Admin {
         .map(drop)
     }
 
-    /// Keeps new replicas from a broker, or lets them come again. It keeps those that it has.
+    /// Cordons or uncordons a broker. A cordoned broker keeps its replicas but receives no new ones.
     ///
     /// # Errors
     /// [`ErrorCode::InvalidRequest`] if there is no such broker.
@@ -128,10 +129,10 @@ impl Admin {
         .map(drop)
     }
 
-    /// **Not safe.** Has a partition go on with the log of one replica: what only the others hold is lost.
+    /// **Can lose data.** Recovers a partition from one replica. Records that only other replicas hold are lost.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidRequest`] says why not.
+    /// [`ErrorCode::InvalidRequest`] if a precondition fails.
     pub async fn recover_partition(&self, request: &PartitionRecovery) -> Result<(), AdminError> {
         let question = format!("recover topic `{}` partition {}", request.topic, request.partition);
         self.ask(&question, Whom::Coordinator, |mut stub| async move {
@@ -141,11 +142,11 @@ impl Admin {
         .map(drop)
     }
 
-    /// **Not safe.** Has the metadata go on with the copy on `node`, which must be the most complete one of those that answer. The data directories of
-    /// all others, `lost`, are given up for good.
+    /// **Can lose data.** Recovers the metadata from `node`, which must have the most complete copy among the reachable
+    /// brokers. The data directories of the `lost` brokers can never be used again.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidRequest`] says why not.
+    /// [`ErrorCode::InvalidRequest`] if a precondition fails.
     pub async fn recover_metadata(&self, node: NodeId, lost: &[BrokerInfo]) -> Result<(), AdminError> {
         self.ask("recover the metadata", Whom::Node(node), |mut stub| async move {
             stub.recover_metadata(api::RecoverMetadataRequest { lost: lost.to_vec().convert() }).await
@@ -154,8 +155,8 @@ impl Admin {
         .map(drop)
     }
 
-    /// Of a partition's replicas, that on the broker with the highest priority leads: 0 to 1000, and 100 unless it is set. With 0 a broker leads only
-    /// what no other can.
+    /// Sets a broker's leader priority, from 0 to 1000 (default 100). The replica on the broker with the highest priority
+    /// leads. A broker with priority 0 leads only when no other replica can.
     ///
     /// # Errors
     /// There is no such broker, or the priority is out of range.

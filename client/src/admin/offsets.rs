@@ -14,19 +14,19 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// A committed offset that is to be another.
+/// A planned change to a committed offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetReset {
     pub partition: TopicPartition,
-    /// What is committed now, if anything is.
+    /// The current committed offset, if any.
     pub from: Option<Offset>,
-    /// What is to be.
+    /// The new offset.
     pub to: Offset,
 }
 
 impl Admin {
-    /// A group's committed offsets: of these partitions, in their order, or (if none is named) all that there are. A
-    /// group that does not exist has none.
+    /// Returns a group's committed offsets for the given partitions, in the same order, or all of them if the list is empty.
+    /// A group that does not exist has no offsets.
     ///
     /// # Errors
     /// No coordinator answered in time.
@@ -53,10 +53,10 @@ impl Admin {
         Ok(offsets)
     }
 
-    /// Commits offsets for a group without being in it.
+    /// Commits offsets for a group without joining it.
     ///
     /// # Errors
-    /// [`ErrorCode::GroupNotEmpty`] if the group has members: they say how far they are.
+    /// [`ErrorCode::GroupNotEmpty`] if the group has members.
     pub async fn commit_offsets(
         &self,
         group: &str,
@@ -106,7 +106,7 @@ impl Admin {
         none_failed(failures)
     }
 
-    /// Forgets committed offsets.
+    /// Deletes committed offsets.
     ///
     /// # Errors
     /// [`ErrorCode::GroupNotFound`]; [`ErrorCode::GroupSubscribedToTopic`] while members read the topic.
@@ -126,11 +126,11 @@ impl Admin {
         Ok(())
     }
 
-    /// What a group's offsets in these partitions of a topic (empty: in all) would be at `to`. Changes nothing: hand
-    /// it to [`Admin::commit_offsets`].
+    /// Computes the offsets that would reset a group to `to` in the given partitions (all if empty). This changes nothing;
+    /// apply the result with [`Admin::commit_offsets`].
     ///
     /// # Errors
-    /// The topic or a partition does not exist, or an offset is not within one.
+    /// The topic or a partition does not exist, or an offset is out of range.
     pub async fn plan_reset(
         &self,
         group: &str,
@@ -178,10 +178,10 @@ impl Admin {
         Ok(vec![asked; partitions.len()])
     }
 
-    /// The offset at a place of each partition, in their order.
+    /// Looks up an offset in each partition, and returns the offsets in the same order.
     ///
     /// # Errors
-    /// As [`Admin::offset`], of any of them.
+    /// As [`Admin::offset`], if any lookup fails.
     pub async fn list_offsets(
         &self,
         partitions: &[TopicPartition],

@@ -10,9 +10,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::task::JoinSet;
 
 impl Admin {
-    /// Brokers, and the named topics (empty: all). Topics are told as the coordinator's leader knows them, and who leads a
-    /// partition and is in sync there as the leader itself says, if they can be reached. Brokers that keep silent are
-    /// waited for only while a leader is missing, and for a second at most.
+    /// Returns the brokers and the named topics (all if empty), combining the views of all reachable brokers. Topics come
+    /// from the controller; leaders and in-sync replicas come from each partition's leader. Waits up to one second for
+    /// unresponsive brokers, and only while a partition has no known leader.
     ///
     /// # Errors
     /// No broker answered in time.

@@ -7,10 +7,10 @@ use crate::wire::Convert;
 use raftline_proto::api;
 use raftline_proto::ids::SchemaId;
 
-/// Which schema is meant.
+/// A selector for one registered schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SchemaName {
-    /// What stands in front of records.
+    /// The schema id that prefixes serialized records.
     Id(SchemaId),
     /// The latest version of this subject.
     Latest(String),
@@ -19,10 +19,11 @@ pub enum SchemaName {
 }
 
 impl Admin {
-    /// Makes a schema the next version of a subject; one that it has already stays what it is. Tells its version and id.
+    /// Registers a schema as the next version of a subject, and returns its version and id. If the subject already has this
+    /// schema, returns the existing version.
     ///
     /// # Errors
-    /// [`ErrorCode::SchemaRefused`](crate::ErrorCode::SchemaRefused): it is none, or does not fit the versions before it.
+    /// [`ErrorCode::SchemaRefused`](crate::ErrorCode::SchemaRefused) if the schema is invalid or incompatible.
     pub async fn register_schema(
         &self,
         subject: &str,
@@ -44,11 +45,10 @@ impl Admin {
         Ok(reply.registered.unwrap_or_default().convert())
     }
 
-    /// Why a schema would not be taken as the next version of a subject; nothing if it would. With a version it is compared with
-    /// that one alone.
+    /// Checks a schema's compatibility with a subject, or with one version if given. Returns the incompatibilities found.
     ///
     /// # Errors
-    /// [`ErrorCode::SchemaRefused`](crate::ErrorCode::SchemaRefused): it is no schema.
+    /// [`ErrorCode::SchemaRefused`](crate::ErrorCode::SchemaRefused) if the schema is invalid.
     pub async fn check_schema(
         &self,
         subject: &str,
@@ -67,7 +67,7 @@ impl Admin {
         Ok(reply.misfits)
     }
 
-    /// A schema. Of one that is asked for by its id no subject is told: it may have several.
+    /// Returns a schema. A lookup by id returns no subject, because several subjects can share a schema.
     ///
     /// # Errors
     /// [`ErrorCode::SchemaNotFound`](crate::ErrorCode::SchemaNotFound).
@@ -96,10 +96,10 @@ impl Admin {
         Ok(reply.schema.unwrap_or_default().convert())
     }
 
-    /// The subjects whose names begin so, with their versions; those that are marked as deleted, too, if wanted.
+    /// Lists the subjects that start with `prefix`, with their versions. Includes soft-deleted ones if `deleted` is set.
     ///
     /// # Errors
-    /// Nobody answered in time.
+    /// No broker responded in time.
     pub async fn subjects(&self, prefix: &str, deleted: bool) -> Result<Vec<SubjectInfo>, AdminError> {
         let request = api::ListSubjectsRequest { prefix: prefix.to_owned(), deleted };
         let reply = self
@@ -111,11 +111,12 @@ impl Admin {
         Ok(reply.subjects.convert())
     }
 
-    /// Marks a version, or all, as deleted: they can still be read by their ids. `permanent` removes what was marked before. Tells
-    /// which versions that were.
+    /// Soft-deletes one or all versions of a subject, and returns the affected versions. They remain readable by id. With
+    /// `permanent`, removes versions that are already soft-deleted.
     ///
     /// # Errors
-    /// [`ErrorCode::SchemaRefused`](crate::ErrorCode::SchemaRefused): another schema uses it, or it was not marked before.
+    /// [`ErrorCode::SchemaRefused`](crate::ErrorCode::SchemaRefused) if another schema references the version, or a
+    /// permanent deletion was not preceded by a soft deletion.
     pub async fn delete_schema(
         &self,
         subject: &str,
@@ -134,10 +135,10 @@ impl Admin {
         Ok(reply.versions)
     }
 
-    /// What new versions of a subject have to fit, and what may be done to it. The empty name means all for which nothing is set.
+    /// Returns a subject's compatibility level and mode. An empty name returns the global defaults.
     ///
     /// # Errors
-    /// Nobody answered in time.
+    /// No broker responded in time.
     pub async fn describe_subject(&self, subject: &str) -> Result<SubjectSettings, AdminError> {
         let question = format!("describe subject `{subject}`");
         self.ask(&question, Whom::Anyone, |mut stub| {
@@ -148,10 +149,11 @@ impl Admin {
         .map(Convert::convert)
     }
 
-    /// Changes that.
+    /// Changes a subject's compatibility level or mode.
     ///
     /// # Errors
-    /// [`ErrorCode::InvalidRequest`](crate::ErrorCode::InvalidRequest) names what there is to choose from.
+    /// [`ErrorCode::InvalidRequest`](crate::ErrorCode::InvalidRequest) if a value is invalid. The message lists the valid
+    /// values.
     pub async fn alter_subject(&self, request: SubjectChange) -> Result<(), AdminError> {
         let question = format!("alter subject `{}`", request.subject);
         self.ask(&question, Whom::Coordinator, |mut stub| {

@@ -11,27 +11,27 @@ use raftline_proto::api;
 use raftline_proto::ids::Offset;
 use std::collections::BTreeMap;
 
-/// A topic to make. Zero partitions or replicas mean the cluster's default.
+/// A topic to create. A partition or replica count of zero selects the cluster's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewTopic {
     /// Letters, digits, `.`, `_` and `-`; at most 249.
     pub name: String,
-    /// How many partitions.
+    /// The number of partitions.
     pub partitions: u32,
-    /// How many replicas of each.
+    /// The replication factor.
     pub replication: u32,
-    /// Only what differs from the defaults.
+    /// Topic configs that override the defaults.
     pub configs: BTreeMap<String, String>,
 }
 
 impl NewTopic {
-    /// With the cluster's defaults.
+    /// Describes a topic with the cluster's default settings.
     #[must_use]
     pub fn new(name: impl Into<String>) -> Self {
         Self { name: name.into(), ..Self::default() }
     }
 
-    /// Sets one more, by Kafka's name: `retention.ms`, `cleanup.policy`.
+    /// Sets a topic config by its Kafka name, such as `retention.ms` or `cleanup.policy`.
     #[must_use]
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), value.into());
@@ -42,11 +42,11 @@ impl NewTopic {
 setters!(NewTopic { partitions: u32, replication: u32, configs: BTreeMap<String, String> });
 
 impl Admin {
-    /// Makes a topic and tells how many partitions it has.
+    /// Creates a topic and returns its partition count.
     ///
     /// # Errors
-    /// [`ErrorCode::TopicExists`] and the other refusals. After a broken connection the topic may have been made by
-    /// an attempt whose answer was lost, and "exists" is then good news.
+    /// [`ErrorCode::TopicExists`], or an error for an invalid name, count or config. A retry can report that the topic
+    /// exists when an earlier attempt created it and the response was lost.
     pub async fn create_topic(&self, topic: &NewTopic) -> Result<u32, AdminError> {
         let request = api::CreateTopicRequest {
             name: topic.name.clone(),
@@ -68,7 +68,7 @@ impl Admin {
     /// Deletes a topic and all its records.
     ///
     /// # Errors
-    /// [`ErrorCode::UnknownTopicOrPartition`] if there is none.
+    /// [`ErrorCode::UnknownTopicOrPartition`] if it does not exist.
     pub async fn delete_topic(&self, name: &str) -> Result<(), AdminError> {
         let question = format!("delete topic `{name}`");
         self.ask(&question, Whom::Coordinator, |mut stub| {
@@ -113,10 +113,10 @@ impl Admin {
         Ok(())
     }
 
-    /// A topic's partitions, and all its configs with defaults and documentation.
+    /// Returns a topic's partitions and all its configs, with defaults and documentation.
     ///
     /// # Errors
-    /// [`ErrorCode::UnknownTopicOrPartition`] if there is none.
+    /// [`ErrorCode::UnknownTopicOrPartition`] if it does not exist.
     pub async fn describe_topic(&self, name: &str) -> Result<TopicDescription, AdminError> {
         let question = format!("describe topic `{name}`");
         self.ask(&question, Whom::Coordinator, |mut stub| {
@@ -127,7 +127,7 @@ impl Admin {
         .map(Convert::convert)
     }
 
-    /// All that this client may describe, by name; those of the brokers themselves begin with `__`.
+    /// Lists the topics that this client may describe, sorted by name. Internal topics start with `__`.
     ///
     /// # Errors
     /// No broker answered in time.
@@ -135,7 +135,8 @@ impl Admin {
         Ok(self.overview(Vec::new()).await?.topics)
     }
 
-    /// Every config of a topic, set or not. Without the right to describe them, only `max.message.bytes`.
+    /// Returns all configs of a topic, including defaults. Without permission to describe configs, returns only
+    /// `max.message.bytes`.
     ///
     /// # Errors
     /// As [`Admin::describe_topic`].
@@ -143,7 +144,7 @@ impl Admin {
         Ok(self.describe_topic(topic).await?.configs)
     }
 
-    /// Deletes the records below `up_to` on every replica, for ever, and tells the first offset that is left.
+    /// Permanently deletes the records below `up_to` on every replica, and returns the new log start offset.
     ///
     /// # Errors
     /// [`ErrorCode::OffsetOutOfRange`] beyond the end; [`ErrorCode::InvalidRequest`] if the topic is only compacted.

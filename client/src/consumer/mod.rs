@@ -33,9 +33,9 @@ use tokio::task::AbortHandle;
 /// Where reading a partition starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartAt {
-    /// With the first record that is still there.
+    /// At the log start offset.
     Start,
-    /// With what is committed after the subscription reaches the broker.
+    /// At the high watermark when the subscription reaches the broker.
     End,
     /// With the record at this offset.
     Offset(Offset),
@@ -54,9 +54,9 @@ impl Convert<WireFrom> for StartAt {
     }
 }
 
-/// Reads assigned partitions. Records of one partition come in the order of their offsets, each once; leader changes
-/// and broken connections are followed. Every batch's checksum is verified before any of its records is handed out.
-/// It is a [`Stream`] that never ends.
+/// A consumer of manually assigned partitions. It returns each partition's records once and in offset order, across leader
+/// changes and reconnects. It verifies each batch's checksum before returning its records. It is a [`Stream`] that never
+/// ends.
 ///
 /// ```no_run
 /// # async fn example(client: raftline_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -155,8 +155,8 @@ impl Consumer {
         }
     }
 
-    /// Reads this partition from `start` on; if it was assigned already, goes on there. What is wrong with it,
-    /// [`Consumer::next`] says. Must be called within a tokio runtime, as it starts a task there.
+    /// Assigns a partition and reads it from `start`, or seeks there if it is already assigned. [`Consumer::next`] reports
+    /// any failure. Must be called within a tokio runtime, because it spawns a task.
     pub fn assign(&mut self, topic: impl Into<Arc<str>>, partition: PartitionIndex, start: StartAt) {
         self.subscribe(topic.into(), partition, start, None);
     }
@@ -188,8 +188,8 @@ impl Consumer {
         self.assigned.insert((topic, partition), assigned);
     }
 
-    /// Reads every partition of the topic from `start` on, and tells how many there are. Partitions that are added
-    /// later are not among them.
+    /// Assigns every partition of a topic from `start`, and returns the partition count. Partitions added later are not
+    /// assigned.
     ///
     /// # Errors
     /// [`ConsumeError::UnknownPartition`] if no broker knows the topic for [`ConsumerConfig::unknown_timeout`].
@@ -234,7 +234,7 @@ impl Consumer {
         Ok(partitions)
     }
 
-    /// Reads this partition no more. What was read ahead of it is dropped.
+    /// Stops reading a partition and discards its prefetched records.
     pub fn unassign(&mut self, topic: &str, partition: PartitionIndex) {
         self.assigned.remove(&(Arc::from(topic), partition));
         let current = self.chunk.as_ref();
@@ -244,7 +244,7 @@ impl Consumer {
         }
     }
 
-    /// Goes on elsewhere in an assigned partition. What was read ahead of it is dropped. A paused one stays paused.
+    /// Moves the position in an assigned partition and discards its prefetched records. A paused partition stays paused.
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
@@ -256,8 +256,8 @@ impl Consumer {
         Ok(())
     }
 
-    /// Hands out no more of a partition until it is resumed. What was read ahead of it is dropped, and read again then. If it was to
-    /// start at the end, and nothing has come of it yet, it starts at the end as that is when it is resumed.
+    /// Pauses a partition. Its prefetched records are discarded, and fetched again on resume. A partition that starts at the
+    /// end and has received nothing yet resumes at the end as of the resume.
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
@@ -272,7 +272,7 @@ impl Consumer {
         Ok(())
     }
 
-    /// Goes on where a partition was paused; does nothing if it is not.
+    /// Resumes a paused partition. Does nothing if it is not paused.
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
@@ -300,8 +300,7 @@ impl Consumer {
             .ok_or_else(|| ConsumeError::NotAssigned { topic: topic.to_owned(), partition })
     }
 
-    /// The offset of the record that comes next from this partition: the one after the last handed out. `None` if it
-    /// is not assigned, or not known yet.
+    /// Returns the offset of the next record, or `None` if the partition is not assigned or its position is not known yet.
     #[must_use]
     pub fn position(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
         let assigned = self.assigned.get(&(Arc::from(topic), partition))?;
@@ -312,26 +311,25 @@ impl Consumer {
         }
     }
 
-    /// The offset after the partition's last committed record, as last heard.
+    /// Returns the partition's high watermark, as last reported by the broker.
     #[must_use]
     pub fn high_watermark(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
         self.assigned.get(&(Arc::from(topic), partition))?.high_watermark
     }
 
-    /// The next record of any assigned partition. Waits for as long as there is none. Dropping the future loses
-    /// nothing.
+    /// Waits for the next record from any assigned partition. Cancel safe: dropping the future loses no records.
     ///
     /// # Errors
-    /// What keeps one of the partitions from going on; it is not read any further until it is assigned or sought
-    /// again. The other partitions go on with the next call.
+    /// A partition cannot be read. It stays stopped until the caller assigns it again or seeks. The next call continues with
+    /// the other partitions.
     pub async fn next(&mut self) -> Result<ConsumedRecord, ConsumeError> {
         std::future::poll_fn(|context| self.poll_record(context)).await
     }
 
-    /// Waits for one record, and takes what else has been read ahead, up to `records_max` in all. Dropping the future loses nothing.
+    /// Waits for one record, and returns it with any prefetched records, up to `records_max` in total. Cancel safe.
     ///
     /// # Errors
-    /// As [`Consumer::next`]. Records before an error are handed out first.
+    /// As [`Consumer::next`]. Records that precede an error are returned first.
     pub async fn next_batch(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, ConsumeError> {
         let mut records = vec![self.next().await?];
         records.extend(self.read_ahead().take(records_max.saturating_sub(1)));
@@ -359,7 +357,7 @@ impl Consumer {
         }
     }
 
-    /// The next record if one has been read ahead.
+    /// Returns the next prefetched record, if any, without waiting.
     ///
     /// # Errors
     /// As [`Consumer::next`].

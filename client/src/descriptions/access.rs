@@ -4,10 +4,10 @@ use raftline_proto::access::{Acl, QuotaEntity, QuotaKind, QuotaRate};
 use std::collections::BTreeMap;
 
 received! {
-    /// Somebody who logs in with a password.
+    /// A SCRAM user.
     UserInfo = UserInfo {
         name: String,
-        /// By mechanism.
+        /// The iteration count for each mechanism.
         iterations: BTreeMap<String, u32>,
     }
 }
@@ -17,7 +17,7 @@ received! {
 #[non_exhaustive]
 pub struct AclListing {
     pub acls: Vec<Acl>,
-    /// Whether the broker that answers refuses what they do not allow.
+    /// Whether the responding broker enforces ACLs.
     pub enforced: bool,
 }
 
@@ -26,7 +26,7 @@ pub struct AclListing {
 #[non_exhaustive]
 pub struct AclVerdict {
     pub allowed: bool,
-    /// For people.
+    /// A human-readable explanation.
     pub reason: String,
     /// The rule that decides, if one does.
     pub acl: Option<Acl>,
@@ -34,11 +34,11 @@ pub struct AclVerdict {
     pub enforced: bool,
 }
 
-/// How much somebody may ask of each broker.
+/// A rate limit that each broker applies separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Quota {
     pub entity: QuotaEntity,
     pub kind: QuotaKind,
-    /// `None` takes it away.
+    /// The limit. `None` removes the quota.
     pub rate: Option<QuotaRate>,
 }

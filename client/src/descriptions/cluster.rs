@@ -11,52 +11,53 @@ received! {
         cluster_name: String,
         brokers: Vec<BrokerInfo>,
         topics: Vec<TopicInfo>,
-        /// Who leads the coordinator group, if known.
+        /// The controller, if known.
         coordinator_node: Option<u32>,
         /// The broker that answers.
         answering_node: u32,
-        /// The coordinator's entry through which it knows the topics, at least.
+        /// The topics reflect the metadata log at least up to this index.
         applied: u64,
     }
 
     /// Where the partitions of a topic are.
     TopicInfo = TopicInfo {
         name: String,
-        /// Hex: its name for ever; a topic made again under an old name has a new one.
+        /// The unique topic id, in hex. A recreated topic gets a new id.
         id: String,
         /// By partition, from 0.
         partitions: Vec<PartitionInfo>,
-        /// If the topic was asked for by name and is not known here: then only the name is set beside it.
+        /// Set if a requested topic is unknown to this broker. Only the name is then valid.
         error: Option<Refusal>,
         /// Only what differs from the defaults.
         configs: BTreeMap<String, String>,
     }
 
-    /// Where a partition is, who leads it, and what is changing.
+    /// A partition's replicas, leader and reassignment state.
     PartitionInfo = PartitionInfo {
         partition: u32,
         /// Its Raft group.
         group: u64,
-        /// Nodes, the preferred leader first. Those come last that have lost their replica, and get another one once they are back.
+        /// The replicas' node ids, with the preferred leader first. Brokers that lost their replica and await a rebuild come
+        /// last.
         replicas: Vec<u32>,
-        /// Who leads, as far as the answering broker knows.
+        /// The leader, as known to the responding broker.
         leader_node: Option<u32>,
-        /// The term that this was known in: of two answers the one with the higher term is the newer.
+        /// The Raft term of this information. Of two responses, the one with the higher term is newer.
         term: u64,
-        /// The replicas that are open on brokers that answer, and caught up as the last leader saw them.
+        /// The replicas that are online and caught up, as last seen by the leader.
         in_sync: Vec<u32>,
-        /// Of the replicas, those that are on their way to this partition, and those that go once they are there.
+        /// The replicas that a reassignment is adding. The next field lists those that it will then remove.
         adding: Vec<u32>,
         removing: Vec<u32>,
-        /// The id of the last change of its replicas, counted from 1; 0 if there was none.
+        /// The assignment epoch, which counts replica changes. 0 if there was none.
         change: u64,
-        /// Brokers whose replica keeps no records, now or whenever they have one again.
+        /// The brokers that are witnesses: they vote but store no records.
         witnesses: Vec<u32>,
-        /// An operator has chosen its preferred leader: the coordinator does not.
+        /// True if an operator chose the preferred leader, so the controller does not change it.
         pinned: bool,
-        /// Where the replicas are to be in the end. One that is being rebuilt is among them, though it goes first. Older brokers tell none.
+        /// The target replicas, including any that are being rebuilt. Empty from older brokers.
         destination: Vec<u32>,
-        /// Of the replicas, the brokers that have none now, and get one once they are back. Older brokers tell none.
+        /// The brokers that lost their replica and get a new one when they return. Empty from older brokers.
         awaited: Vec<u32>,
     }
 
@@ -82,32 +83,33 @@ exchanged! {
         node: u32,
         /// host:port
         grpc_address: String,
-        /// Hex: the disk that it registered with.
+        /// The id of the data directory that the broker registered with, in hex.
         incarnation: String,
-        /// Whether the answering broker hears it.
+        /// Whether the responding broker receives its heartbeats.
         alive: bool,
-        /// host:port of its Kafka listener, of several that of PLAINTEXT or the first by name; not set if it has none.
+        /// The host:port of its Kafka listener, if any. With several listeners: PLAINTEXT, or else the first by name.
         kafka_address: Option<String>,
         /// All its Kafka listeners by their names.
         kafka_listeners: BTreeMap<String, String>,
-        /// What it may fail together with (--rack).
+        /// The broker's failure domain (--rack).
         rack: Option<String>,
         /// It gets no new replicas.
         cordoned: bool,
         /// As `set_leader_priority` has set it.
         leader_priority: Option<u32>,
-        /// It is to vote in the coordinator group, which decides about the metadata. NodeStatus tells who does.
+        /// Whether the broker is designated as a voter of the metadata group. NodeStatus reports the actual voters.
         voter: bool,
     }
 
-    /// Which replica a partition goes on with.
+    /// A request to recover a partition from one replica.
     PartitionRecovery = RecoverPartitionRequest {
         topic: String,
         partition: u32,
-        /// Whose replica, and its term as NodeStatus tells it. With term 0 the node need not have one: the partition then begins again there, empty.
+        /// The broker to recover from. The next field is its term from NodeStatus. With term 0 the broker needs no replica,
+        /// and the partition restarts there empty.
         node: u32,
         term: u64,
-        /// As PartitionInfo tells it. Refused if there was another since.
+        /// The assignment epoch from PartitionInfo. The request is rejected if it has changed since.
         change: u64,
     }
 }

@@ -1,12 +1,13 @@
 //! Consumer groups.
 
 received! {
-    /// A line in the list of groups.
+    /// A summary of a consumer group.
     ConsumerGroupInfo = ConsumerGroupInfo {
         group: String,
         /// Kafka's word: "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling".
         state: String,
-        /// "consumer": the brokers assign (KIP-848); "classic": the members do, or there never were any.
+        /// "consumer" if the brokers assign partitions (KIP-848). "classic" if the members do, or the group never had
+        /// members.
         r#type: String,
         /// What its members are: "consumer", "connect", ...; empty if it never had any.
         protocol_type: String,
@@ -14,12 +15,12 @@ received! {
         coordinator_node: u32,
     }
 
-    /// Who is in a group, without its offsets.
+    /// A group's state and members, without its offsets.
     GroupMembers = DescribeConsumerGroupReply {
         group: Option<ConsumerGroupInfo>,
-        /// Who assigns: "uniform" or "range", or what the members of a classic group agreed on.
+        /// The assignor: "uniform", "range", or the one that the members of a classic group agreed on.
         assignor: String,
-        /// Moves with every change of members or subscriptions; 0 of a classic group.
+        /// Increases with every change of members or subscriptions. Always 0 for a classic group.
         group_epoch: i32,
         members: Vec<ConsumerGroupMember>,
     }
@@ -27,20 +28,20 @@ received! {
     /// A consumer, and what it reads.
     ConsumerGroupMember = ConsumerGroupMember {
         member_id: String,
-        /// Of a static member.
+        /// Set for a static member.
         instance_id: Option<String>,
         client_id: String,
         /// Where it connects from.
         client_host: String,
-        /// 0 of a classic group's.
+        /// Always 0 in a classic group.
         member_epoch: i32,
-        /// By name; not known of a classic group's.
+        /// Sorted by name. Not available for a classic group.
         subscribed_topics: Vec<String>,
-        /// What it may own now.
+        /// The member's current assignment.
         assignment: Vec<TopicPartitions>,
-        /// What it is to own once the others have given it up; not known of a classic group's.
+        /// The member's assignment once the rebalance completes. Not available for a classic group.
         target: Vec<TopicPartitions>,
-        /// Of topics whose whole name it matches, besides those named. Members of Kafka's new protocol may have one.
+        /// A KIP-848 member's subscription pattern, which must match the full topic name.
         subscribed_regex: Option<String>,
     }
 
@@ -50,13 +51,13 @@ received! {
         partitions: Vec<u32>,
     }
 
-    /// Where a group goes on in a partition.
+    /// A group's committed offset in one partition.
     CommittedOffset = CommittedOffset {
         topic: String,
         partition: u32,
         /// The next offset to read. Absent in an answer: none is committed.
         offset: Option<u64>,
-        /// Whatever the client wants to find again; at most 4096 bytes.
+        /// Application-defined metadata of at most 4096 bytes.
         metadata: String,
     }
 }

@@ -4,7 +4,7 @@ received! {
     /// A broker's process, disk, replicas and peers.
     NodeStatus = NodeStatusReply {
         node: u32,
-        /// Hex: its disk.
+        /// The id of the data directory, in hex.
         incarnation: String,
         /// The program's version.
         version: String,
@@ -16,9 +16,10 @@ received! {
         disk_reserve_bytes: u64,
         replicas: Vec<ReplicaStatus>,
         peers: Vec<PeerStatus>,
-        /// How it says it is itself.
+        /// The broker's own report of its condition.
         condition: Option<Condition>,
-        /// What cannot be unless there is a bug, or a peer or disk lies: how often since the start, and the last of them.
+        /// The number of invariant violations since startup, followed by the most recent ones. They indicate a bug, or a
+        /// faulty peer or disk.
         alarm_count: u64,
         alarms: Vec<AlarmStatus>,
         /// Descriptors of its process: how many are open, and how many may be.
@@ -26,26 +27,27 @@ received! {
         descriptors_max: u64,
         /// The longest sync of the last minute, if one took over a second, in milliseconds; else 0.
         slow_sync_ms: u64,
-        /// Connections were closed, or waited for a descriptor, within the last minute, since there was no place for them.
+        /// True if the connection limit closed or delayed a connection within the last minute.
         connections_refused: bool,
-        /// How many more files its disk takes (inodes), and how many it takes at all. Zeros where the file system does not say.
+        /// The free and total inodes of the disk. Both are zero if the file system does not report them.
         files_free: u64,
         files_max: u64,
         /// Logs had to wait for a descriptor within the last minute.
         descriptors_short: bool,
-        /// What its cluster may write, as far as it knows, and the highest level that it knows itself. Since level 2.
+        /// The cluster's feature level as known to this broker, followed by the highest level that it supports. Since level
+        /// 2.
         feature_level: u32,
         feature_level_max: u32,
         dropped: Option<Dropped>,
-        /// What it answers those who decide over its process. Missing: an older version does not say.
+        /// The results of the health checks. Absent from older brokers.
         health: Option<NodeHealth>,
-        /// Missing: an older version does not say.
+        /// The resource usage. Absent from older brokers.
         spent: Option<Spent>,
     }
 
-    /// What a broker's process has done since it began.
+    /// A broker's resource usage since it started.
     Spent = Spent {
-        /// Another process has another.
+        /// An id that changes with every restart.
         boot: u64,
         /// Processor time of all its threads.
         cpu_us: u64,
@@ -55,66 +57,67 @@ received! {
         appended_bytes: u64,
     }
 
-    /// Each list says what is against it, for people, and is empty if nothing is.
+    /// The results of a broker's health checks. Each list holds human-readable reasons for failure, and is empty if the
+    /// check passes.
     NodeHealth = NodeHealth {
-        /// That the process goes on: else start it again.
+        /// Why the broker is not live and should be restarted.
         not_live: Vec<String>,
-        /// That it serves clients: it has joined, has caught up since its start, and is not about to stop.
+        /// Why the broker is not ready for clients: it has not joined, is still catching up, or is stopping.
         not_ready: Vec<String>,
-        /// That it could stop now, and all partitions would be served on.
+        /// Why stopping the broker now could make partitions unavailable.
         not_safe_to_stop: Vec<String>,
-        /// What needs an operator though the broker serves: a certificate that expires, say.
+        /// Problems that need an operator but do not stop the broker, such as an expiring certificate.
         warnings: Vec<String>,
     }
 
-    /// Messages that a broker left unanswered since its start. Whatever matters is sent again.
+    /// Counts of the messages dropped since startup. Senders retry the ones that matter.
     Dropped = Dropped {
-        /// For partitions that it does not have: not yet, or no more.
+        /// Messages for partitions that this broker does not host.
         to_unknown_groups: u64,
         /// For partitions that are not open.
         to_closed_groups: u64,
-        /// To peers, which took no more at that moment.
+        /// Messages to peers whose send queue was full.
         to_busy_peers: u64,
-        /// From peers, and damaged on the way.
+        /// Messages from peers that arrived corrupt.
         damaged: u64,
     }
 
-    /// How a broker is, as far as others have to know.
+    /// The health state that a broker reports to its peers.
     Condition = Condition {
-        /// Shards that do not go on: their thread or their disk hangs.
+        /// The shards that make no progress because their thread or disk hangs.
         stuck_shards: Vec<u32>,
-        /// Its disk takes no records.
+        /// The disk is full, so produce requests are rejected.
         disk_full: bool,
-        /// Its wall clock jumped, or is off the others': it lets no record go by age.
+        /// The wall clock jumped or differs from the other brokers'. Time-based retention is paused.
         clock_off: bool,
-        /// Its syncs have been slow for a while: others lead.
+        /// Fsyncs have been slow for a while, so leadership moves to other brokers.
         disk_slow: bool,
     }
 
-    /// What cannot be unless there is a bug, or a peer or disk lies.
+    /// An invariant violation, which indicates a bug, or a faulty peer or disk.
     AlarmStatus = AlarmStatus {
         group: u64,
-        /// Empty for the coordinator, and for what is deleted.
+        /// Empty for the metadata group and for deleted topics.
         topic: String,
         partition: u32,
         text: String,
     }
 
-    /// One copy of a partition in Raft's terms.
+    /// The Raft state of one replica.
     ReplicaStatus = ReplicaStatus {
         group: u64,
-        /// Empty for the coordinator.
+        /// Empty for the metadata group.
         topic: String,
         partition: u32,
-        /// "leader", "follower", "candidate", "pre-candidate". Where the replica could not be asked, and all below is zero: "stuck"
-        /// (its shard does not go on), "opening" (it is not open yet), "busy". "voteless" if it is closed until others have told
-        /// their terms: only the ends of its log are told then.
-        /// "joining" for a follower that has lost its votes, and adds nothing to a majority yet.
+        /// One of "leader", "follower", "candidate" and "pre-candidate", or a special state. With "stuck" (the shard hangs),
+        /// "opening" and "busy", the fields below are zero. A "voteless" replica is closed until its peers report their
+        /// terms, and reports only its log bounds. A "joining" follower lost its vote state and does not count toward a
+        /// majority yet.
         role: String,
         term: u64,
-        /// Whom it follows, or itself.
+        /// The leader known to this replica.
         leader_node: Option<u32>,
-        /// The membership in force here: who votes, and who only holds a copy.
+        /// The voters of the current membership. The next field lists the learners.
         voters: Vec<u32>,
         learners: Vec<u32>,
         /// The last entry, the last one known committed, and the last one on this broker's stable storage.
@@ -131,7 +134,8 @@ received! {
         failure: String,
         /// The term of the last entry.
         last_term: u64,
-        /// While the voters change, and until that is known here to be committed: those of before, of whom a majority may be needed still.
+        /// The previous voters, until this replica knows that a membership change is committed. Their majority may still be
+        /// required.
         voters_before: Vec<u32>,
         /// For how long it has known of no leader, in milliseconds, and who led before, if it has seen one since its start.
         leaderless_ms: Option<u64>,
@@ -141,17 +145,17 @@ received! {
     /// What a leader knows of another replica.
     FollowerStatus = FollowerStatus {
         node: u32,
-        /// Known durable there through this entry.
+        /// The last index known to be durable on the follower.
         matched_index: u64,
         /// Whether its node answers.
         alive: bool,
-        /// How much of the leader's log it lacks, about.
+        /// The follower's approximate lag in bytes.
         bytes_behind: u64,
         /// How fast it caught up lately; zero if it does not.
         bytes_per_second: u64,
     }
 
-    /// What helps to find out what a broker has done.
+    /// A broker's configuration and recent log lines.
     Diagnostics = ReadDiagnosticsReply {
         /// As `raftlined --print-config` has it, without secrets.
         config: String,
@@ -159,13 +163,13 @@ received! {
         log: String,
     }
 
-    /// Where one record's time went in its leader.
+    /// The latency breakdown of one produce request on the leader.
     ProduceTrace = TraceProduceReply {
         /// 32 hex digits, as in the broker's log, in exemplars and in OTLP.
         trace_id: String,
         leader_node: u32,
         base_offset: u64,
-        /// By their beginnings. Syncs overlap each other and the commit.
+        /// Sorted by start time. Fsyncs overlap each other and the commit.
         stages: Vec<TraceStage>,
     }
 
@@ -180,18 +184,18 @@ received! {
         up_to_us: Option<u64>,
     }
 
-    /// Another broker, as this one hears it.
+    /// The state of the connection to another broker.
     PeerStatus = PeerStatus {
         node: u32,
         /// host:port
         address: String,
-        /// Whether this broker's connection to it stands.
+        /// Whether this broker is connected to the peer.
         connected: bool,
-        /// Whether it gives signs of life.
+        /// Whether the peer's heartbeats arrive.
         alive: bool,
         /// Why the last connection was refused or broke.
         last_error: String,
-        /// How it said it is.
+        /// The condition that the peer last reported.
         condition: Option<Condition>,
     }
 }

@@ -1,7 +1,7 @@
 //! The schema registry.
 
 exchanged! {
-    /// A schema as it is written, with the others that it needs.
+    /// A schema's source text and references.
     SchemaText = SchemaText {
         /// AVRO, JSON or PROTOBUF; empty: AVRO.
         language: String,
@@ -18,18 +18,18 @@ exchanged! {
         version: u32,
     }
 
-    /// Which settings of a subject become what.
+    /// A change to a subject's settings.
     SubjectChange = AlterSubjectRequest {
-        /// Empty: all for which nothing is set.
+        /// The subject, or empty for the global defaults.
         subject: String,
-        /// Empty: it stays.
+        /// The new compatibility level, or empty to keep it.
         compatibility: String,
-        /// Empty: it stays.
+        /// The new mode, or empty to keep it.
         mode: String,
-        /// Takes back what is set for the subject itself.
+        /// Removes the subject's override, so that the global default applies.
         reset_compatibility: bool,
         reset_mode: bool,
-        /// Lets IMPORT begin though there are schemas.
+        /// Allows IMPORT mode even if schemas exist.
         force: bool,
     }
 }
@@ -41,7 +41,7 @@ received! {
         subject: String,
         /// From 1; 0 where a schema was asked for by its id.
         version: u32,
-        /// What stands in front of records. From 1.
+        /// The id that prefixes serialized records. Starts at 1.
         id: u32,
         schema: Option<SchemaText>,
     }
@@ -52,7 +52,7 @@ received! {
         versions: Vec<u32>,
     }
 
-    /// What new versions have to fit, and what may be done.
+    /// A subject's compatibility level and mode.
     SubjectSettings = DescribeSubjectReply {
         /// As Confluent's registry calls it: BACKWARD, FULL_TRANSITIVE, and so on.
         compatibility: String,

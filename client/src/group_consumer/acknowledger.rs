@@ -5,7 +5,8 @@ use raftline_proto::ids::Offset;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::watch;
 
-/// Tells a [`GroupConsumer`](crate::GroupConsumer) from any task or thread that records are processed. Cheap to clone.
+/// A handle that marks records of a [`GroupConsumer`](crate::GroupConsumer) as processed, from any task or thread. Cheap to
+/// clone.
 #[derive(Clone, Debug, Default)]
 pub struct Acknowledger(watch::Sender<Unacknowledged>);
 
@@ -18,8 +19,9 @@ struct Unacknowledged {
 }
 
 impl Acknowledger {
-    /// The record may be committed once all before it may. Does nothing a second time, nor after its partition has gone.
-    /// Records are known by their offsets: if one was handed out again, after a seek for example, either copy acknowledges it.
+    /// Marks a record as processed. Its offset can be committed once all earlier records are processed too. Does nothing if
+    /// repeated, or after the partition was revoked. If a record was returned twice, as after a seek, either copy
+    /// acknowledges it.
     pub fn acknowledge(&self, record: &ConsumedRecord) {
         self.0.send_if_modified(|open| {
             let offsets = open.offsets.get_mut(&record.topic_partition());

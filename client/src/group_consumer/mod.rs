@@ -34,9 +34,8 @@ use tokio::time::Instant;
 /// Next offsets to read, by partition.
 type Positions = BTreeMap<TopicPartition, Offset>;
 
-/// Reads topics together with the other members of a group: every partition is with one member at a time, and goes on
-/// at the offset that the group committed last. Every record is handed out at least once: those handed out since the
-/// last commit come again, if this process dies.
+/// A member of a consumer group. Each partition is assigned to one member at a time, which resumes at the group's committed
+/// offset. Delivery is at least once: after a crash, the records since the last commit are delivered again.
 ///
 /// ```no_run
 /// # async fn example(client: raftline_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -111,11 +110,11 @@ impl GroupConsumer {
         }
     }
 
-    /// The next record of any partition that this member has; the one before counts as read from now on. Waits for
-    /// as long as there is none, and joins the group (again) as needed. Dropping the future loses nothing.
+    /// Waits for the next record from an assigned partition, joining or rejoining the group as needed. The previous record
+    /// now counts as processed. Cancel safe: dropping the future loses no records.
     ///
     /// # Errors
-    /// What keeps it from reading a partition, or from being in the group.
+    /// A partition cannot be read, or the consumer cannot join the group.
     pub async fn next(&mut self) -> Result<ConsumedRecord, GroupConsumeError> {
         loop {
             if let Some(record) = self.next_before(None).await? {
@@ -124,9 +123,9 @@ impl GroupConsumer {
         }
     }
 
-    /// The same, for a caller that looks after other things in between: `None` if there was no record for so long. What
-    /// the group told last is followed to its end all the same; dropping [`GroupConsumer::next`] over and over might
-    /// never get there. Hooks and acknowledgements are not waited for beyond that time: the next call goes on with them.
+    /// Like [`GroupConsumer::next`], but returns `None` if no record arrives within `wait`. It still completes a pending
+    /// assignment change, which repeatedly cancelling `next` might never do. It does not wait longer for hooks or
+    /// acknowledgements; the next call resumes that wait.
     ///
     /// # Errors
     /// As [`GroupConsumer::next`].
@@ -134,10 +133,11 @@ impl GroupConsumer {
         self.next_before(clock::monotonic().checked_add(wait)).await
     }
 
-    /// Waits for one record, and takes what else has been read ahead, up to `records_max` in all. All count as read when more is asked for.
+    /// Waits for one record, and returns it with any prefetched records, up to `records_max` in total. They count as
+    /// processed when the caller requests more.
     ///
     /// # Errors
-    /// As [`GroupConsumer::next`]. Records before an error are handed out first.
+    /// As [`GroupConsumer::next`]. Records that precede an error are returned first.
     pub async fn next_batch(&mut self, records_max: usize) -> Result<Vec<ConsumedRecord>, GroupConsumeError> {
         let first = self.next().await?;
         Ok(self.batch_from(first, records_max))
@@ -150,23 +150,23 @@ impl GroupConsumer {
         records
     }
 
-    /// [`GroupConsumer::next`] over and over. Combinators that work on several records at once ask for the next before the last is
-    /// done: use them with [`Processed::WhenAcknowledged`].
+    /// Returns a stream that calls [`GroupConsumer::next`] repeatedly. Concurrent combinators request a record before the
+    /// previous one is processed, so use them with [`Processed::WhenAcknowledged`].
     pub fn stream(&mut self) -> impl Stream<Item = Result<ConsumedRecord, GroupConsumeError>> + Send + Unpin {
         Box::pin(stream::unfold(self, |consumer| async { Some((consumer.next().await, consumer)) }))
     }
 
-    /// For [`Processed::WhenAcknowledged`].
+    /// Returns the handle that acknowledges records under [`Processed::WhenAcknowledged`].
     #[must_use]
     pub fn acknowledger(&self) -> Acknowledger {
         self.acknowledger.clone()
     }
 
-    /// Goes on elsewhere in one of this member's partitions, and tells at which offset. The next commit says so, too, whatever was
-    /// unacknowledged there.
+    /// Moves the position in an assigned partition, and returns the new offset. The next commit stores that position, even
+    /// if earlier records are unacknowledged.
     ///
     /// # Errors
-    /// [`ConsumeError::NotAssigned`]; [`GroupConsumeError::Offsets`] if its leader does not tell the offset, or has no such one.
+    /// [`ConsumeError::NotAssigned`], or [`GroupConsumeError::Offsets`] if the lookup fails or the offset is out of range.
     pub async fn seek(
         &mut self,
         topic: &str,
@@ -197,8 +197,7 @@ impl GroupConsumer {
         self.read.insert(sought, offset);
     }
 
-    /// Keeps a partition and hands out none of its records, until it is resumed or goes to another member. Go on calling
-    /// [`GroupConsumer::next`], which follows the group.
+    /// Pauses a partition until it is resumed or revoked. Keep calling [`GroupConsumer::next`], which handles rebalances.
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
@@ -206,7 +205,7 @@ impl GroupConsumer {
         self.consumer.pause(topic, partition)
     }
 
-    /// Goes on where a partition was paused.
+    /// Resumes a paused partition.
     ///
     /// # Errors
     /// [`ConsumeError::NotAssigned`].
@@ -289,32 +288,33 @@ impl GroupConsumer {
         self.reading.insert(replaced);
     }
 
-    /// Commits everything handed out so far; with [`Processed::WhenAcknowledged`], each partition up to its first record that is not acknowledged.
+    /// Commits the offsets of all records returned so far. With [`Processed::WhenAcknowledged`], commits each partition up
+    /// to its first unacknowledged record.
     ///
     /// # Errors
-    /// [`CommitError::NotAMember`] if it is not in the group any more: others may have its partitions.
+    /// [`CommitError::NotAMember`] if the consumer was removed from the group. Other members may own its partitions.
     pub async fn commit(&mut self) -> Result<(), CommitError> {
         self.count_as_read();
         self.commit_now(|_| true).await
     }
 
-    /// The partitions that this member has now; `None` before the group has told.
+    /// Returns the assigned partitions, or `None` before the first assignment.
     #[must_use]
     pub fn assignment(&self) -> Option<&BTreeSet<TopicPartition>> {
         self.has_joined.then_some(&self.reading)
     }
 
-    /// The offset that comes next from a partition; `None` if this member does not have it.
+    /// Returns the offset of the next record, or `None` if the partition is not assigned to this member.
     #[must_use]
     pub fn position(&self, topic: &str, partition: PartitionIndex) -> Option<Offset> {
         self.consumer.position(topic, partition)
     }
 
-    /// Commits, if that is not left to the caller, and leaves the group, so that the others get its partitions at
-    /// once. Before that it waits as for any partition that goes. Dropping a consumer leaves as well, and commits nothing.
+    /// Revokes all partitions, commits unless automatic commits are off, and leaves the group, so that other members take
+    /// over immediately. Dropping a consumer also leaves the group, but does not commit.
     ///
     /// # Errors
-    /// The last commit failed. The group is left nevertheless.
+    /// The final commit failed. The consumer still leaves the group.
     pub async fn close(mut self) -> Result<(), CommitError> {
         self.count_as_read();
         self.program_is_done(None).await;
@@ -328,7 +328,7 @@ impl GroupConsumer {
         committed
     }
 
-    /// The same, but what the last call has handed out does not count as read: it comes again.
+    /// Like [`GroupConsumer::close`], but the records from the last call do not count as processed and are delivered again.
     ///
     /// # Errors
     /// As [`GroupConsumer::close`].

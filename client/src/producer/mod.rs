@@ -32,12 +32,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 
-/// Sends records. Cheap to clone; all clones share batches, order and bounds.
+/// A handle that sends records. Cheap to clone; all clones share batches, ordering and limits.
 ///
-/// Records of one partition arrive in the order in which [`Producer::send`] was called, each exactly once (with
-/// [`crate::Idempotence::On`], the default), through leader changes and broken connections. Dropping the last clone
-/// lets what was handed over be delivered in the background, for as long as the runtime lives;
-/// [`Producer::close`] waits for it.
+/// With [`crate::Idempotence::On`] (the default), each partition stores its records exactly once and in the order of the
+/// [`Producer::send`] calls, across leader changes and reconnects. After the last clone is dropped, queued records are still
+/// delivered while the runtime lives. [`Producer::close`] waits for them.
 ///
 /// ```no_run
 /// # async fn example(client: raftline_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -113,8 +112,8 @@ impl Producer {
         Self { handle: Arc::new(Handle { shared, cluster, events }) }
     }
 
-    /// Hands a record over. Waits only while the bytes in flight are used up, and for metadata when a topic is used
-    /// for the first time. What becomes of the record, the ticket tells.
+    /// Queues a record and returns a ticket that resolves to its delivery result. Waits only at the in-flight limit, and for
+    /// metadata on the first use of a topic.
     ///
     /// # Errors
     /// Nothing was sent: the topic or partition does not exist, the record is too large, the producer is closed.
@@ -158,10 +157,10 @@ impl Producer {
         Ok(ticket)
     }
 
-    /// Waits until everything handed over before is settled; a linger is cut short.
+    /// Sends all queued records without lingering, and waits until each is acknowledged or has failed.
     ///
     /// # Errors
-    /// The first failure among what was waited for; each ticket tells its own.
+    /// The first failure among those records. Each ticket reports its own result.
     pub async fn flush(&self) -> Result<(), DeliveryError> {
         let stopped = || DeliveryError::Stopped { outcome: crate::Outcome::Unknown };
         let (reply, tickets) = oneshot::channel();
@@ -175,7 +174,7 @@ impl Producer {
         first_failure.map_or(Ok(()), Err)
     }
 
-    /// Takes no more records, of any clone, and waits until all are settled.
+    /// Stops accepting records on all clones, and waits until every queued record is acknowledged or has failed.
     ///
     /// # Errors
     /// As [`Producer::flush`].

@@ -12,8 +12,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use tokio::sync::Semaphore;
 
-/// What becomes of one record: a future that is ready once it is acknowledged or given up. Dropping it changes
-/// nothing: the record is delivered all the same.
+/// A future that resolves when a record is acknowledged or has failed. Dropping it does not cancel the delivery.
 #[derive(Debug)]
 #[must_use = "a ticket is the only way to learn whether the record was stored"]
 pub struct Ticket {
@@ -25,7 +24,7 @@ pub struct Ticket {
 }
 
 impl Ticket {
-    /// The outcome if it is known already.
+    /// Returns the delivery result if it is already known.
     #[must_use]
     pub fn outcome_now(&self) -> Option<Result<Delivery, DeliveryError>> {
         match &*self.settlement.state.lock() {
