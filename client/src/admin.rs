@@ -309,7 +309,7 @@ impl Admin {
     {
         let deadline = clock::monotonic() + waited;
         let mut backoff = Backoff::new(&self.cluster.config);
-        let mut last_failure = "nobody was found to ask".to_owned();
+        let mut last_failure = "no broker was available".to_owned();
         let mut hint = None;
         let mut was_refused = false;
         let mut silent: Option<String> = None;

@@ -51,7 +51,9 @@ pub enum ConnectError {
     #[error("no broker address was given: name at least one as HOST:GRPC_PORT")]
     NoBrokers,
     /// An address is malformed.
-    #[error("`{address}` is no broker address ({reason}): write HOST:GRPC_PORT, for example 127.0.0.1:9192")]
+    #[error(
+        "`{address}` is not a valid broker address ({reason}): write HOST:GRPC_PORT, for example 127.0.0.1:9192"
+    )]
     InvalidAddress {
         /// As given.
         address: String,
@@ -82,7 +84,7 @@ pub enum ConnectError {
 #[non_exhaustive]
 pub enum SendError {
     /// The producer was closed.
-    #[error("the producer is closed: make a new one to go on sending")]
+    #[error("the producer is closed: create a new producer to send more records")]
     Closed,
     /// No broker knows the topic.
     #[error("topic `{topic}` does not exist: create it first (`raftline topic create {topic}`)")]
@@ -109,7 +111,7 @@ pub enum SendError {
     },
     /// The record exceeds the maximum batch size.
     #[error(
-        "a record of {bytes} bytes is over the {bytes_max} bytes that topic `{topic}` takes in a batch: raise \
+        "a record of {bytes} bytes exceeds the {bytes_max} bytes that topic `{topic}` allows in a batch: raise \
          max.message.bytes of the topic (at most 16 MiB) or send less"
     )]
     RecordTooLarge {
@@ -120,7 +122,7 @@ pub enum SendError {
     },
     /// More headers than a record may have.
     #[error(
-        "a record with {found} headers is over the bound of {}",
+        "a record with {found} headers exceeds the limit of {}",
         raftline_proto::limits::RECORD_HEADERS_MAX
     )]
     TooManyHeaders {
@@ -128,7 +130,7 @@ pub enum SendError {
         found: usize,
     },
     /// No broker returned metadata for the topic.
-    #[error("nothing is known about topic `{topic}`, as no broker answered for {} ({tried})", shown(*waited))]
+    #[error("cannot fetch metadata for topic `{topic}`: no broker answered for {} ({tried})", shown(*waited))]
     Unreachable {
         /// The requested topic.
         topic: String,
@@ -198,7 +200,7 @@ pub enum DeliveryError {
     },
     /// The producer's runtime shut down before the delivery completed.
     #[error(
-        "the producer stopped before the record was settled, {outcome}: close the producer before the runtime"
+        "the producer stopped before the record was acknowledged, {outcome}: close the producer before the runtime"
     )]
     Stopped {
         /// Whether the record may have been stored.
@@ -240,7 +242,7 @@ pub enum ConsumeError {
     },
     /// No broker knows the partition.
     #[error(
-        "topic `{topic}` partition {partition} does not exist, all brokers say for {}: create it first",
+        "topic `{topic}` partition {partition} does not exist (retried for {}): create it first",
         shown(*waited)
     )]
     UnknownPartition {
@@ -251,7 +253,7 @@ pub enum ConsumeError {
     },
     /// The topic was deleted and recreated, so the position is no longer valid. A group consumer restarts automatically.
     #[error(
-        "topic `{topic}` was deleted and made anew while partition {partition} was read: seek to its start"
+        "topic `{topic}` was deleted and recreated while partition {partition} was read: seek to its start"
     )]
     TopicReplaced { topic: String, partition: PartitionIndex },
     /// A received batch is corrupt.
@@ -288,14 +290,14 @@ pub enum GroupConsumeError {
     #[error(transparent)]
     Consume(#[from] ConsumeError),
     /// The coordinator rejected the consumer.
-    #[error("cannot be in group `{group}`: {refusal}")]
+    #[error("cannot join group `{group}`: {refusal}")]
     Refused {
         group: String,
         /// The broker's error.
         refusal: Refusal,
     },
     /// The consumer could not join within [`crate::GroupConsumerConfig::join_timeout`]. The next call keeps waiting.
-    #[error("group `{group}` has not let this consumer in for {}: {last_failure}", shown(*waited))]
+    #[error("group `{group}` has not accepted this consumer within {}: {last_failure}", shown(*waited))]
     NotJoined {
         group: String,
         /// The time spent retrying.
@@ -304,7 +306,7 @@ pub enum GroupConsumeError {
         last_failure: String,
     },
     /// The offsets to resume from could not be fetched. The next call retries.
-    #[error("where group `{group}` stands is not known: {error}")]
+    #[error("cannot determine the offsets of group `{group}`: {error}")]
     Offsets {
         group: String,
         /// The error from the lookup.
@@ -321,8 +323,8 @@ pub enum GroupConsumeError {
 pub enum CommitError {
     /// The consumer is not in the group at the moment: it has lost its partitions, perhaps to others.
     #[error(
-        "group `{group}` has put this consumer out (it was silent, or kept partitions, for too long), so nothing was \
-         committed: what was read since the last commit will be read again; go on with `next` to join again"
+        "group `{group}` removed this consumer (session or rebalance timeout), so nothing was \
+         committed: what was read since the last commit will be read again; call `next` to rejoin"
     )]
     NotAMember { group: String },
     /// The coordinator refused, or did not answer in time.
@@ -333,48 +335,48 @@ pub enum CommitError {
     Stopped { group: String },
 }
 
-/// Why an administrative question has no answer.
+/// An error from an administrative request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum AdminError {
-    /// The cluster says no.
+    /// The cluster rejected the request.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// No broker could do it in time.
+    /// The request did not complete before the timeout.
     #[error(
         "{question}: no answer within {} ({last_failure}); ask again{}",
         shown(*waited),
         if *may_be_done { ": the change may have been made all the same" } else { "" }
     )]
     TimedOut {
-        /// What was asked.
+        /// A description of the request.
         question: String,
         /// The time spent retrying.
         waited: Duration,
         /// The last thing that went wrong.
         last_failure: String,
-        /// Whether it was to change something, which may have been done.
+        /// True if the request changes state and may have taken effect.
         may_be_done: bool,
     },
-    /// The node did not say how it is.
-    #[error("node {node} does not answer ({reason}): look whether its process runs and can be reached")]
+    /// The broker did not respond.
+    #[error("node {node} does not answer ({reason}): check that it is running and reachable")]
     NodeSilent {
-        /// Which was asked.
+        /// The broker's node id.
         node: u32,
-        /// What came instead.
+        /// The cause of the failure.
         reason: String,
     },
     /// The cluster has no such node.
     #[error("the cluster has no node {asked}: its nodes are {known:?}")]
     UnknownNode {
         asked: u32,
-        /// All there are.
+        /// The ids of the cluster's brokers.
         known: Vec<u32>,
     },
 }
 
 impl AdminError {
-    /// The code of a refusal.
+    /// Returns the error code if a broker rejected the request.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 /// A strategy that chooses a record's partition. Closures implement this trait.
 pub trait Partitioner: Send + Sync + 'static {
-    /// One below `partitions`, else sending fails. `None` leaves it to the producer: by Kafka's hash of the key, or in turns.
+    /// Returns a partition below `partitions`; a larger one fails the send. `None` selects the default partitioning.
     fn partition(&self, record: &Record, partitions: u32) -> Option<PartitionIndex>;
 }
 
@@ -22,10 +22,11 @@ impl<F: Fn(&Record, u32) -> Option<PartitionIndex> + Send + Sync + 'static> Part
 
 /// Sees what a producer sends (KIP-42). It runs on the producer's tasks, so it must neither block nor panic.
 pub trait ProducerInterceptor: Send + Sync + 'static {
-    /// Before the record's partition is chosen and its size is checked. Not again for a retry.
+    /// Called once per record, before partitioning and the size check. Retries do not call it again.
     fn on_send(&self, _record: &mut Record) {}
 
-    /// Once for each batch of `records`, before their tickets are ready. A delivery is that of the first; the others follow it.
+    /// Called once per batch, before its tickets resolve. The delivery describes the first record; the others have
+    /// consecutive offsets.
     fn on_acknowledgement(
         &self,
         _partition: &TopicPartition,
@@ -37,10 +38,10 @@ pub trait ProducerInterceptor: Send + Sync + 'static {
 
 /// Sees what a consumer reads (KIP-42). It must neither block nor panic.
 pub trait ConsumerInterceptor: Send + Sync + 'static {
-    /// As a record is handed out. Its topic, partition and offset stay what they are.
+    /// Called before a record is returned. Changes to its topic, partition and offset are ignored.
     fn on_consume(&self, _record: &mut ConsumedRecord) {}
 
-    /// After a group has taken these as the next offsets to read.
+    /// Called after these offsets were committed.
     fn on_commit(&self, _offsets: &BTreeMap<TopicPartition, Offset>) {}
 }
 

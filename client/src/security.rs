@@ -112,7 +112,7 @@ impl Login {
         {
             // The broker has restarted, as a rule. If the password has changed, the next exchange says so.
             self.ticket.lock().await.take_if(|(ticket, _)| Some(&*ticket) == shown.as_ref());
-            return Err(Status::unavailable("the broker wants a new login").into());
+            return Err(Status::unavailable("the broker requires a new login").into());
         }
         Ok(response)
     }
@@ -150,7 +150,7 @@ impl Login {
                 }))
             };
         let (ended, failed) = (
-            || Status::unavailable("the login was broken off"),
+            || Status::unavailable("the login was interrupted"),
             |error: SaslError| Status::unauthenticated(error.to_string()),
         );
         let (client, first) = ScramClient::begin(mechanism, user, scram::nonce());

@@ -394,7 +394,7 @@ fn batches_back_to_back_are_told_apart() {
 #[test]
 fn a_message_says_what_to_do() {
     let message = BatchError::Magic { found: 1 }.to_string();
-    assert_eq!(message, "record format 1 (magic) is not taken: send format 2, as of Kafka 0.11");
+    assert_eq!(message, "record format 1 (magic) is not supported: send format 2, as of Kafka 0.11");
     assert!(BatchError::Crc { stored: 1, computed: 2 }.is_corrupt());
     assert!(!BatchError::Control.is_corrupt());
 }

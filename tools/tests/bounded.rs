@@ -111,7 +111,7 @@ fn a_group_that_cannot_write_bounds_its_new_members_and_says_why() {
     for join in joins {
         // A coordinator whose disk is slow takes up to 4 s to say that it cannot write.
         let text = fail_within("6", &broker.address, [join].iter(), 1);
-        assert!(text.contains("has not let this consumer in") && text.contains("disks are full"), "{text}");
+        assert!(text.contains("has not accepted this consumer") && text.contains("disks are full"), "{text}");
     }
 }
 

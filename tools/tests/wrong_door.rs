@@ -43,7 +43,7 @@ fn both_ports_are_named_to_whoever_comes_to_the_wrong_one() {
     assert_eq!(broker.json(&["topic", "list"], b""), serde_json::json!([]), "others are served");
     let log = broker.log();
     let lines = |what: &str| log.lines().filter(|line| line.contains(what)).collect::<Vec<_>>();
-    let at_grpc = lines("a Kafka client came to the gRPC port");
+    let at_grpc = lines("a Kafka client connected to the gRPC port");
     let at_kafka = lines("a gRPC client came to Kafka's port");
     for (lines, text) in [(&at_grpc, "at the gRPC port"), (&at_kafka, "at Kafka's port")] {
         assert_eq!(lines.len(), 1, "one line for those {text}: {log}");

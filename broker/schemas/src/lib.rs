@@ -61,11 +61,11 @@ pub struct Reference<'a> {
 /// Why a text is no schema.
 #[derive(Debug, thiserror::Error)]
 pub enum SchemaError {
-    #[error("the schema has {bytes} bytes; at most {SCHEMA_BYTES_MAX} are taken")]
+    #[error("the schema has {bytes} bytes; the limit is {SCHEMA_BYTES_MAX}")]
     TooLong { bytes: usize },
-    #[error("the schema needs {count} others; at most {REFERENCES_MAX} are read")]
+    #[error("the schema references {count} schemas; the limit is {REFERENCES_MAX}")]
     TooManyReferences { count: usize },
-    #[error("the schema is no JSON: {0}")]
+    #[error("the schema is not valid JSON: {0}")]
     NotJson(#[source] serde_json::Error),
     /// What is wrong, and where.
     #[error("{0}")]

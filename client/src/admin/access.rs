@@ -157,6 +157,6 @@ impl Admin {
 
 fn too_new(why: String) -> AdminError {
     let message =
-        format!("the broker tells of something that this client does not know ({why}): use a newer one");
+        format!("the broker returned a value that this client does not support ({why}): upgrade the client");
     Refusal { code: ErrorCode::Unspecified, message }.into()
 }

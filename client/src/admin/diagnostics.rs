@@ -50,7 +50,7 @@ impl Admin {
         let mut batch = OpenBatch::new(Compression::None);
         let too_large = || Refusal {
             code: ErrorCode::BatchTooLarge,
-            message: "the record fits no batch: send less".into(),
+            message: "the record exceeds the maximum batch size: send a smaller record".into(),
         };
         batch.push(record, record.timestamp.unwrap_or_else(clock::wall)).ok_or_else(too_large)?;
         let request = &api::ProduceRequest {

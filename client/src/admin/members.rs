@@ -97,7 +97,7 @@ impl Admin {
     /// [`ErrorCode::InvalidRequest`] if the number is invalid.
     pub async fn count_voters(&self, wanted: u32) -> Result<(), AdminError> {
         let request = api::CountVotersRequest { wanted };
-        self.ask("change who decides about the metadata", Whom::Coordinator, |mut stub| async move {
+        self.ask("change the number of metadata voters", Whom::Coordinator, |mut stub| async move {
             stub.count_voters(request).await
         })
         .await?;

@@ -280,7 +280,7 @@ impl GroupConsumer {
     }
 
     fn start_over(&mut self, topic: &str, partition: PartitionIndex) {
-        tracing::warn!(group = self.group, topic, %partition, "the topic was made anew: it is read from its start");
+        tracing::warn!(group = self.group, topic, %partition, "the topic was recreated: reading from its start");
         let replaced = TopicPartition::new(topic, partition);
         self.forget(&BTreeSet::from([replaced.clone()]));
         self.committing = None;

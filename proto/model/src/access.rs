@@ -1,4 +1,4 @@
-//! Who there is, what they may do and how much of it: what the coordinator group keeps of users, ACLs and quotas.
+//! Users, ACLs and quotas, as stored by the metadata group.
 //!
 //! Names and numbers are Kafka's, on the wire and on the disk.
 
@@ -15,19 +15,19 @@ macro_rules! coded {
             /// Ascending by their codes.
             pub const ALL: &[Self] = &[$(Self::$case,)+];
 
-            /// Its number on the wire and on the disk: 1 to 127.
+            /// Returns the code used on the wire and on disk, from 1 to 127.
             #[must_use]
             pub const fn code(self) -> i8 {
                 self as i8
             }
 
-            /// `None` for a number that no case has.
+            /// Converts a code, or returns `None` if it is unknown.
             pub fn from_code(code: impl Into<i32>) -> Option<Self> {
                 let code = code.into();
                 Self::ALL.iter().copied().find(|case| i32::from(case.code()) == code)
             }
 
-            /// As people read and write it.
+            /// Returns the human-readable name.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -68,18 +68,18 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// One change. To apply it twice is to apply it once.
+/// An idempotent change to a credential, ACL or quota.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AccessRecord {
     AclCreated(Acl),
     AclDeleted(Acl),
-    /// `None` takes the credential away. A user without any is gone.
+    /// Sets a credential, or deletes it with `None`. A user without credentials no longer exists.
     Credential {
         user: Arc<str>,
         mechanism: ScramMechanism,
         credential: Option<ScramCredential>,
     },
-    /// `None` takes the quota away.
+    /// Sets a quota, or deletes it with `None`.
     Quota {
         entity: QuotaEntity,
         kind: QuotaKind,
@@ -106,7 +106,7 @@ impl ScramMechanism {
     }
 }
 
-/// What is kept in the place of a password (RFC 5802, section 3). Nobody logs in with it, but passwords can be tried against it.
+/// The stored form of a password (RFC 5802, section 3). It cannot be used to log in, but allows offline password guessing.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     /// 4,096 to 16,384.
@@ -127,7 +127,7 @@ impl fmt::Debug for ScramCredential {
     }
 }
 
-/// Whom a quota is for (KIP-546): a user, a client id, both, or else an address.
+/// The subject of a quota (KIP-546): a user, a client id, both, or an IP address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaEntity {
     pub user: Option<EntityName>,
@@ -138,7 +138,7 @@ pub struct QuotaEntity {
 /// One part of a [`QuotaEntity`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityName {
-    /// Each one that has no quota of its own, for itself.
+    /// The default, which applies separately to each entity without its own quota.
     Default,
     Named(Arc<str>),
 }
@@ -147,16 +147,16 @@ impl QuotaEntity {
     /// Kafka's entity types, in the order of [`QuotaEntity::parts`].
     pub const TYPES: [&str; 3] = ["user", "client-id", "ip"];
 
-    /// Those that it has, each with its entity type.
+    /// Returns the parts that are set, each with its entity type.
     pub fn parts(&self) -> impl Iterator<Item = (&'static str, &EntityName)> {
         let parts = Self::TYPES.into_iter().zip([&self.user, &self.client_id, &self.ip]);
         parts.filter_map(|(entity_type, name)| Some((entity_type, name.as_ref()?)))
     }
 
-    /// Puts one together from entity types and names, of which `None` is the default. An address gets its shortest spelling.
+    /// Builds an entity from types and names. A name of `None` means the default. IP addresses are normalized.
     ///
     /// # Errors
-    /// A type is unknown or stands twice, or an address is none.
+    /// An entity type is unknown or repeated, or an IP address is invalid.
     pub fn from_parts<'a>(
         parts: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Result<Self, &'static str> {
@@ -174,7 +174,7 @@ impl QuotaEntity {
                 _ => return Err("the entity types of quotas are user, client-id and ip"),
             };
             if part.replace(name.map_or(EntityName::Default, EntityName::Named)).is_some() {
-                return Err("an entity type stands twice: name each once");
+                return Err("an entity type appears twice: name each once");
             }
         }
         Ok(entity)
@@ -203,7 +203,7 @@ impl fmt::Display for QuotaEntity {
 }
 
 coded! {
-    /// What a quota bounds, at each broker by itself.
+    /// The quantity that a quota limits. Each broker enforces it separately.
     QuotaKind {
         /// Bytes a second.
         Produce = 1, "producer_byte_rate";
@@ -211,7 +211,7 @@ coded! {
         Fetch = 2, "consumer_byte_rate";
         /// Percent of one thread's time (KIP-124).
         RequestTime = 3, "request_percentage";
-        /// Connections a second, of an address (KIP-612).
+        /// New connections per second from one IP address (KIP-612).
         Connections = 4, "connection_creation_rate";
     }
 }

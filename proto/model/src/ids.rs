@@ -22,13 +22,13 @@ macro_rules! coordinate {
                 self.0
             }
 
-            /// One further on.
+            /// Returns the value plus one.
             #[must_use]
             pub const fn next(self) -> Self {
                 Self(self.0 + 1)
             }
 
-            /// One back; `None` at zero.
+            /// Returns the value minus one, or `None` at zero.
             #[must_use]
             pub const fn previous(self) -> Option<Self> {
                 match self.0.checked_sub(1) {
@@ -87,7 +87,7 @@ coordinate! {
     Offset
 }
 coordinate! {
-    /// Where bytes lie in a log. Only grows, even across truncation, so a position never names two contents.
+    /// A byte position in a log. Positions are never reused, even after a truncation.
     Position
 }
 
@@ -123,23 +123,23 @@ macro_rules! name {
 }
 
 name! {
-    /// A broker's configured number, from 1. Stays with the machine; the [`Incarnation`] stays with the disk.
+    /// A broker's configured id, from 1. It survives a disk replacement, unlike the [`Incarnation`].
     NodeId, u32, "{}"
 }
 name! {
-    /// Made once when a data directory is formatted: tells a disk from the one it replaced.
+    /// The id of a data directory, generated when it is formatted. It distinguishes a new disk from the one it replaced.
     Incarnation, u64, "{:016x}"
 }
 name! {
-    /// Made once when a cluster's first metadata entry is committed.
+    /// A cluster's unique id, fixed when its first metadata entry is committed.
     ClusterId, u128, "{:032x}"
 }
 name! {
-    /// One Raft group. 0 is the coordinator; the coordinator gives out the others, never twice.
+    /// The id of a Raft group. Group 0 is the metadata group, which assigns the other ids and never reuses one.
     GroupId, u64, "{}"
 }
 name! {
-    /// A topic's name for ever; a topic made again under an old name gets a new id.
+    /// A topic's unique id. A recreated topic gets a new id.
     TopicId, u128, "{:032x}"
 }
 name! {
@@ -147,7 +147,7 @@ name! {
     PartitionIndex, u32, "{}"
 }
 name! {
-    /// One process start of a node: changes with every restart, so that a restart is never missed.
+    /// The id of one run of a broker process. Peers use it to detect restarts.
     BootId, u64, "{:016x}"
 }
 name! {
@@ -156,7 +156,7 @@ name! {
 }
 
 name! {
-    /// A schema's number within its context, from 1: it stands in front of what was written by that schema.
+    /// A schema's id within its context, from 1. It prefixes the records serialized with that schema.
     SchemaId, u32, "{}"
 }
 
@@ -165,7 +165,7 @@ impl GroupId {
     pub const COORDINATOR: Self = Self(0);
 }
 
-/// Names an entry for ever: no other entry of the group has the same pair (Log Matching).
+/// The unique id of an entry within its Raft group (the Log Matching property).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct EntryId {
     /// The term of the leader that created the entry. Compared first, as Raft's "up-to-date" check wants.
@@ -191,20 +191,19 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// What must survive a crash before this replica speaks ("persistent state"), with the commit
-/// index as a hint: a restart may start from it, correctness never needs it.
+/// Raft's persistent state, which must be durable before the replica sends a message that depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HardState {
     /// The latest term this replica has seen.
     pub term: Term,
-    /// Whom it voted for in that term.
+    /// The candidate that this replica voted for in that term.
     pub voted_for: Option<NodeId>,
-    /// It has left the group once, forgot all, and came back. Until it holds what was committed in earlier terms, its leaving among that, it
-    /// neither votes nor stands: whoever knows it as the member that it was would take its word.
+    /// True if the replica left the group, lost its state and rejoined. It neither votes nor campaigns until it holds the
+    /// entries committed in earlier terms, including its own removal. Otherwise peers could mistake it for its former self.
     pub joining: bool,
 }
 
-/// Entries of one history: whoever holds `last` holds the same ones (Raft §5.3).
+/// A range of entries. Any replica that holds `last` holds the same entries (Raft §5.3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EntryRange {
     /// The entry before the first.
@@ -212,14 +211,14 @@ pub struct EntryRange {
     pub last: EntryId,
 }
 
-/// A sealed segment whose entries are all committed, as replicas name it to each other.
+/// The id that replicas use for a sealed segment whose entries are all committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SealedSegment {
     /// Its first entry.
     pub first: Index,
     /// The size of its header and entries.
     pub bytes: u64,
-    /// A hash of its header and size: a compacted version of it has another.
+    /// A hash of the segment's header and size. Compaction changes it.
     pub tag: u64,
 }
 
@@ -228,13 +227,13 @@ pub struct SealedSegment {
 pub struct Membership {
     /// Vote and count towards a commit. Sorted, without repeats, at most `VOTERS_MAX`.
     pub voters: alloc::vec::Vec<NodeId>,
-    /// Hold a copy, but neither vote nor count. Sorted, disjoint from `voters`. Who is among `outgoing`, too, votes until that is
-    /// over.
+    /// The replicas that do not vote. Sorted and disjoint from `voters`. A learner that is also in `outgoing` votes until
+    /// the membership change completes.
     pub learners: alloc::vec::Vec<NodeId>,
-    /// While the voters change: those of before. Whatever needs a majority needs one of them as well (joint consensus). Sorted, with
-    /// the same bound; as a rule empty.
+    /// The previous voters during joint consensus, otherwise empty. Every decision also needs a majority of them. Sorted,
+    /// with the same limit as `voters`.
     pub outgoing: alloc::vec::Vec<NodeId>,
-    /// Which of the wishes for the replicas that answers, if there are any: the group never goes back to an earlier one.
+    /// The assignment epoch that this membership implements. It never decreases.
     pub wish: u64,
     /// Nodes that keep no records and never lead, if they are members. Sorted, with the bound of `voters`. Since feature level 7.
     pub witnesses: alloc::vec::Vec<NodeId>,
@@ -255,7 +254,7 @@ impl Membership {
         self.voters.binary_search(&node).is_ok() || self.outgoing.binary_search(&node).is_ok()
     }
 
-    /// The voters to come that keep records.
+    /// Returns the voters that store records, ignoring `outgoing`.
     pub fn data_voters(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.voters.iter().copied().filter(|node| !self.witnesses.contains(node))
     }
@@ -272,14 +271,14 @@ impl Membership {
         self.is_voter(node) || self.learners.binary_search(&node).is_ok()
     }
 
-    /// Whether those that satisfy `holds` are a majority of the voters, and while these change of those of before, too.
+    /// Returns whether a majority of the voters satisfies `holds`. Joint consensus also requires a majority of `outgoing`.
     pub fn is_majority(&self, mut holds: impl FnMut(NodeId) -> bool) -> bool {
         let mut of =
             |voters: &[NodeId]| voters.iter().filter(|voter| holds(**voter)).count() > voters.len() / 2;
         of(&self.voters) && (self.outgoing.is_empty() || of(&self.outgoing))
     }
 
-    /// All that vote, each once.
+    /// Returns each current or outgoing voter once.
     pub fn electors(&self) -> impl Iterator<Item = NodeId> + '_ {
         let before = self.outgoing.iter().filter(|node| self.voters.binary_search(node).is_err());
         self.voters.iter().chain(before).copied()

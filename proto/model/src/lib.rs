@@ -1,7 +1,7 @@
-//! The values that programs and brokers both name: [`ids`], [`time`] and [`access`].
+//! The value types shared by clients and brokers: [`ids`], [`time`] and [`access`].
 //!
-//! They are part of the client's public API. So this crate has no dependency and knows no message or file: `raftline-proto` says how
-//! they travel and are stored, and can change that without breaking a program.
+//! They are part of the client's public API. This crate therefore has no dependencies and defines no encodings;
+//! `raftline-proto` defines the wire and disk formats, which can change without breaking applications.
 
 #![no_std]
 #![forbid(unsafe_code)]

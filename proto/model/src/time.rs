@@ -1,4 +1,4 @@
-//! Two clocks that never mix: [`Monotonic`] decides, [`Timestamp`] is only shown and stored.
+//! Two separate clocks: [`Monotonic`] for timeouts, and [`Timestamp`] for times that are stored or displayed.
 
 use core::fmt;
 use core::time::Duration;

@@ -92,7 +92,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), FileError> {
     let file = std::fs::File::options().write(true).create_new(true).mode(mode).open(path);
     file.and_then(|mut file| file.write_all(text.as_bytes())).map_err(|error| match error.kind() {
         std::io::ErrorKind::AlreadyExists => {
-            FileError::new(path, "it is there already: choose another directory or name")
+            FileError::new(path, "the file already exists: choose another directory or name")
         }
         _ => FileError::new(path, error),
     })

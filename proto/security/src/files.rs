@@ -94,7 +94,7 @@ pub fn read_key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, Fil
         .next()
         .ok_or_else(|| FileError::new(key, "expected a private key in PEM, without a passphrase"))?;
     let unusable =
-        |error| FileError::new(key, format!("it is no usable key of {}: {error}", certificate.display()));
+        |error| FileError::new(key, format!("it is not a usable key for {}: {error}", certificate.display()));
     let provider = crate::tls::provider();
     let Some(public) = version_1_public_key(&chain[0]) else {
         return CertifiedKey::from_der(chain, private, &provider).map_err(unusable);

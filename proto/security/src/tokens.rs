@@ -25,7 +25,7 @@ pub struct TokenRules {
 /// Why a token is not taken. It never quotes the token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    #[error("the token is no signed JWT")]
+    #[error("the token is not a signed JWT")]
     Malformed,
     #[error("the token is signed by a key that the issuer has not published")]
     UnknownKey,
@@ -35,7 +35,7 @@ pub enum TokenError {
     Expired,
     #[error("the token is not valid yet: compare the clocks")]
     NotYet,
-    #[error("the token is of another issuer")]
+    #[error("the token is from another issuer")]
     Issuer,
     #[error("the token is for another audience")]
     Audience,

@@ -175,21 +175,21 @@ impl fmt::Display for BatchError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "record batch cut short: {needed} bytes needed, {available} there")
+                write!(formatter, "truncated record batch: {needed} bytes needed, {available} available")
             }
             Self::Trailing { batch_bytes, available } => {
-                write!(formatter, "one record batch of {batch_bytes} bytes expected, {available} bytes there")
+                write!(formatter, "one record batch of {batch_bytes} bytes expected, {available} bytes found")
             }
             Self::Length { found } => {
                 write!(formatter, "batch length {found} is too small for a batch header")
             }
             Self::TooLarge { found, max } => {
-                write!(formatter, "record batch of {found} bytes is over the bound of {max}")
+                write!(formatter, "record batch of {found} bytes exceeds the limit of {max}")
             }
             Self::Magic { found } => {
                 write!(
                     formatter,
-                    "record format {found} (magic) is not taken: send format 2, as of Kafka 0.11"
+                    "record format {found} (magic) is not supported: send format 2, as of Kafka 0.11"
                 )
             }
             Self::Crc { stored, computed } => {
@@ -197,7 +197,7 @@ impl fmt::Display for BatchError {
             }
             Self::BaseOffset { found } => write!(
                 formatter,
-                "base offset {found}: a client sends 0, and the leader gives the offsets out"
+                "base offset {found}: clients must send 0, because the leader assigns offsets"
             ),
             Self::Codec { found } => {
                 write!(
@@ -246,7 +246,9 @@ impl fmt::Display for RecordError {
             Self::Malformed(error) => write!(formatter, "{error}"),
             Self::Length { found } => write!(formatter, "length {found}"),
             Self::Trailing { bytes } => write!(formatter, "{bytes} bytes after its last field"),
-            Self::OffsetDelta { found } => write!(formatter, "offset delta {found} is not its place"),
+            Self::OffsetDelta { found } => {
+                write!(formatter, "offset delta {found} does not match its position in the batch")
+            }
             Self::Timestamp => write!(formatter, "its timestamp does not fit 64 bits"),
             Self::TimestampRefused { found, first, last } => write!(
                 formatter,

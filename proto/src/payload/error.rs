@@ -60,15 +60,18 @@ impl fmt::Display for PayloadError {
                 write!(formatter, "command {found} is not known here: run a newer Raftline")
             }
             Self::TrimReason { found } => {
-                write!(formatter, "reason {found} to let records go is not known here: run a newer Raftline")
+                write!(
+                    formatter,
+                    "reason {found} for deleting records is not known here: run a newer Raftline"
+                )
             }
             Self::Gap { expected, found } => {
                 write!(formatter, "the entries of a gap of {expected} offsets take {found}")
             }
-            Self::Invalid { what } => write!(formatter, "this is no valid {what}"),
+            Self::Invalid { what } => write!(formatter, "invalid {what}"),
             Self::Malformed(error) => write!(formatter, "{error}"),
             Self::Limit { what, found, max } => {
-                write!(formatter, "{found} {what} are over the bound of {max}")
+                write!(formatter, "{found} {what} exceed the limit of {max}")
             }
             Self::Order { what } => write!(formatter, "{what} are not in ascending order without repeats"),
             Self::NoVoters => write!(formatter, "a membership needs at least one voter"),

@@ -73,9 +73,9 @@ impl Signposts {
         let Self { grpc, kafka, .. } = self;
         match caller {
             Caller::Kafka if kafka.is_empty() => format!(
-                "a Kafka client came to the gRPC port {grpc}, and there is none for Kafka: start the broker with --kafka"
+                "a Kafka client connected to the gRPC port {grpc}, but there is no Kafka listener: start the broker with --kafka"
             ),
-            Caller::Kafka => format!("a Kafka client came to the gRPC port {grpc}: Kafka's is {kafka}"),
+            Caller::Kafka => format!("a Kafka client connected to the gRPC port {grpc}: Kafka's is {kafka}"),
             Caller::Tls => {
                 format!(
                     "a client wants TLS at the gRPC port {grpc}: it has none (see --grpc and --peer-tls), use plain text"
@@ -83,7 +83,7 @@ impl Signposts {
             }
             Caller::Http => {
                 format!(
-                    "a client speaks HTTP/1 at the gRPC port {grpc}, where gRPC alone is spoken: {}",
+                    "a client speaks HTTP/1 at the gRPC port {grpc}, which serves only gRPC: {}",
                     self.http()
                 )
             }
@@ -101,7 +101,7 @@ impl Signposts {
                 "a client wants TLS at Kafka's port {kafka}: that listener has none, use PLAINTEXT or give it a scheme such as tls://"
             )),
             Caller::Http => Some(format!(
-                "a client speaks HTTP at Kafka's port {kafka}, where Kafka's protocol is spoken: {}",
+                "a client speaks HTTP at Kafka's port {kafka}, which serves only the Kafka protocol: {}",
                 self.http()
             )),
             Caller::Kafka | Caller::Unknown => None,
@@ -114,11 +114,15 @@ impl Signposts {
         let Self { grpc, kafka, .. } = self;
         let http = self.http.as_deref().unwrap_or_default();
         match caller {
-            Caller::Grpc => Some(format!("a gRPC client came to the HTTP port {http}: gRPC's is {grpc}")),
+            Caller::Grpc => {
+                Some(format!("a gRPC client connected to the HTTP port {http}: gRPC's is {grpc}"))
+            }
             Caller::Kafka if kafka.is_empty() => Some(format!(
-                "a Kafka client came to the HTTP port {http}, and there is none for Kafka: start the broker with --kafka"
+                "a Kafka client connected to the HTTP port {http}, but there is no Kafka listener: start the broker with --kafka"
             )),
-            Caller::Kafka => Some(format!("a Kafka client came to the HTTP port {http}: Kafka's is {kafka}")),
+            Caller::Kafka => {
+                Some(format!("a Kafka client connected to the HTTP port {http}: Kafka's is {kafka}"))
+            }
             Caller::Tls => Some(format!(
                 "a client wants TLS at the HTTP port {http}: it has none, use http:// or give it a scheme such as tls://"
             )),
@@ -131,7 +135,7 @@ impl Signposts {
     fn http(&self) -> String {
         match &self.http {
             Some(http) => format!("HTTP's is {http}"),
-            None => "there is none for HTTP: start the broker with --http".to_owned(),
+            None => "there is no HTTP listener: start the broker with --http".to_owned(),
         }
     }
 

@@ -328,7 +328,7 @@ async fn receive(
     loop {
         let batch = match frames.next().await? {
             Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
-            Some(_) => return Err("a frame that is no batch".to_owned()),
+            Some(_) => return Err("expected a batch frame".to_owned()),
             None => return Ok(()),
         };
         check_incarnations(service, remote, &batch)?;
@@ -347,8 +347,10 @@ async fn receive(
                         continue;
                     }
                     Cost::Replica(group) => {
-                        let reason =
-                            format!("node {} sent what this node cannot keep: {malformed}", remote.node);
+                        let reason = format!(
+                            "node {} sent data that this node cannot store: {malformed}",
+                            remote.node
+                        );
                         if dropped.admit(&reason, service.clock.monotonic()) {
                             tracing::error!(
                                 partition = service.view.place_of(group),

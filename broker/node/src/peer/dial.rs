@@ -211,7 +211,7 @@ impl Dialler {
     /// Says hello on a new connection and waits for the verdict.
     async fn introduce(&self, class: ConnectionClass, socket: Socket) -> Result<Link, Ended> {
         let queue = self.shared.known.lend(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
-        let queue = queue.ok_or_else(|| Ended::Unfit("it is no peer of this node".to_owned()))?;
+        let queue = queue.ok_or_else(|| Ended::Unfit("it is not a peer of this node".to_owned()))?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };
         let remote = Arc::new(std::sync::OnceLock::new());
         let frames = Frames {

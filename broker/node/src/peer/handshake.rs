@@ -106,7 +106,7 @@ impl Local {
         let ours = self.identity.cluster_name();
         if hello.cluster_name != ours {
             let text = format!(
-                "it is of cluster `{}`, this node of cluster `{ours}`: correct --cluster or --peer on the side \
+                "it belongs to cluster `{}`, but this node belongs to cluster `{ours}`: correct --cluster or --peer on the side \
                  that is wrong",
                 printable(&hello.cluster_name)
             );
@@ -122,7 +122,7 @@ impl Local {
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
                 let text = format!(
-                    "its data is of cluster {theirs}, this node's of cluster {ours}, though both are named `{}`: \
+                    "its data belongs to cluster {theirs}, this node's to cluster {ours}, though both are named `{}`: \
                      two clusters were mixed up; correct --peer or --data-dir on the side that is wrong",
                     hello.cluster_name
                 );
@@ -136,7 +136,7 @@ impl Local {
         let node = self.identity.node();
         if hello.to_node != node.0 {
             let text = format!(
-                "it means to reach node {}, but this is node {node}: correct the addresses in --peer",
+                "it expected to reach node {}, but this is node {node}: correct the addresses in --peer",
                 hello.to_node
             );
             return Err(self.refusal(RefusalReason::NotTheReceiver, hello, text));
@@ -158,7 +158,7 @@ impl Local {
         let found = Incarnation(hello.from_incarnation);
         if from == self.identity.node() {
             let text = format!(
-                "both call themselves node {from}: give every broker a --node-id of its own, and correct --peer"
+                "both brokers have node id {from}: give every broker a --node-id of its own, and correct --peer"
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
@@ -190,7 +190,7 @@ impl Local {
                 return Err(self.refusal(RefusalReason::OldCopy, hello, text));
             }
             Err(error) => {
-                let text = format!("this node could not note the caller's disk: {error}");
+                let text = format!("this node could not record the caller's disk id: {error}");
                 return Err(self.refusal(RefusalReason::Unspecified, hello, text));
             }
         }
@@ -199,7 +199,7 @@ impl Local {
 
     fn refusal(&self, reason: RefusalReason, hello: &Hello, why: String) -> Refusal {
         let message = format!(
-            "node {} of cluster `{}` refuses a connection that says to come from node {}: {why}",
+            "node {} of cluster `{}` refuses a connection that claims to come from node {}: {why}",
             self.identity.node(),
             self.identity.cluster_name(),
             hello.from_node,
@@ -220,7 +220,7 @@ impl Local {
             .map_err(|length| format!("node {node} answers with a cluster id of {length} bytes"))?;
         match (self.identity.cluster_id(), theirs) {
             (Some(ours), Some(theirs)) if ours != theirs => {
-                return Err(format!("node {node} is of cluster {theirs}, this node of cluster {ours}"));
+                return Err(format!("node {node} belongs to cluster {theirs}, this node to cluster {ours}"));
             }
             _ => {}
         }
@@ -245,11 +245,11 @@ impl Local {
             Ok(Meeting::First) => tracing::info!(peer = %node, incarnation = %found, "met a peer's disk"),
             Ok(Meeting::Other { known }) => return Err(other_disk(node, known, found)),
             Ok(Meeting::Older(outdated)) => return Err(old_copy(node, outdated)),
-            Err(error) => return Err(format!("could not note the disk of node {node}: {error}")),
+            Err(error) => return Err(format!("could not record the disk id of node {node}: {error}")),
         }
         self.identity
             .let_in()
-            .map_err(|error| format!("could not note that node {node} let this one in: {error}"))?;
+            .map_err(|error| format!("could not record that node {node} accepted this node: {error}"))?;
         Ok(Remote { node, incarnation: found, boot, protocol })
     }
 }
@@ -383,7 +383,7 @@ mod tests {
 
         let (reason, text) = refusal(|hello| hello.from_node = 1);
         assert_eq!(reason, RefusalReason::UnknownNode);
-        assert!(text.contains("both call themselves node 1"), "{text}");
+        assert!(text.contains("both brokers have node id 1"), "{text}");
 
         let (reason, _) = refusal(|hello| hello.cluster_id = Bytes::from_static(b"short"));
         assert_eq!(reason, RefusalReason::Malformed);

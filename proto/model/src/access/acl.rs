@@ -18,7 +18,7 @@ pub struct Acl {
     pub permission: Permission,
 }
 
-/// What an ACL is about: one name, all with a prefix, or all of a type.
+/// The resources that an ACL applies to: one name, a name prefix, or all resources of a type.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ResourcePattern {
     pub resource_type: ResourceType,
@@ -26,18 +26,18 @@ pub struct ResourcePattern {
     pub name: String,
 }
 
-/// What a request is about.
+/// The resource that a request accesses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Resource<'a> {
     pub resource_type: ResourceType,
     pub name: &'a str,
 }
 
-/// As a literal pattern: every name.
+/// The literal resource name that matches every name.
 pub const WILDCARD: &str = "*";
-/// As the principal of an ACL: every one, the anonymous too.
+/// The principal that matches every user, including the anonymous one.
 pub const EVERYBODY: &str = "User:*";
-/// What Kafka's tools call the one resource of its type.
+/// The name of the cluster resource in Kafka's ACLs.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
 
 coded! {
@@ -76,7 +76,7 @@ coded! {
 }
 
 coded! {
-    /// Where both apply, the denial holds.
+    /// Whether an ACL allows or denies. A denial takes precedence.
     Permission {
         Deny = 2, "deny";
         Allow = 3, "allow";
@@ -84,10 +84,11 @@ coded! {
 }
 
 impl Acl {
-    /// From the numbers of resource type, pattern type, operation and permission, and the texts of name, principal and host.
+    /// Builds an ACL from the codes of its resource type, pattern type, operation and permission, and from its name,
+    /// principal and host.
     ///
     /// # Errors
-    /// Says which part no ACL can have.
+    /// A part is invalid. The message names it.
     pub fn from_parts(
         [resource_type, pattern_type, operation, permission]: [i32; 4],
         [name, principal, host]: [&str; 3],
@@ -97,7 +98,7 @@ impl Acl {
                         CreateTokens and DescribeTokens"
                 .into());
         }
-        let none = |what: &str, code: i32| format!("an ACL needs one certain {what}, and {code} is none");
+        let none = |what: &str, code: i32| format!("an ACL needs a specific {what}, but got code {code}");
         let pattern = ResourcePattern {
             resource_type: ResourceType::from_code(resource_type)
                 .ok_or_else(|| none("resource type", resource_type))?,
@@ -114,7 +115,7 @@ impl Acl {
             return Err(format!("the cluster's name in ACLs is {CLUSTER_NAME}, not `{name}`"));
         }
         if principal.split_once(':').is_none_or(|(kind, name)| kind.is_empty() || name.is_empty()) {
-            return Err(format!("`{principal}` is no principal: write User:NAME"));
+            return Err(format!("`{principal}` is not a valid principal: write User:NAME"));
         }
         Ok(Self {
             pattern,
@@ -136,7 +137,8 @@ impl Acl {
         ]
     }
 
-    /// Whether it speaks of this operation by this client. To allow reading or changing allows describing; a denial implies nothing.
+    /// Returns whether the ACL applies to this client and operation. Allowing a read or a change also allows describing; a
+    /// denial implies no other operation.
     #[must_use]
     pub fn applies(&self, principal: &str, address: Option<IpAddr>, operation: Operation) -> bool {
         use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
@@ -152,7 +154,7 @@ impl Acl {
 }
 
 impl ResourcePattern {
-    /// Whether a resource of its type and this name is meant.
+    /// Returns whether the pattern matches this resource name.
     #[must_use]
     pub fn covers(&self, name: &str) -> bool {
         match self.pattern_type {
@@ -182,7 +184,7 @@ impl<'a> Resource<'a> {
 }
 
 impl ResourceType {
-    /// What can be done to such a resource (KIP-430).
+    /// Returns the operations that apply to this resource type (KIP-430).
     #[must_use]
     pub const fn operations(self) -> &'static [Operation] {
         use Operation::{
@@ -200,14 +202,14 @@ impl ResourceType {
     }
 }
 
-/// Which ACLs are to be listed or deleted. `None` matches anything.
+/// A filter for listing or deleting ACLs. A field of `None` matches anything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclFilter {
     pub resource_type: Option<ResourceType>,
     pub name: Option<String>,
     pub pattern: PatternFilter,
     pub principal: Option<String>,
-    /// Compared as it is spelt.
+    /// Compared as text, without parsing.
     pub host: Option<String>,
     pub operation: Option<Operation>,
     pub permission: Option<Permission>,

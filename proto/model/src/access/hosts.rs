@@ -6,7 +6,8 @@ use core::fmt;
 use core::net::IpAddr;
 use core::str::FromStr;
 
-/// `*`, an address, or a range such as `10.0.0.0/8` (KIP-1276). It keeps its spelling, by which Kafka's tools find it again.
+/// The hosts that an ACL applies to: `*`, an address, or a range such as `10.0.0.0/8` (KIP-1276). The original text is kept,
+/// because Kafka's tools match on it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Hosts {
     written: String,
@@ -15,7 +16,8 @@ pub struct Hosts {
 }
 
 impl Hosts {
-    /// An IPv4 client of an IPv6 socket counts by its IPv4 address. An unknown address is in `*` alone.
+    /// Returns whether the address matches. An IPv4-mapped IPv6 address is compared as IPv4. An unknown address matches only
+    /// `*`.
     #[must_use]
     pub fn contain(&self, address: Option<IpAddr>) -> bool {
         let Some((base, free)) = self.range else { return true };

@@ -148,7 +148,7 @@ async fn a_broker_does_not_start_unsafely() {
         ("--http=0.0.0.0:0 --insecure-listen", "/data"),
         ("--http=sasl+tls://0.0.0.0:0", "/data"),
         ("--tls-cert=@/node-3.pem --tls-key=@/node-3.key", "chmod 600"),
-        ("--tls-key=@/node-2.key", "no usable key"),
+        ("--tls-key=@/node-2.key", "not a usable key"),
         ("--node-id=2", "URI:raftline://dev/node/2"),
     ] {
         let said = Box::pin(raftline_broker::server::serve(config(&secured.path(""), flags), <_>::default()))
