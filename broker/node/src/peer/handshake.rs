@@ -75,7 +75,7 @@ impl Local {
         let theirs = hello.protocol_version..=hello.protocol_version_max.max(hello.protocol_version);
         let Some(protocol) = spoken_by_both(&theirs) else {
             let text = format!(
-                "it speaks protocol version {}, this node speaks {}: the two are too far apart to work together; run the \
+                "it speaks protocol version {}, this node speaks {}: the versions are incompatible; run the \
                  same version of Raftline on both",
                 shown(&theirs),
                 shown(&PROTOCOL_VERSIONS)
@@ -277,7 +277,7 @@ pub(super) fn removed_disk(node: NodeId, disk: Incarnation) -> String {
 fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
     format!(
         "node {node} is known by the disk {known}, but comes with the disk {found}: its data directory was emptied or \
-         swapped; put the right one back (a node with an empty disk may not speak as its former self). If that is lost, run `raftline \
+         swapped; put the right one back (a node with an empty disk cannot reuse its former identity). If that is lost, run `raftline \
          cluster replace {node}` against any other broker, and start node {node} again"
     )
 }
@@ -285,12 +285,12 @@ fn other_disk(node: NodeId, known: Incarnation, found: Incarnation) -> String {
 fn old_copy(node: NodeId, outdated: Outdated) -> String {
     match outdated {
         Outdated::Started { known, found } => format!(
-            "node {node} was met in start {known} of its data directory, and comes with start {found} now: that directory \
+            "node {node} previously reported start count {known} for its data directory, but now reports {found}: that directory \
              is an old copy, or a second process has one; put the right one back (what the node has acknowledged since is \
              not in a copy)"
         ),
         Outdated::Recorded { known, found } => format!(
-            "node {node} had noted {known} changes of its state in its data directory when it was heard last, and comes \
+            "node {node} previously reported {known} changes of its state in its data directory, but reconnected \
              with {found} now: that directory is an old copy, or its disk was set back to a snapshot; put the right one back \
              (what the node has acknowledged since is not in it)"
         ),

@@ -46,7 +46,7 @@ impl AvroReader {
         let mut steps = DEFAULT_STEPS_MAX;
         for (field, of, default) in &self.defaults {
             if !is_of(&graph, *of, default, &mut steps) {
-                return Err(invalid(format!("the default of {field} is no value of its type: {default}")));
+                return Err(invalid(format!("the default of {field} does not match its type: {default}")));
             }
         }
         Ok(graph)
@@ -108,7 +108,7 @@ impl AvroReader {
         let mut ids = Vec::with_capacity(variants.len());
         for variant in variants {
             if variant.is_array() {
-                return Err(invalid("a union has another union in it"));
+                return Err(invalid("a union directly contains another union"));
             }
             let id = self.schema(variant, within)?;
             // Types with names may be several, others not.
@@ -132,7 +132,7 @@ impl AvroReader {
         let full = full_name(name, text(attributes, "namespace").unwrap_or(within));
         check_name(&full, self.validation)?;
         if PRIMITIVES.contains(&full.as_str()) {
-            return Err(invalid(format!("`{full}` is a type of Avro's own, and cannot be defined")));
+            return Err(invalid(format!("`{full}` is a built-in Avro type and cannot be redefined")));
         }
         let id = self.place_of(&full)?;
         let earlier = self.types[id.0].take();
@@ -145,7 +145,7 @@ impl AvroReader {
             "fixed" => {
                 let size = attributes.get("size").and_then(Value::as_u64);
                 let size = size.ok_or_else(|| {
-                    invalid(format!("the `size` of `{}` is no whole number of bytes", name.full))
+                    invalid(format!("the `size` of `{}` is not a whole number of bytes", name.full))
                 })?;
                 Type::Fixed { name, size }
             }
@@ -202,20 +202,20 @@ impl AvroReader {
         let mut read = Vec::with_capacity(fields.len());
         for field in fields {
             let field = field.as_object();
-            let field = field.ok_or_else(|| invalid(format!("a field of `{record}` is no object")))?;
+            let field = field.ok_or_else(|| invalid(format!("a field of `{record}` is not an object")))?;
             let name =
                 text(field, "name").ok_or_else(|| invalid(format!("a field of `{record}` has no `name`")))?;
             check_name(name, self.validation)?;
             let is_strict = self.validation == Validation::Strict;
             if (is_strict && name.contains('.')) || !names.insert(name) {
                 return Err(invalid(format!(
-                    "the field `{name}` of `{record}` is there twice, or has a dot in its name"
+                    "the field `{name}` of `{record}` is duplicated, or has a dot in its name"
                 )));
             }
             let order = text(field, "order").map(str::to_ascii_lowercase).filter(|_| is_strict);
             if !matches!(order.as_deref(), None | Some("ascending" | "descending" | "ignore")) {
                 return Err(invalid(format!(
-                    "the `order` of the field `{name}` of `{record}` is none of ascending, descending and ignore"
+                    "the `order` of the field `{name}` of `{record}` must be ascending, descending or ignore"
                 )));
             }
             let of = field.get("type");
@@ -297,7 +297,7 @@ fn enumeration(name: TypeName, attributes: &Attributes, validation: Validation) 
         check_name(symbol, validation)?;
         if (validation == Validation::Strict && symbol.contains('.')) || !seen.insert(*symbol) {
             return Err(invalid(format!(
-                "the symbol `{symbol}` of `{}` is there twice, or has a dot in it",
+                "the symbol `{symbol}` of `{}` is duplicated, or has a dot in it",
                 name.full
             )));
         }
@@ -306,7 +306,7 @@ fn enumeration(name: TypeName, attributes: &Attributes, validation: Validation) 
     if let Some(default) =
         default.filter(|default| validation == Validation::Strict && !seen.contains(default))
     {
-        return Err(invalid(format!("the default `{default}` of `{}` is none of its symbols", name.full)));
+        return Err(invalid(format!("the default `{default}` of `{}` is not one of its symbols", name.full)));
     }
     let symbols = symbols.into_iter().map(str::to_owned).collect();
     Ok(Type::Enum { name, symbols, has_default: default.is_some() })
@@ -323,7 +323,7 @@ fn texts<'a>(attributes: &'a Attributes, name: &str, of: &str) -> Result<Vec<&'a
         Some(Value::Array(list)) => list.iter().map(Value::as_str).collect::<Option<_>>(),
         Some(_) => None,
     };
-    list.ok_or_else(|| invalid(format!("the `{name}` of `{of}` are no list of texts")))
+    list.ok_or_else(|| invalid(format!("the `{name}` of `{of}` must be a list of strings")))
 }
 
 /// "A portion of a name": letters, digits and underscores, no digit first.
@@ -341,7 +341,7 @@ fn check_name(full: &str, validation: Validation) -> Result<(), SchemaError> {
         return Ok(());
     }
     Err(invalid(format!(
-        "`{full}` is no name: it takes letters, digits and underscores, and begins with no digit"
+        "`{full}` is not a valid name: use letters, digits and underscores, and do not start with a digit"
     )))
 }
 

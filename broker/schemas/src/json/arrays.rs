@@ -20,7 +20,9 @@ pub(super) fn compare(
         (Some(old), Some(new)) => {
             comparison.below("items", |comparison| comparison.judge((was.to(old), is.to(new))))?
         }
-        (None, Some(_)) => vec![comparison.misfit_at("items", "SCHEMA_ADDED", "items were not looked at")],
+        (None, Some(_)) => {
+            vec![comparison.misfit_at("items", "SCHEMA_ADDED", "items were previously unconstrained")]
+        }
         (_, None) => Vec::new(),
     };
     for nth in 0..old.first.len().max(new.first.len()) {
@@ -47,7 +49,7 @@ pub(super) fn compare(
     found.extend(bound(&CONTAINED_MAX, Bound::Upper, (old.contained_max, new.contained_max), comparison));
     found.extend(bound(&CONTAINED_MIN, Bound::Lower, (old.contained_min, new.contained_min), comparison));
     if new.is_unique && !old.is_unique {
-        found.push(comparison.misfit_at("uniqueItems", "UNIQUE_ITEMS_ADDED", "no two may be alike any more"));
+        found.push(comparison.misfit_at("uniqueItems", "UNIQUE_ITEMS_ADDED", "items must now be unique"));
     }
     Ok(found)
 }

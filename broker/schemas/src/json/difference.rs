@@ -75,7 +75,7 @@ impl Rules for JsonDifference<'_> {
             (Shape::Number(old), Shape::Number(new)) => Ok(numbers(old, new, comparison)),
             (Shape::Const(old), Shape::Const(new)) if old == new => Ok(Vec::new()),
             (Shape::Const(_), Shape::Const(_)) => {
-                Ok(vec![comparison.misfit_at("const", "ENUM_ARRAY_CHANGED", "it is another value")])
+                Ok(vec![comparison.misfit_at("const", "ENUM_ARRAY_CHANGED", "the constant changed")])
             }
             (Shape::Enum(old), Shape::Enum(new)) => values(old, new, comparison),
             (Shape::Combined(old, parts), Shape::Combined(new, now_parts)) => {
@@ -100,7 +100,7 @@ impl Rules for JsonDifference<'_> {
             | (Shape::Same(_), Shape::Same(_)) => Ok(Vec::new()),
             _ if old.is_bytes && new.is_bytes => Ok(Vec::new()),
             (old, new) => {
-                let about = format!("{} was taken, {} is", kind_name(old), kind_name(new));
+                let about = format!("the type changed from {} to {}", kind_name(old), kind_name(new));
                 Ok(vec![comparison.misfit("TYPE_CHANGED", about)])
             }
         }
@@ -147,7 +147,8 @@ pub(super) fn bound(
         return Some(comparison.misfit_at(codes.keyword, codes.added, format!("it is {new}")));
     };
     let is_tighter = if which == Bound::Upper { new < old } else { new > old };
-    is_tighter.then(|| comparison.misfit_at(codes.keyword, codes.tightened, format!("{old} is {new} now")))
+    is_tighter
+        .then(|| comparison.misfit_at(codes.keyword, codes.tightened, format!("changed from {old} to {new}")))
 }
 
 fn strings(old: &StringRules, new: &StringRules, comparison: &mut Comparing<'_, '_>) -> Vec<Misfit> {
@@ -199,7 +200,7 @@ fn numbers(old: &NumberRules, new: &NumberRules, comparison: &mut Comparing<'_, 
         found.push(comparison.misfit_at("multipleOf", code, format!("it is {new}")));
     }
     if new.is_integer && !old.is_integer {
-        found.push(comparison.misfit("TYPE_NARROWED", "only whole numbers are taken"));
+        found.push(comparison.misfit("TYPE_NARROWED", "only integers are now allowed"));
     }
     found
 }
@@ -219,7 +220,7 @@ fn values(old: &[Value], new: &[Value], comparison: &mut Comparing<'_, '_>) -> F
     let is_narrowed = new.iter().all(|value| was.contains(value));
     let code = if is_narrowed { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
     let first: String = first.to_string().chars().take(100).collect();
-    let about = format!("{} values are not taken any more, {first} among them", missing.len());
+    let about = format!("{} values are no longer allowed, including {first}", missing.len());
     Ok(vec![comparison.misfit_at("enum", code, about)])
 }
 
@@ -235,12 +236,12 @@ fn combined(
         || (was_one && (is_one || new == Criterion::One))
         || (is_one && old == Criterion::All);
     if old != new && !is_extended {
-        let about = format!("{} was asked for, {} is", criterion_name(old), criterion_name(new));
+        let about = format!("the combinator changed from {} to {}", criterion_name(old), criterion_name(new));
         return Ok(vec![comparison.misfit("COMBINED_TYPE_CHANGED", about)]);
     }
     let mut found = Vec::new();
     if parts.len() < now_parts.len() && new == Criterion::All {
-        found.push(comparison.misfit("PRODUCT_TYPE_EXTENDED", "more has to hold at once"));
+        found.push(comparison.misfit("PRODUCT_TYPE_EXTENDED", "more subschemas must now match"));
     } else if parts.len() > now_parts.len() && old != Criterion::All {
         found.push(comparison.misfit("SUM_TYPE_NARROWED", "there are fewer choices"));
     }
@@ -255,7 +256,7 @@ fn combined(
         fits.push(with);
     }
     if matched(&fits, now_parts.len(), comparison)? < parts.len().min(now_parts.len()) {
-        let about = "some part has none that takes what it took";
+        let about = "an old subschema has no compatible new subschema";
         found.push(comparison.misfit("COMBINED_TYPE_SUBSCHEMAS_CHANGED", about));
     }
     Ok(found)

@@ -199,8 +199,8 @@ pub(super) fn additional(
 ) -> Found {
     comparison.below(keyword, |comparison| match (old, new) {
         (Rest::Closed, _) | (_, Rest::Open) => Ok(Vec::new()),
-        (_, Rest::Closed) => Ok(vec![comparison.misfit(removed, "there may be none any more")]),
-        (Rest::Open, Rest::Of(_)) => Ok(vec![comparison.misfit(narrowed, "not all are taken any more")]),
+        (_, Rest::Closed) => Ok(vec![comparison.misfit(removed, "no longer allowed")]),
+        (Rest::Open, Rest::Of(_)) => Ok(vec![comparison.misfit(narrowed, "fewer values are now allowed")]),
         (Rest::Of(old), Rest::Of(new)) => comparison.judge((was.to(old), is.to(new))),
     })
 }
@@ -220,11 +220,11 @@ pub(super) fn unevaluated(
     let is_closed = difference.is_nothing(new);
     match old {
         Some(old) if difference.is_nothing(old) || difference.is_anything(new) => Ok(Vec::new()),
-        _ if is_closed => Ok(comparison.below(keyword, misfit(removed, "there may be none any more"))),
+        _ if is_closed => Ok(comparison.below(keyword, misfit(removed, "no longer allowed"))),
         Some(old) if !difference.is_anything(old) => {
             comparison.below(keyword, |comparison| comparison.judge((old, new)))
         }
-        _ => Ok(comparison.below(keyword, misfit(narrowed, "not all are taken any more"))),
+        _ => Ok(comparison.below(keyword, misfit(narrowed, "fewer values are now allowed"))),
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) fn misfits(reader: &ProtobufSchema, writer: &ProtobufSchema) -> Resul
     let (old, new) = (&writer.graph, &reader.graph);
     let mut found = compare(&ProtobufDifference { old, new }, (old.root(), new.root()))?;
     if old.package != new.package {
-        let about = format!("`{}` is `{}` now", old.package, new.package);
+        let about = format!("the package changed from `{}` to `{}`", old.package, new.package);
         found.insert(0, Misfit { code: "PACKAGE_CHANGED", path: "/".to_owned(), about });
     }
     Ok(found)
@@ -88,7 +88,7 @@ impl ProtobufDifference<'_> {
                 let is_relabelled = old_label.is_some() && new_label.is_some() && old_label != new_label;
                 if is_relabelled && *kind != ScalarKind::Text {
                     return Ok(vec![
-                        comparison.misfit("FIELD_NUMERIC_LABEL_CHANGED", "it has another label"),
+                        comparison.misfit("FIELD_NUMERIC_LABEL_CHANGED", "the field's label changed"),
                     ]);
                 }
                 Ok(Vec::new())
