@@ -243,7 +243,7 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
         ),
         (ann, "consume t --until-end", "User:ann lacks the permission `read` on topic:t"),
         (ann, "cluster status", "error: User:ann lacks the permission `describe` on cluster"),
-        (ADMIN, "cert dev --out @", "there already"),
+        (ADMIN, "cert dev --out @", "already exists"),
         (ADMIN, "user create bob", "password, shown only now"),
         (ADMIN, "user create bob", "exists"),
         (bob, "topic list", "wrong user name or password"),

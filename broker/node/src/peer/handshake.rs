@@ -158,7 +158,7 @@ impl Local {
         let found = Incarnation(hello.from_incarnation);
         if from == self.identity.node() {
             let text = format!(
-                "both brokers have node id {from}: give every broker a --node-id of its own, and correct --peer"
+                "both brokers are configured as node {from}: give every broker a --node-id of its own, and correct --peer"
             );
             return Err(self.refusal(RefusalReason::UnknownNode, hello, text));
         }
@@ -383,7 +383,7 @@ mod tests {
 
         let (reason, text) = refusal(|hello| hello.from_node = 1);
         assert_eq!(reason, RefusalReason::UnknownNode);
-        assert!(text.contains("both brokers have node id 1"), "{text}");
+        assert!(text.contains("both brokers are configured as node 1"), "{text}");
 
         let (reason, _) = refusal(|hello| hello.cluster_id = Bytes::from_static(b"short"));
         assert_eq!(reason, RefusalReason::Malformed);
