@@ -475,7 +475,7 @@ async fn a_clock_that_was_set_while_no_broker_ran_is_doubted_until_somebody_vouc
 
     // As if the clock had been set eight days ahead since.
     let text = std::fs::read_to_string(&note).unwrap();
-    let (start, ahead) = text.trim().split_once(' ').unwrap();
+    let [start, ahead, ..] = text.split_whitespace().collect::<Vec<_>>()[..] else { panic!("{text}") };
     let then = ahead.parse::<i64>().unwrap() - 8 * 24 * 3_600_000;
     std::fs::write(&note, format!("{start} {then}\n")).unwrap();
     for _ in 0..2 {
