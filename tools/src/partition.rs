@@ -1,8 +1,10 @@
 //! `raftline partition`: look at partitions and move their leadership.
 
 mod moving;
+mod stalled;
 
 pub(crate) use moving::{check_aim, destination, has_arrived, is_moving};
+pub(crate) use stalled::StalledMoves;
 
 use crate::cli::Common;
 use crate::cluster::catching_up::{Backlog, Backlogs, remark};

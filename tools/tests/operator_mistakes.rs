@@ -71,6 +71,23 @@ fn the_remaining_copy_is_repaired_before_the_others_are_deleted() {
 }
 
 #[test]
+fn a_move_to_a_copy_that_cannot_be_repaired_keeps_the_other_and_says_so() {
+    let mut three = Three::start(1);
+    until_said(" now", || three.text(&["partition", "move", "t/0", "--replicas", "1,2"]));
+    three.write("t", "1\n2\n");
+    three.kill(1);
+    // A log that is gone cannot be repaired by range, and one of two replicas cannot be rebuilt.
+    std::fs::remove_dir_all(three.data_dir(1).join("groups/1")).expect("removed");
+    three.start_one(1, &[]);
+    three.until_named(&["t/0 has no leader"], &["t/0"]);
+    assert_eq!(three.run(&["topic", "alter", "t", "--replication", "1", "--no-wait"]).0, Some(0));
+    let repeated = three.text(&["topic", "alter", "t", "--replication", "1"]);
+    assert!(repeated.contains("is stalled") && repeated.contains("on node 1 is closed"), "{repeated}");
+    until_said("recovered: 1 of 1", || three.typing(&["partition", "recover", "t/0"], "accept data loss"));
+    assert_eq!(three.numbers(), [1, 2]);
+}
+
+#[test]
 fn a_lone_founder_with_an_empty_disk_does_not_start_a_second_cluster() {
     let mut cluster = Three::unstarted();
     let alone = [format!("--grpc={}", cluster.addresses[0])];

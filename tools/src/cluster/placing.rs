@@ -1,7 +1,7 @@
 //! Which partitions move when brokers come, go, or are to hold more copies: as few as have to, so that all brokers hold alike,
 //! and each partition is in as many racks as it can be.
 
-use crate::partition::destination;
+use crate::partition::{destination, is_moving};
 use raftline_client::descriptions::{ClusterMetadata, PartitionInfo, TopicInfo};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,6 +19,20 @@ impl Placed {
     fn of(topic: &TopicInfo, found: &PartitionInfo) -> Self {
         let (topic, witnesses) = (topic.name.clone(), found.witnesses.clone());
         Self { topic, partition: found.partition, replicas: destination(found), witnesses }
+    }
+
+    /// Returns the targets of the topic's partitions that are being moved. Rebuilds are left out.
+    pub fn unfinished(metadata: &ClusterMetadata, name: &str) -> impl Iterator<Item = Self> {
+        let is_moved = |found: &&PartitionInfo| {
+            let target = destination(found);
+            is_moving(found)
+                && found.awaited.is_empty()
+                && found.removing.iter().all(|node| !target.contains(node))
+        };
+        let topics = metadata.topics.iter().filter(move |topic| topic.name == name);
+        topics.flat_map(move |topic| {
+            topic.partitions.iter().filter(is_moved).map(move |found| Self::of(topic, found))
+        })
     }
 
     /// The partitions that have a replica on this broker still, and are to have none.

@@ -6,6 +6,7 @@ use crate::cli::Common;
 use crate::output;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use raftline_client::ErrorCode;
 use raftline_client::descriptions::{BrokerInfo, PartitionInfo, PartitionRecovery, ReplicaStatus};
 use raftline_proto::ids::NodeId;
 use serde_json::{Value, json};
@@ -287,9 +288,12 @@ async fn give_orders(common: &Common, accepted: &[Order], scope: Scope) -> anyho
             current = Loss::all(&look_now(common).await?, scope).iter().filter_map(Loss::order).collect();
             (looked, looks) = (Instant::now(), looks + 1);
         };
-        admin.recover_partition(request).await.with_context(|| {
-            format!("{so_far}, and perhaps {topic}/{partition}: run the command again for the rest")
-        })?;
+        match admin.recover_partition(request).await {
+            Err(refusal) if refusal.code() == Some(ErrorCode::InvalidRequest) => bail!("{so_far}: {refusal}"),
+            outcome => outcome.with_context(|| {
+                format!("{so_far}, and perhaps {topic}/{partition}: run the command again for the rest")
+            })?,
+        }
     }
     Ok(())
 }

@@ -5,7 +5,7 @@ use super::placing::{Layout, Placed};
 use crate::cli::Common;
 use crate::cluster::catching_up::{Backlogs, remark};
 use crate::output::{self, OutputFormat, print, print_json};
-use crate::partition::{check_aim, has_arrived};
+use crate::partition::{StalledMoves, check_aim, has_arrived};
 use anyhow::{Context as _, bail, ensure};
 use raftline_client::ErrorCode;
 use raftline_client::Pinning;
@@ -13,6 +13,7 @@ use raftline_client::descriptions::{BrokerInfo, ClusterMetadata, PartitionInfo, 
 use raftline_client::{Admin, MoveOptions};
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::io::{self, Write as _};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -165,9 +166,12 @@ pub async fn replicate(
     if metadata.topics.iter().all(|known| known.name != topic) {
         bail!("topic `{topic}` does not exist: see `raftline topic list`");
     }
-    let moves = Layout::of(&metadata).with_replicas(topic, count as usize).map_err(|most| {
+    let mut moves = Layout::of(&metadata).with_replicas(topic, count as usize).map_err(|most| {
         anyhow::anyhow!("{count} replicas need as many reachable brokers, but there are only {most}")
     })?;
+    // The layout counts an unfinished move as done. A repeated command has to wait for it.
+    let planned: BTreeSet<u32> = moves.iter().map(|placed| placed.partition).collect();
+    moves.extend(Placed::unfinished(&metadata, topic).filter(|placed| !planned.contains(&placed.partition)));
     let moved = carry_out(admin, moves, no_wait).await?;
     let said = format!("each partition of {topic} has {count} replicas");
     tell(common, json!({ "topic": topic, "replication": count }), &moved, no_wait, &said)
@@ -205,7 +209,7 @@ async fn cancel(common: &Common, admin: &Admin, metadata: &ClusterMetadata, node
 async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::Result<Vec<Placed>> {
     let mut waiting = moves.iter();
     let (mut under_way, mut done): (Vec<&Placed>, usize) = (Vec::new(), 0);
-    let mut said = Instant::now();
+    let (mut said, mut stalled) = (Instant::now(), StalledMoves::default());
     loop {
         while no_wait || under_way.len() < AT_ONCE {
             let Some(next) = waiting.next() else { break };
@@ -242,6 +246,9 @@ async fn carry_out(admin: &Admin, moves: Vec<Placed>, no_wait: bool) -> anyhow::
         under_way.retain(|placed| find(placed).is_some_and(|found| !has_arrived(found)));
         done += before - under_way.len();
         if said.elapsed() >= SAY_EVERY && !under_way.is_empty() {
+            for (placed, found) in under_way.iter().filter_map(|placed| Some((placed, find(placed)?))) {
+                stalled.check(admin, &placed.topic, found).await?;
+            }
             let backlog = remark(
                 Backlogs::ask(admin, &metadata)
                     .await

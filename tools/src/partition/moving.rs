@@ -50,12 +50,13 @@ pub(super) async fn run(common: &Common, admin: &Admin, args: &MoveArgs) -> anyh
             MoveOptions::default().witness(args.witness.map(NodeId)).pinning(pinning),
         )
         .await?;
-    let mut say_at = Instant::now();
+    let (mut say_at, mut stalled) = (Instant::now(), super::StalledMoves::default());
     let mut info = lookup(admin, &args.partition).await?;
     let change = info.change;
     while !has_arrived(&info) && !args.no_wait {
         if Instant::now() >= say_at {
             say_at = Instant::now() + SAY_EVERY;
+            stalled.check(admin, topic, &info).await?;
             let backlog = remark(
                 Backlogs::ask(admin, &admin.overview(vec![topic.clone()]).await?)
                     .await

@@ -1,0 +1,57 @@
+//! Ends the wait for a move that cannot finish without the operator.
+
+use super::destination;
+use crate::output;
+use raftline_client::Admin;
+use raftline_client::descriptions::PartitionInfo;
+use raftline_proto::ids::NodeId;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Since when each moving partition, by Raft group, has had no leader and a closed target replica.
+#[derive(Debug, Default)]
+pub(crate) struct StalledMoves(BTreeMap<u64, Instant>);
+
+impl StalledMoves {
+    /// Checks one moving partition. Call it every few seconds.
+    ///
+    /// # Errors
+    /// A target replica has stayed closed for longer than a repair takes, and the others are no majority without it.
+    pub(crate) async fn check(
+        &mut self,
+        admin: &Admin,
+        topic: &str,
+        info: &PartitionInfo,
+    ) -> anyhow::Result<()> {
+        let Some((node, failure)) = closed_target(admin, info).await else {
+            self.0.remove(&info.group);
+            return Ok(());
+        };
+        let (since, name) =
+            (self.0.entry(info.group).or_insert_with(Instant::now), format!("{topic}/{}", info.partition));
+        anyhow::ensure!(
+            since.elapsed() < REPAIR_WAIT,
+            "the move of {name} is stalled, and its copies on {} are kept: the partition has no leader, and its replica on node {node} is \
+             closed. If `raftline cluster health` does not show it repaired, run `raftline partition recover {name}`. The cause: {failure}",
+            output::nodes(&info.removing)
+        );
+        Ok(())
+    }
+}
+
+async fn closed_target(admin: &Admin, info: &PartitionInfo) -> Option<(u32, String)> {
+    for node in destination(info).into_iter().filter(|_| info.leader_node.is_none()) {
+        let Ok(status) = admin.node_status(NodeId(node)).await else { continue };
+        let closed = status
+            .replicas
+            .into_iter()
+            .find(|replica| replica.group == info.group && !replica.failure.is_empty());
+        if let Some(replica) = closed {
+            return Some((node, replica.failure));
+        }
+    }
+    None
+}
+
+const REPAIR_WAIT: Duration = Duration::from_secs(10);
