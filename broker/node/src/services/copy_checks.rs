@@ -7,6 +7,7 @@ use super::broker::Broker;
 use super::inspection::{Inquiry, OTHER_VERSION};
 use parking_lot::Mutex;
 use raftline_proto::ids::{GroupId, NodeId};
+use raftline_proto::metadata::PartitionRecord;
 use raftline_raft::types::Role;
 use raftline_shard::types::{CopyCheck, Event};
 use raftline_storage::{RealDisk, Scrub, Suspect, logs_dir};
@@ -85,10 +86,12 @@ impl Broker {
         let image = self.view.image();
         let partition =
             image.topics.get(check.topic).and_then(|topic| topic.partitions.get(check.index.0 as usize));
-        let changes = partition
-            .filter(|partition| partition.is_moving())
-            .and_then(|partition| partition.changes.as_deref());
-        changes.is_some_and(|changes| changes.wish == check.assignment)
+        // Another shard may act on new metadata a moment before the view has them.
+        let is_current = |partition: &PartitionRecord| {
+            let assignment = partition.changes.as_ref().map_or(0, |changes| changes.wish);
+            assignment < check.assignment || (assignment == check.assignment && partition.is_moving())
+        };
+        partition.is_some_and(is_current)
             && self
                 .view
                 .leader(check.group)
