@@ -15,7 +15,7 @@ mod start;
 pub(crate) mod witness;
 
 pub(crate) use copy_token::copy_token;
-pub(crate) use file::is_from_first_release;
+pub(crate) use file::first_release_peers;
 pub(crate) use permissions::keep_others_out;
 
 use crate::ballast;

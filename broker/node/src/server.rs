@@ -28,7 +28,7 @@ use crate::services::partitions::Partitions;
 use crate::services::registration::{self, Addresses};
 use crate::services::schemas::SchemaRegistry;
 use crate::shutdown::Stop;
-use raftline_proto::ids::{BootId, GroupId, Incarnation};
+use raftline_proto::ids::{BootId, GroupId, Incarnation, NodeId};
 use raftline_security::files::FileError;
 use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
 use raftline_storage::RealDisk;
@@ -100,6 +100,12 @@ pub enum ServeError {
          to it. To upgrade, stop all brokers, then start all of them with this version. To keep the old version, start this broker with it again"
     )]
     OldPeers { peers: String },
+    /// Without a peer's address, nothing shows whether it still runs the first release.
+    #[error(
+        "Not started, and the data directory is unchanged: it is from the first release of Raftline, and --peer does not name node {node} of \
+         its cluster. To upgrade, stop all brokers, then start all of them with this version and their previous --peer options"
+    )]
+    UnnamedOldPeer { node: NodeId },
     /// The cluster does not want this node.
     #[error("refused by the cluster: {0}")]
     Unwanted(String),

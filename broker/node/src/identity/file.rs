@@ -158,9 +158,10 @@ pub(super) fn read(directory: &Path) -> Result<Option<FactsRead>, IdentityError>
     }
 }
 
-/// Returns true if the directory was last used by the first release, which wrote format 1 and did not count starts.
-pub(crate) fn is_from_first_release(directory: &Path) -> bool {
-    read(directory).is_ok_and(|found| found.is_some_and(|found| found.facts.starts == 0))
+/// Returns the peers that the directory knows, if it was last used by the first release. That release wrote format 1 and did not count starts.
+pub(crate) fn first_release_peers(directory: &Path) -> Option<BTreeSet<NodeId>> {
+    let facts = read(directory).ok()??.facts;
+    (facts.starts == 0).then(|| facts.peers.into_keys().collect())
 }
 
 /// Finds the one bit whose inversion makes the file valid. CRC-32 gives each single-bit error a different checksum, so there is at most one.

@@ -344,3 +344,14 @@ fn a_replaced_disk_stays_replaced_whatever_older_metadata_say() {
     assert_eq!(identity.meet(peer, new, START).unwrap(), Meeting::Known);
     assert_eq!(identity.meet(peer, old, START).unwrap(), Meeting::Other { known: new });
 }
+
+#[test]
+fn the_peers_of_a_directory_of_the_first_release_are_known_until_it_is_converted() {
+    let directory = tempfile::tempdir().unwrap();
+    let body = "node = 1\nincarnation = \"d15c\"\ncluster-name = \"test\"\n[peers]\n3 = \"07\"\n";
+    let text = format!("raftline identity, format 1, crc {:08x}\n{body}", crc32fast::hash(body.as_bytes()));
+    std::fs::write(directory.path().join(file::NAME), text).unwrap();
+    assert_eq!(first_release_peers(directory.path()), Some([NodeId(3)].into()));
+    drop(claim(directory.path()).unwrap());
+    assert_eq!(first_release_peers(directory.path()), None);
+}

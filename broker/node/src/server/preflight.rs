@@ -13,8 +13,9 @@ use tokio::task::JoinSet;
 /// Refuses to convert a directory of the first release while peers still run that release. This version cannot talk to them, and the first
 /// release cannot open the converted directory.
 pub(super) async fn refuse_old_peers(config: &Config) -> Result<(), ServeError> {
-    if !identity::is_from_first_release(&config.data_dir) {
-        return Ok(());
+    let Some(known) = identity::first_release_peers(&config.data_dir) else { return Ok(()) };
+    if let Some(&node) = known.iter().find(|node| !config.peers.contains_key(node)) {
+        return Err(ServeError::UnnamedOldPeer { node });
     }
     let mut probes = JoinSet::new();
     for (node, address) in config.peers.clone().into_iter().filter(|(node, _)| *node != config.node) {
