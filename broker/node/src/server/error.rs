@@ -1,0 +1,83 @@
+//! The reasons why a broker does not start, or stops.
+
+use crate::engine::EngineError;
+use crate::engine::shard_dirs::ShardDirsError;
+use crate::identity::IdentityError;
+use raftline_proto::ids::NodeId;
+use raftline_security::files::FileError;
+
+/// Why a broker did not start, or had to stop.
+#[derive(Debug, thiserror::Error)]
+pub enum ServeError {
+    /// The data directory is not usable by this broker.
+    #[error(transparent)]
+    Identity(#[from] IdentityError),
+    /// The number of shards could not be changed.
+    #[error(transparent)]
+    Resharding(#[from] ShardDirsError),
+    /// The threads did not start.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    /// The listener's address is not to be had.
+    #[error(
+        "cannot listen on {address}: {error}; choose another --grpc address, or stop the process that \
+             uses it"
+    )]
+    Listen { address: String, error: std::io::Error },
+    /// The Kafka listener's address is not to be had.
+    #[error(
+        "cannot listen for Kafka clients on {address}: {error}; choose another --kafka address, or stop \
+         the process that uses it"
+    )]
+    ListenForKafka { address: String, error: std::io::Error },
+    /// The same of the HTTP listener.
+    #[error(
+        "cannot listen for HTTP on {address}: {error}; choose another --http address, or stop the process \
+         that uses it"
+    )]
+    ListenForHttp { address: String, error: std::io::Error },
+    /// A certificate or a key cannot be used.
+    #[error(transparent)]
+    Security(#[from] FileError),
+    /// A listener would let strangers in, and nobody has said that this is meant.
+    #[error(
+        "--{key} {address} is not on loopback and has no authentication: prefix it with sasl+tls:// or \
+         mtls:// (docs/security.md), or pass --insecure-listen"
+    )]
+    Exposed { key: &'static str, address: String },
+    /// Nobody could ask this process to stop.
+    #[error("failed to install signal handlers: {0}")]
+    Signals(std::io::Error),
+    /// The cluster's metadata cannot be read here.
+    #[error("this node's copy of the cluster's metadata (group 0) cannot be used: {reason}")]
+    Coordinator { reason: String },
+    /// The data directory is a copy, which this token would adopt.
+    #[error("{reason}: start with --adopt-copy-token {token}")]
+    Copy { reason: String, token: String },
+    /// Peers run the first release, from which there is no rolling upgrade.
+    #[error(
+        "Not started, and the data directory is unchanged: the first release of Raftline is running on {peers}, and this version cannot talk \
+         to it. To upgrade, stop all brokers, then start all of them with this version. To keep the old version, start this broker with it again"
+    )]
+    OldPeers { peers: String },
+    /// Without a peer's address, nothing shows whether it still runs the first release.
+    #[error(
+        "Not started, and the data directory is unchanged: it is from the first release of Raftline, and --peer does not name node {node} of \
+         its cluster. To upgrade, stop all brokers, then start all of them with this version and their previous --peer options"
+    )]
+    UnnamedOldPeer { node: NodeId },
+    /// The cluster does not want this node.
+    #[error("refused by the cluster: {0}")]
+    Unwanted(String),
+    /// The listener failed, or a file beside the data could not be written.
+    #[error("{action}: {error}")]
+    Io {
+        /// What was under way.
+        action: &'static str,
+        /// What went wrong.
+        error: std::io::Error,
+    },
+    /// tonic gave up.
+    #[error("the gRPC server failed: {0}")]
+    Transport(#[from] tonic::transport::Error),
+}
