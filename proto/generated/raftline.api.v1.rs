@@ -80,7 +80,7 @@ pub struct TraceProduceReply {
     pub leader_node: u32,
     #[prost(uint64, tag = "4")]
     pub base_offset: u64,
-    /// By their beginnings. Syncs overlap each other and the commit.
+    /// Sorted by start time. Fsyncs overlap each other and the commit.
     #[prost(message, repeated, tag = "5")]
     pub stages: ::prost::alloc::vec::Vec<TraceStage>,
 }
@@ -177,7 +177,7 @@ pub struct FetchReply {
     /// Which consistency the answer has; of a subscription, as of its beginning.
     #[prost(enumeration = "Consistency", tag = "6")]
     pub freshness: i32,
-    /// Which log was read. A topic that is deleted and made anew has others, with larger numbers. 0: not told.
+    /// The Raft group that was read. A recreated topic has higher group ids. 0 if not reported.
     #[prost(uint64, tag = "7")]
     pub raft_group: u64,
 }
@@ -241,7 +241,7 @@ pub struct MetadataRequest {
     /// Empty: all topics.
     #[prost(string, repeated, tag = "1")]
     pub topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Make topics that are asked for by name and do not exist, where the broker's config allows it.
+    /// Creates requested topics that do not exist, if the broker's configuration allows it.
     #[prost(bool, tag = "2")]
     pub auto_create: bool,
     #[prost(enumeration = "Consistency", tag = "3")]
@@ -258,13 +258,13 @@ pub struct MetadataReply {
     pub brokers: ::prost::alloc::vec::Vec<BrokerInfo>,
     #[prost(message, repeated, tag = "4")]
     pub topics: ::prost::alloc::vec::Vec<TopicInfo>,
-    /// Who leads the coordinator group, if known.
+    /// The controller, if known.
     #[prost(uint32, optional, tag = "5")]
     pub coordinator_node: ::core::option::Option<u32>,
     /// The broker that answers.
     #[prost(uint32, tag = "6")]
     pub answering_node: u32,
-    /// The coordinator's entry through which it knows the topics, at least.
+    /// The topics reflect the metadata log at least up to this index.
     #[prost(uint64, tag = "7")]
     pub applied: u64,
     /// Which consistency the answer has.
@@ -278,13 +278,13 @@ pub struct BrokerInfo {
     /// host:port
     #[prost(string, tag = "2")]
     pub grpc_address: ::prost::alloc::string::String,
-    /// Hex: the disk that it registered with.
+    /// The id of the data directory that the broker registered with, in hex.
     #[prost(string, tag = "3")]
     pub incarnation: ::prost::alloc::string::String,
-    /// Whether the answering broker hears it.
+    /// Whether the responding broker receives its heartbeats.
     #[prost(bool, tag = "4")]
     pub alive: bool,
-    /// host:port of its Kafka listener, of several that of PLAINTEXT or the first by name; not set if it has none.
+    /// The host:port of its Kafka listener, if any. With several listeners: PLAINTEXT, or else the first by name.
     #[prost(string, optional, tag = "5")]
     pub kafka_address: ::core::option::Option<::prost::alloc::string::String>,
     /// All its Kafka listeners by their names.
@@ -293,7 +293,7 @@ pub struct BrokerInfo {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// What it may fail together with (--rack).
+    /// The broker's failure domain (--rack).
     #[prost(string, optional, tag = "7")]
     pub rack: ::core::option::Option<::prost::alloc::string::String>,
     /// It gets no new replicas.
@@ -302,7 +302,7 @@ pub struct BrokerInfo {
     /// As PrioritizeBroker has set it.
     #[prost(uint32, optional, tag = "9")]
     pub leader_priority: ::core::option::Option<u32>,
-    /// It is to vote in the coordinator group, which decides about the metadata. NodeStatus tells who does.
+    /// Whether the broker is designated as a voter of the metadata group. NodeStatus reports the actual voters.
     #[prost(bool, tag = "10")]
     pub voter: bool,
 }
@@ -310,13 +310,13 @@ pub struct BrokerInfo {
 pub struct TopicInfo {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Hex: its name for ever; a topic made again under an old name has a new one.
+    /// The unique topic id, in hex. A recreated topic gets a new id.
     #[prost(string, tag = "2")]
     pub id: ::prost::alloc::string::String,
     /// By partition, from 0.
     #[prost(message, repeated, tag = "3")]
     pub partitions: ::prost::alloc::vec::Vec<PartitionInfo>,
-    /// If the topic was asked for by name and is not known here: then only the name is set beside it.
+    /// Set if a requested topic is unknown to this broker. Only the name is then valid.
     #[prost(message, optional, tag = "4")]
     pub error: ::core::option::Option<Error>,
     /// Only what differs from the defaults.
@@ -333,36 +333,36 @@ pub struct PartitionInfo {
     /// Its Raft group.
     #[prost(uint64, tag = "2")]
     pub group: u64,
-    /// Nodes, the preferred leader first. Those come last that have lost their replica, and get another one once they are back.
+    /// The replicas' node ids, with the preferred leader first. Brokers that lost their replica and await a rebuild come last.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
-    /// Who leads, as far as the answering broker knows.
+    /// The leader, as known to the responding broker.
     #[prost(uint32, optional, tag = "4")]
     pub leader_node: ::core::option::Option<u32>,
-    /// The term that this was known in: of two answers the one with the higher term is the newer.
+    /// The Raft term of this information. Of two responses, the one with the higher term is newer.
     #[prost(uint64, tag = "5")]
     pub term: u64,
-    /// The replicas that are open on brokers that answer, and caught up as the last leader saw them.
+    /// The replicas that are online and caught up, as last seen by the leader.
     #[prost(uint32, repeated, tag = "6")]
     pub in_sync: ::prost::alloc::vec::Vec<u32>,
-    /// Of the replicas, those that are on their way to this partition, and those that go once they are there.
+    /// The replicas that a reassignment is adding. The next field lists those that it will then remove.
     #[prost(uint32, repeated, tag = "7")]
     pub adding: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, repeated, tag = "8")]
     pub removing: ::prost::alloc::vec::Vec<u32>,
-    /// The id of the last change of its replicas, counted from 1; 0 if there was none.
+    /// The assignment epoch, which counts replica changes. 0 if there was none.
     #[prost(uint64, tag = "9")]
     pub change: u64,
-    /// Brokers whose replica keeps no records, now or whenever they have one again.
+    /// The brokers that are witnesses: they vote but store no records.
     #[prost(uint32, repeated, tag = "10")]
     pub witnesses: ::prost::alloc::vec::Vec<u32>,
-    /// An operator has chosen its preferred leader: the coordinator does not.
+    /// True if an operator chose the preferred leader, so the controller does not change it.
     #[prost(bool, tag = "11")]
     pub pinned: bool,
-    /// Where the replicas are to be in the end. One that is being rebuilt is among them, though it goes first. Older brokers tell none.
+    /// The target replicas, including any that are being rebuilt. Empty from older brokers.
     #[prost(uint32, repeated, tag = "12")]
     pub destination: ::prost::alloc::vec::Vec<u32>,
-    /// Of the replicas, the brokers that have none now, and get one once they are back. Older brokers tell none.
+    /// The brokers that lost their replica and get a new one when they return. Empty from older brokers.
     #[prost(uint32, repeated, tag = "13")]
     pub awaited: ::prost::alloc::vec::Vec<u32>,
 }
@@ -420,7 +420,7 @@ pub struct CreateTopicReply {
 pub struct DeleteTopicRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
-    /// Only if the topic of that name has this id, as metadata tells it: not one that was made since. Empty: any.
+    /// Deletes the topic only if it has this id, which protects a recreated topic. Empty matches any id.
     #[prost(string, tag = "2")]
     pub id: ::prost::alloc::string::String,
 }
@@ -454,13 +454,13 @@ pub struct MovePartitionRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Where the replicas are to be, the preferred leader first; none: back to where they were before what is under way.
+    /// The target replicas, with the preferred leader first. An empty list cancels the reassignment in progress.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
     /// One of the replicas, not the first, that is to vote without keeping records.
     #[prost(uint32, optional, tag = "4")]
     pub witness: ::core::option::Option<u32>,
-    /// Whether the first of the replicas stays the preferred leader, or the coordinator may put another one first to spread leaders.
+    /// Whether the first replica stays the preferred leader, or the controller may choose another to balance leaders.
     #[prost(enumeration = "Pinning", tag = "5")]
     pub pinning: i32,
 }
@@ -500,10 +500,11 @@ pub struct ConfigEntry {
 pub struct RemoveBrokerRequest {
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// Its disk is lost: the replicas on it are given up, and made anew once the node comes back with an empty one. Else it must have none.
+    /// The broker's disk is lost. Its replicas are rebuilt when it returns with an empty disk. If false, it must have no
+    /// replicas.
     #[prost(bool, tag = "2")]
     pub is_lost: bool,
-    /// The disk that it has, as BrokerInfo tells it: what is heard late, or twice, concerns no other one.
+    /// The incarnation from BrokerInfo. It keeps a delayed or repeated request from affecting a replacement disk.
     #[prost(string, tag = "3")]
     pub incarnation: ::prost::alloc::string::String,
     /// With is_lost: partitions of which it has the only replica lose all their records. RecoverPartition has them begin again.
@@ -524,12 +525,13 @@ pub struct RecoverPartitionRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Whose replica, and its term as NodeStatus tells it. With term 0 the node need not have one: the partition then begins again there, empty.
+    /// The broker to recover from. The next field is its term from NodeStatus. With term 0 the broker needs no replica, and the
+    /// partition restarts there empty.
     #[prost(uint32, tag = "3")]
     pub node: u32,
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// As PartitionInfo tells it. Refused if there was another since.
+    /// The assignment epoch from PartitionInfo. The request is rejected if it has changed since.
     #[prost(uint64, tag = "5")]
     pub change: u64,
 }
@@ -556,13 +558,13 @@ pub struct CountVotersRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinalizeUpgradeRequest {
-    /// 0: the highest that all brokers know.
+    /// 0 selects the highest level that all brokers support.
     #[prost(uint32, tag = "1")]
     pub feature_level: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FinalizeUpgradeReply {
-    /// What the cluster may write from now on.
+    /// The resulting feature level.
     #[prost(uint32, tag = "1")]
     pub feature_level: u32,
     #[prost(message, optional, tag = "2")]
@@ -581,7 +583,7 @@ pub struct NodeStatusRequest {
     /// Only these groups; empty: all on this broker.
     #[prost(uint64, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<u64>,
-    /// Spares it asking the other brokers whether it is safe to stop: then it says that it is not.
+    /// Skips the safe-to-stop check, which queries the other brokers. The reply then reports that stopping is not safe.
     #[prost(bool, tag = "2")]
     pub without_safe_to_stop: bool,
 }
@@ -608,10 +610,11 @@ pub struct NodeStatusReply {
     pub replicas: ::prost::alloc::vec::Vec<ReplicaStatus>,
     #[prost(message, repeated, tag = "8")]
     pub peers: ::prost::alloc::vec::Vec<PeerStatus>,
-    /// How it says it is itself.
+    /// The broker's own report of its condition.
     #[prost(message, optional, tag = "9")]
     pub condition: ::core::option::Option<Condition>,
-    /// What cannot be unless there is a bug, or a peer or disk lies: how often since the start, and the last of them.
+    /// The number of invariant violations since startup, followed by the most recent ones. They indicate a bug, or a faulty
+    /// peer or disk.
     #[prost(uint64, tag = "10")]
     pub alarm_count: u64,
     #[prost(message, repeated, tag = "11")]
@@ -624,10 +627,10 @@ pub struct NodeStatusReply {
     /// The longest sync of the last minute, if one took over a second, in milliseconds; else 0.
     #[prost(uint64, tag = "14")]
     pub slow_sync_ms: u64,
-    /// Connections were closed, or waited for a descriptor, within the last minute, since there was no place for them.
+    /// True if the connection limit closed or delayed a connection within the last minute.
     #[prost(bool, tag = "15")]
     pub connections_refused: bool,
-    /// How many more files its disk takes (inodes), and how many it takes at all. Zeros where the file system does not say.
+    /// The free and total inodes of the disk. Both are zero if the file system does not report them.
     #[prost(uint64, tag = "17")]
     pub files_free: u64,
     #[prost(uint64, tag = "18")]
@@ -635,24 +638,24 @@ pub struct NodeStatusReply {
     /// Logs had to wait for a descriptor within the last minute.
     #[prost(bool, tag = "16")]
     pub descriptors_short: bool,
-    /// What its cluster may write, as far as it knows, and the highest level that it knows itself. Since level 2.
+    /// The cluster's feature level as known to this broker, followed by the highest level that it supports. Since level 2.
     #[prost(uint32, tag = "19")]
     pub feature_level: u32,
     #[prost(uint32, tag = "20")]
     pub feature_level_max: u32,
     #[prost(message, optional, tag = "21")]
     pub dropped: ::core::option::Option<Dropped>,
-    /// What it answers those who decide over its process. Missing: an older version does not say.
+    /// The results of the health checks. Absent from older brokers.
     #[prost(message, optional, tag = "22")]
     pub health: ::core::option::Option<NodeHealth>,
-    /// Missing: an older version does not say.
+    /// The resource usage. Absent from older brokers.
     #[prost(message, optional, tag = "23")]
     pub spent: ::core::option::Option<Spent>,
 }
-/// What a broker's process has done since it began.
+/// A broker's resource usage since it started.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Spent {
-    /// Another process has another.
+    /// An id that changes with every restart.
     #[prost(uint64, tag = "1")]
     pub boot: u64,
     /// Processor time of all its threads.
@@ -666,51 +669,51 @@ pub struct Spent {
     #[prost(uint64, tag = "5")]
     pub appended_bytes: u64,
 }
-/// Each list says what is against it, for people, and is empty if nothing is. The same as /health/... of the HTTP listener.
+/// The results of the HTTP listener's health checks. Each list holds reasons for failure, and is empty if the check passes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeHealth {
-    /// That the process goes on: else start it again.
+    /// Why the broker is not live and should be restarted.
     #[prost(string, repeated, tag = "1")]
     pub not_live: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// That it serves clients: it has joined, has caught up since its start, and is not about to stop.
+    /// Why the broker is not ready for clients: it has not joined, is still catching up, or is stopping.
     #[prost(string, repeated, tag = "2")]
     pub not_ready: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// That it could stop now, and all partitions would be served on.
+    /// Why stopping the broker now could make partitions unavailable.
     #[prost(string, repeated, tag = "3")]
     pub not_safe_to_stop: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What needs an operator though the broker serves: a certificate that expires, say.
+    /// Problems that need an operator but do not stop the broker, such as an expiring certificate.
     #[prost(string, repeated, tag = "4")]
     pub warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-/// What a broker dropped without an answer since it was started, in messages. Whatever matters is sent again.
+/// Counts of the messages dropped since startup. Senders retry the ones that matter.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Dropped {
-    /// For partitions that it does not have: not yet, or no more.
+    /// Messages for partitions that this broker does not host.
     #[prost(uint64, tag = "1")]
     pub to_unknown_groups: u64,
     /// For partitions that are not open.
     #[prost(uint64, tag = "2")]
     pub to_closed_groups: u64,
-    /// To peers, which took no more at that moment.
+    /// Messages to peers whose send queue was full.
     #[prost(uint64, tag = "3")]
     pub to_busy_peers: u64,
-    /// From peers, and damaged on the way.
+    /// Messages from peers that arrived corrupt.
     #[prost(uint64, tag = "4")]
     pub damaged: u64,
 }
-/// How a broker is, as far as others have to know.
+/// The health state that a broker reports to its peers.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Condition {
-    /// Shards that do not go on: their thread or their disk hangs.
+    /// The shards that make no progress because their thread or disk hangs.
     #[prost(uint32, repeated, tag = "1")]
     pub stuck_shards: ::prost::alloc::vec::Vec<u32>,
-    /// Its disk takes no records.
+    /// The disk is full, so produce requests are rejected.
     #[prost(bool, tag = "2")]
     pub disk_full: bool,
-    /// Its wall clock jumped, or is off the others': it lets no record go by age.
+    /// The wall clock jumped or differs from the other brokers'. Time-based retention is paused.
     #[prost(bool, tag = "3")]
     pub clock_off: bool,
-    /// Its syncs have been slow for a while: others lead.
+    /// Fsyncs have been slow for a while, so leadership moves to other brokers.
     #[prost(bool, tag = "4")]
     pub disk_slow: bool,
 }
@@ -718,7 +721,7 @@ pub struct Condition {
 pub struct AlarmStatus {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Empty for the coordinator, and for what is deleted.
+    /// Empty for the metadata group and for deleted topics.
     #[prost(string, tag = "2")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
@@ -730,23 +733,22 @@ pub struct AlarmStatus {
 pub struct ReplicaStatus {
     #[prost(uint64, tag = "1")]
     pub group: u64,
-    /// Empty for the coordinator.
+    /// Empty for the metadata group.
     #[prost(string, tag = "2")]
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "3")]
     pub partition: u32,
-    /// "leader", "follower", "candidate", "pre-candidate". Where the replica could not be asked, and all below is zero: "stuck"
-    /// (its shard does not go on), "opening" (it is not open yet), "busy". "voteless" if it is closed until others have told
-    /// their terms: only the ends of its log are told then.
-    /// "joining" for a follower that has lost its votes, and adds nothing to a majority yet.
+    /// One of "leader", "follower", "candidate" and "pre-candidate", or a special state. With "stuck" (the shard hangs),
+    /// "opening" and "busy", the fields below are zero. A "voteless" replica is closed until its peers report their terms, and
+    /// reports only its log bounds. A "joining" follower lost its vote state and does not count toward a majority yet.
     #[prost(string, tag = "4")]
     pub role: ::prost::alloc::string::String,
     #[prost(uint64, tag = "5")]
     pub term: u64,
-    /// Whom it follows, or itself.
+    /// The leader known to this replica.
     #[prost(uint32, optional, tag = "6")]
     pub leader_node: ::core::option::Option<u32>,
-    /// The membership in force here: who votes, and who only holds a copy.
+    /// The voters of the current membership. The next field lists the learners.
     #[prost(uint32, repeated, tag = "7")]
     pub voters: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, repeated, tag = "8")]
@@ -774,7 +776,8 @@ pub struct ReplicaStatus {
     /// The term of the last entry.
     #[prost(uint64, tag = "17")]
     pub last_term: u64,
-    /// While the voters change, and until that is known here to be committed: those of before, of whom a majority may be needed still.
+    /// The previous voters, until this replica knows that a membership change is committed. Their majority may still be
+    /// required.
     #[prost(uint32, repeated, tag = "18")]
     pub voters_before: ::prost::alloc::vec::Vec<u32>,
     /// For how long this replica has known of no leader, in milliseconds, and who led before, if it has seen one since its start.
@@ -787,13 +790,13 @@ pub struct ReplicaStatus {
 pub struct FollowerStatus {
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// Known durable there through this entry.
+    /// The last index known to be durable on the follower.
     #[prost(uint64, tag = "2")]
     pub matched_index: u64,
     /// Whether its node answers.
     #[prost(bool, tag = "3")]
     pub alive: bool,
-    /// How much of the leader's log it lacks, about.
+    /// The follower's approximate lag in bytes.
     #[prost(uint64, tag = "4")]
     pub bytes_behind: u64,
     /// How fast it caught up lately; zero if it does not.
@@ -807,16 +810,16 @@ pub struct PeerStatus {
     /// host:port
     #[prost(string, tag = "2")]
     pub address: ::prost::alloc::string::String,
-    /// Whether this broker's connection to it stands.
+    /// Whether this broker is connected to the peer.
     #[prost(bool, tag = "3")]
     pub connected: bool,
-    /// Whether it gives signs of life.
+    /// Whether the peer's heartbeats arrive.
     #[prost(bool, tag = "4")]
     pub alive: bool,
     /// Why the last connection was refused or broke.
     #[prost(string, tag = "5")]
     pub last_error: ::prost::alloc::string::String,
-    /// How it said it is.
+    /// The condition that the peer last reported.
     #[prost(message, optional, tag = "6")]
     pub condition: ::core::option::Option<Condition>,
 }
@@ -826,7 +829,7 @@ pub struct TransferRequest {
     pub topic: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Absent: the best placed.
+    /// If absent, the leader chooses the most suitable replica.
     #[prost(uint32, optional, tag = "3")]
     pub to_node: ::core::option::Option<u32>,
 }
@@ -856,7 +859,7 @@ pub struct ConsumerGroupInfo {
     /// Kafka's word: "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling".
     #[prost(string, tag = "2")]
     pub state: ::prost::alloc::string::String,
-    /// "consumer": the brokers assign (KIP-848); "classic": the members do, or there never were any.
+    /// "consumer" if the brokers assign partitions (KIP-848). "classic" if the members do, or the group never had members.
     #[prost(string, tag = "3")]
     pub r#type: ::prost::alloc::string::String,
     /// What its members are: "consumer", "connect", ...; empty if it never had any.
@@ -875,10 +878,10 @@ pub struct DescribeConsumerGroupRequest {
 pub struct DescribeConsumerGroupReply {
     #[prost(message, optional, tag = "1")]
     pub group: ::core::option::Option<ConsumerGroupInfo>,
-    /// Who assigns: "uniform" or "range", or what the members of a classic group agreed on.
+    /// The assignor: "uniform", "range", or the one that the members of a classic group agreed on.
     #[prost(string, tag = "2")]
     pub assignor: ::prost::alloc::string::String,
-    /// Moves with every change of members or subscriptions; 0 of a classic group.
+    /// Increases with every change of members or subscriptions. Always 0 for a classic group.
     #[prost(int32, tag = "3")]
     pub group_epoch: i32,
     #[prost(message, repeated, tag = "4")]
@@ -890,7 +893,7 @@ pub struct DescribeConsumerGroupReply {
 pub struct ConsumerGroupMember {
     #[prost(string, tag = "1")]
     pub member_id: ::prost::alloc::string::String,
-    /// Of a static member.
+    /// Set for a static member.
     #[prost(string, optional, tag = "2")]
     pub instance_id: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, tag = "3")]
@@ -898,19 +901,19 @@ pub struct ConsumerGroupMember {
     /// Where it connects from.
     #[prost(string, tag = "4")]
     pub client_host: ::prost::alloc::string::String,
-    /// 0 of a classic group's.
+    /// Always 0 in a classic group.
     #[prost(int32, tag = "5")]
     pub member_epoch: i32,
-    /// By name; not known of a classic group's.
+    /// Sorted by name. Not available for a classic group.
     #[prost(string, repeated, tag = "6")]
     pub subscribed_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What it may own now.
+    /// The member's current assignment.
     #[prost(message, repeated, tag = "7")]
     pub assignment: ::prost::alloc::vec::Vec<TopicPartitions>,
-    /// What it is to own once the others have given it up; not known of a classic group's.
+    /// The member's assignment once the rebalance completes. Not available for a classic group.
     #[prost(message, repeated, tag = "8")]
     pub target: ::prost::alloc::vec::Vec<TopicPartitions>,
-    /// Of topics whose whole name it matches, besides those named. Members of Kafka's new protocol may have one.
+    /// A KIP-848 member's subscription pattern, which must match the full topic name.
     #[prost(string, optional, tag = "9")]
     pub subscribed_regex: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -925,28 +928,28 @@ pub struct TopicPartitions {
 pub struct ConsumerGroupHeartbeatRequest {
     #[prost(string, tag = "1")]
     pub group: ::prost::alloc::string::String,
-    /// Made by the member, never used by another one.
+    /// A unique id generated by the member.
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
-    /// 0 joins, -1 leaves, -2 leaves for a while (static members); else the epoch last told.
+    /// 0 to join, -1 to leave, -2 to leave temporarily (static members). Otherwise the last epoch received.
     #[prost(int32, tag = "3")]
     pub member_epoch: i32,
-    /// What it wants to read.
+    /// The topics that the member subscribes to.
     #[prost(string, repeated, tag = "4")]
     pub subscribed_topics: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What it owns at this moment. What it has to give up counts as given up once it is not named here any more.
+    /// The partitions that the member owns now. A revoked partition is released once it is no longer listed.
     #[prost(message, repeated, tag = "5")]
     pub owned: ::prost::alloc::vec::Vec<TopicPartitions>,
-    /// How long it may take to give partitions up; afterwards it is put out of the group. At least 1.
+    /// The time allowed to release revoked partitions before the member is removed from the group. At least 1.
     #[prost(uint32, tag = "6")]
     pub rebalance_timeout_ms: u32,
     /// "uniform" or "range"; empty: the broker's choice.
     #[prost(string, tag = "7")]
     pub assignor: ::prost::alloc::string::String,
-    /// For people.
+    /// The client id shown in the group's description.
     #[prost(string, tag = "8")]
     pub client_id: ::prost::alloc::string::String,
-    /// Of a static member (KIP-345): who joins with it after a leave for a while gets that member's partitions.
+    /// The id of a static member (KIP-345). A member that rejoins with it after a temporary leave gets the same partitions.
     #[prost(string, optional, tag = "9")]
     pub instance_id: ::core::option::Option<::prost::alloc::string::String>,
     /// Also the topics whose whole names match this (RE2's syntax), now and later.
@@ -959,13 +962,13 @@ pub struct HoldHeartbeatRequest {
     pub group: ::prost::alloc::string::String,
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
-    /// As told last.
+    /// The last epoch received.
     #[prost(int32, tag = "3")]
     pub member_epoch: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HoldHeartbeatReply {
-    /// False: the time is over.
+    /// False if the wait timed out.
     #[prost(bool, tag = "1")]
     pub has_news: bool,
     #[prost(message, optional, tag = "2")]
@@ -976,13 +979,13 @@ pub struct ConsumerGroupHeartbeatReply {
     /// Its epoch from now on.
     #[prost(int32, tag = "1")]
     pub member_epoch: i32,
-    /// When it is to heartbeat again.
+    /// The time until the next heartbeat is due.
     #[prost(uint32, tag = "2")]
     pub heartbeat_interval_ms: u32,
-    /// A member that is silent for this long is put out of the group.
+    /// A member that sends no heartbeat for this long is removed from the group.
     #[prost(uint32, tag = "3")]
     pub session_timeout_ms: u32,
-    /// What it is to own from now on: all else it has to give up.
+    /// The member's new assignment. It must release all other partitions.
     #[prost(message, repeated, tag = "4")]
     pub assignment: ::prost::alloc::vec::Vec<TopicPartitions>,
     #[prost(message, optional, tag = "5")]
@@ -997,10 +1000,10 @@ pub struct CommittedOffset {
     /// The next offset to read. Absent in an answer: none is committed.
     #[prost(uint64, optional, tag = "3")]
     pub offset: ::core::option::Option<u64>,
-    /// Whatever the client wants to find again; at most 4096 bytes.
+    /// Application-defined metadata of at most 4096 bytes.
     #[prost(string, tag = "4")]
     pub metadata: ::prost::alloc::string::String,
-    /// In a commit: as the FetchReply told it, so that the offset is refused if the topic has been made anew since. 0: not checked.
+    /// In a commit, the value from FetchReply. The offset is rejected if the topic was recreated since. 0 skips the check.
     #[prost(uint64, tag = "5")]
     pub raft_group: u64,
 }
@@ -1008,7 +1011,7 @@ pub struct CommittedOffset {
 pub struct CommitOffsetsRequest {
     #[prost(string, tag = "1")]
     pub group: ::prost::alloc::string::String,
-    /// Empty: from outside the group.
+    /// Empty for a commit by a non-member.
     #[prost(string, tag = "2")]
     pub member_id: ::prost::alloc::string::String,
     /// The member's epoch; says nothing without a member id.
@@ -1102,7 +1105,7 @@ pub struct RegisteredSchema {
     /// From 1; 0 where a schema was asked for by its id.
     #[prost(uint32, tag = "2")]
     pub version: u32,
-    /// What stands in front of records. From 1.
+    /// The id that prefixes serialized records. Starts at 1.
     #[prost(uint32, tag = "3")]
     pub id: u32,
     #[prost(message, optional, tag = "4")]
@@ -1110,12 +1113,12 @@ pub struct RegisteredSchema {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterSchemaRequest {
-    /// Up to 249 bytes. `:.context:subject` is one whose ids count by themselves.
+    /// Up to 249 bytes. The form `:.context:subject` selects a context with its own schema ids.
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub schema: ::core::option::Option<SchemaText>,
-    /// Keeps it in its normal form instead of as it was written.
+    /// Stores the normalized schema instead of the original text.
     #[prost(bool, tag = "3")]
     pub normalize: bool,
 }
@@ -1132,7 +1135,7 @@ pub struct CheckSchemaRequest {
     pub subject: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "2")]
     pub schema: ::core::option::Option<SchemaText>,
-    /// Compares it with this version alone; 0: with those that it would have to fit.
+    /// The version to check against. 0 uses the versions that the subject's compatibility level requires.
     #[prost(uint32, tag = "3")]
     pub version: u32,
 }
@@ -1140,7 +1143,7 @@ pub struct CheckSchemaRequest {
 pub struct CheckSchemaReply {
     #[prost(message, optional, tag = "1")]
     pub error: ::core::option::Option<Error>,
-    /// Why it would not be taken, for people. Empty: it would.
+    /// The incompatibilities, in human-readable form. Empty if the schema is compatible.
     #[prost(string, repeated, tag = "2")]
     pub misfits: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
@@ -1154,7 +1157,7 @@ pub struct GetSchemaRequest {
     /// 0: the latest.
     #[prost(uint32, tag = "3")]
     pub version: u32,
-    /// A version that is marked as deleted, too.
+    /// Also finds a soft-deleted version.
     #[prost(bool, tag = "4")]
     pub deleted: bool,
 }
@@ -1167,10 +1170,10 @@ pub struct GetSchemaReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSubjectsRequest {
-    /// Only those whose names begin so.
+    /// Lists only the subjects that start with this prefix.
     #[prost(string, tag = "1")]
     pub prefix: ::prost::alloc::string::String,
-    /// Versions that are marked as deleted, too.
+    /// Includes soft-deleted versions.
     #[prost(bool, tag = "2")]
     pub deleted: bool,
 }
@@ -1195,7 +1198,7 @@ pub struct DeleteSchemaRequest {
     /// 0: all versions.
     #[prost(uint32, tag = "2")]
     pub version: u32,
-    /// Removes what was marked as deleted before.
+    /// Permanently deletes versions that are already soft-deleted.
     #[prost(bool, tag = "3")]
     pub permanent: bool,
 }
@@ -1209,7 +1212,7 @@ pub struct DeleteSchemaReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DescribeSubjectRequest {
-    /// Empty: what holds where nothing is set for a subject.
+    /// The subject, or empty for the global defaults.
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
 }
@@ -1231,21 +1234,21 @@ pub struct DescribeSubjectReply {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AlterSubjectRequest {
-    /// Empty: all for which nothing is set.
+    /// The subject, or empty for the global defaults.
     #[prost(string, tag = "1")]
     pub subject: ::prost::alloc::string::String,
-    /// Empty: it stays.
+    /// The new compatibility level, or empty to keep it.
     #[prost(string, tag = "2")]
     pub compatibility: ::prost::alloc::string::String,
-    /// Empty: it stays.
+    /// The new mode, or empty to keep it.
     #[prost(string, tag = "3")]
     pub mode: ::prost::alloc::string::String,
-    /// Takes back what is set for the subject itself.
+    /// Removes the subject's override, so that the global default applies.
     #[prost(bool, tag = "4")]
     pub reset_compatibility: bool,
     #[prost(bool, tag = "5")]
     pub reset_mode: bool,
-    /// Lets IMPORT begin though there are schemas.
+    /// Allows IMPORT mode even if schemas exist.
     #[prost(bool, tag = "6")]
     pub force: bool,
 }
@@ -1272,13 +1275,13 @@ pub struct Acl {
     #[prost(enumeration = "AclPermission", tag = "7")]
     pub permission: i32,
 }
-/// One part of whom a quota is for.
+/// One component of a quota entity.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct QuotaEntityPart {
     /// `user`, `client-id` or `ip`.
     #[prost(string, tag = "1")]
     pub entity_type: ::prost::alloc::string::String,
-    /// Not set: each one that has no quota of its own.
+    /// If unset, the default for entities without their own quota.
     #[prost(string, optional, tag = "2")]
     pub name: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -1294,7 +1297,7 @@ pub struct AuthenticateRequest {
 pub struct AuthenticateReply {
     #[prost(bytes = "bytes", tag = "1")]
     pub message: ::prost::bytes::Bytes,
-    /// With the last message. It holds at this broker until its lifetime is over, the broker restarts or the password changes.
+    /// Sent with the last message. Valid at this broker until it expires, the broker restarts or the password changes.
     #[prost(string, tag = "2")]
     pub ticket: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
@@ -1332,7 +1335,7 @@ pub struct SetUserRequest {
         SaltedPassword,
     >,
 }
-/// What PBKDF2 makes of a password (RFC 5802). It is enough to log in with: send it over TLS.
+/// The PBKDF2 hash of a password (RFC 5802). It is sufficient to log in, so send it only over TLS.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SaltedPassword {
     /// 4,096 to 16,384.
@@ -1352,7 +1355,7 @@ pub struct ListAclsReply {
     pub error: ::core::option::Option<Error>,
     #[prost(message, repeated, tag = "2")]
     pub acls: ::prost::alloc::vec::Vec<Acl>,
-    /// Whether the broker that answers refuses what they do not allow.
+    /// Whether the responding broker enforces ACLs.
     #[prost(bool, tag = "3")]
     pub enforced: bool,
 }
@@ -1383,7 +1386,7 @@ pub struct TestAclReply {
     pub error: ::core::option::Option<Error>,
     #[prost(bool, tag = "2")]
     pub allowed: bool,
-    /// For people.
+    /// A human-readable explanation.
     #[prost(string, tag = "3")]
     pub reason: ::prost::alloc::string::String,
     /// The one that decides, if one does.
@@ -1400,7 +1403,7 @@ pub struct Quota {
     /// producer_byte_rate, consumer_byte_rate, request_percentage; of an ip connection_creation_rate.
     #[prost(string, tag = "2")]
     pub key: ::prost::alloc::string::String,
-    /// Above 0. Not set: the quota is taken away.
+    /// Above 0. If unset, the quota is removed.
     #[prost(double, optional, tag = "3")]
     pub rate: ::core::option::Option<f64>,
 }
@@ -1425,15 +1428,15 @@ pub enum ErrorCode {
     /// 1 to 3: retriable after a metadata refresh; nothing was done.
     /// Another broker leads the partition, or none at the moment.
     NotLeader = 1,
-    /// Another broker has to decide, or none can at the moment: of changes of metadata the leader of the coordinator group, of a
-    /// consumer group its group coordinator. Or this broker cannot say yet whether there is such a topic.
+    /// Retry at another broker: the controller for metadata changes, or the group coordinator for a consumer group. Also
+    /// returned while there is none, or while this broker cannot yet determine whether a topic exists.
     NotCoordinator = 2,
-    /// Unknown here: misspelt, deleted, or made a moment ago.
+    /// The topic or partition is unknown to this broker. It may have been created a moment ago.
     UnknownTopicOrPartition = 3,
     /// 4 to 6: retriable as it is, after a pause; nothing was done.
-    /// Too much is waiting at this broker.
+    /// The broker is overloaded.
     Busy = 4,
-    /// The disk is at its reserve: reads go on.
+    /// Free disk space has reached the reserve. Reads still work.
     DiskFull = 5,
     /// The broker is shutting down: another will lead.
     Stopping = 6,
@@ -1445,7 +1448,7 @@ pub enum ErrorCode {
     OffsetOutOfRange = 20,
     /// The batch was damaged on its way: cut short or a checksum mismatch. Sending it again may help.
     CorruptBatch = 21,
-    /// The batch says something that is not taken.
+    /// The batch failed validation.
     InvalidBatch = 22,
     /// Over the topic's max.message.bytes.
     BatchTooLarge = 23,
@@ -1462,12 +1465,12 @@ pub enum ErrorCode {
     InvalidReplication = 29,
     /// An unknown config, or a value out of its range.
     InvalidConfig = 30,
-    /// A field that makes no sense; the message says which.
+    /// A request field is invalid. The message names it.
     InvalidRequest = 31,
     /// The replica's log failed and it is closed; the broker's log says how. If it led, another one takes over: ask for
     /// metadata and try again.
     StorageError = 32,
-    /// The cluster has too many of something.
+    /// A cluster-wide limit was reached.
     LimitExceeded = 33,
     /// No such consumer group.
     GroupNotFound = 34,
@@ -1483,13 +1486,13 @@ pub enum ErrorCode {
     FencedMemberEpoch = 39,
     /// The member's epoch is an old one: heartbeat, then try again.
     StaleMemberEpoch = 40,
-    /// The brokers keep the topic for themselves: clients may read it.
+    /// The topic is internal. Clients may only read it.
     InternalTopic = 41,
     /// The client may not do this. Where a whole call is refused for that, its status is PERMISSION_DENIED instead. Since level 4.
     NotAuthorized = 42,
     /// No such subject, version or schema.
     SchemaNotFound = 43,
-    /// It is no schema, does not fit the versions before it, or the subject does not take the change: the message says why.
+    /// The schema is invalid or incompatible, or the subject does not allow the change. The message gives the cause.
     SchemaRefused = 44,
 }
 impl ErrorCode {
@@ -1935,7 +1938,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "Produce"));
             self.inner.streaming(req, path, codec).await
         }
-        /// Appends one batch as Produce does, and tells where its time went. Waits up to a second longer for replicas that lag.
+        /// Appends one batch like Produce, and returns a latency breakdown. Waits up to one extra second for lagging replicas.
         pub async fn trace_produce(
             &mut self,
             request: impl tonic::IntoRequest<super::ProduceRequest>,
@@ -2106,9 +2109,9 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "InitProducer"));
             self.inner.unary(req, path, codec).await
         }
-        /// Makes a topic with all its partitions; answers once that is committed. TOPIC_EXISTS, INVALID_TOPIC_NAME,
-        /// INVALID_PARTITIONS, INVALID_REPLICATION, INVALID_CONFIG. Like every change of metadata it may be sent to any
-        /// broker: NOT_COORDINATOR names the one to ask, TIMED_OUT and LEADERSHIP_LOST leave the outcome unknown.
+        /// Creates a topic, and responds once the change is committed. Errors: TOPIC_EXISTS, INVALID_TOPIC_NAME,
+        /// INVALID_PARTITIONS, INVALID_REPLICATION, INVALID_CONFIG. Any broker accepts metadata changes. NOT_COORDINATOR names the
+        /// broker to retry at. After TIMED_OUT or LEADERSHIP_LOST the outcome is unknown.
         pub async fn create_topic(
             &mut self,
             request: impl tonic::IntoRequest<super::CreateTopicRequest>,
@@ -2200,8 +2203,8 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "AddPartitions"));
             self.inner.unary(req, path, codec).await
         }
-        /// Moves a partition's replicas to other brokers; answers once that is committed, and long before they are there: Metadata tells who
-        /// comes and who goes. UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST. Since level 6.
+        /// Starts a partition reassignment, and responds before the data is copied. Metadata shows the replicas being added and
+        /// removed. Errors: UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST. Since level 6.
         pub async fn move_partition(
             &mut self,
             request: impl tonic::IntoRequest<super::MovePartitionRequest>,
@@ -2273,7 +2276,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "NodeStatus"));
             self.inner.unary(req, path, codec).await
         }
-        /// What /metrics of the HTTP listener tells, also where there is none.
+        /// Returns the same metrics as /metrics, even if the broker has no HTTP listener.
         pub async fn read_metrics(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadMetricsRequest>,
@@ -2345,8 +2348,8 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "Transfer"));
             self.inner.unary(req, path, codec).await
         }
-        /// Has the node that is asked trust its wall clock, which it doubts since it jumped: for whoever has set it right. Where
-        /// three brokers' clocks are known and it is off their median, it is doubted again at once.
+        /// Makes this broker trust its wall clock again after a clock jump. If three brokers' clocks are known and this one differs
+        /// from their median, it is distrusted again immediately.
         pub async fn trust_clock(
             &mut self,
             request: impl tonic::IntoRequest<super::TrustClockRequest>,
@@ -2371,8 +2374,8 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "TrustClock"));
             self.inner.unary(req, path, codec).await
         }
-        /// Lets the cluster write what is newer, once all its brokers know it: from then on no older version can take part, or read
-        /// their directories. INVALID_REQUEST: says who does not know it, or does not answer. Since level 2.
+        /// Raises the feature level. Older versions can then neither join nor open the data directories. INVALID_REQUEST lists the
+        /// brokers that do not support the level or do not respond. Since level 2.
         pub async fn finalize_upgrade(
             &mut self,
             request: impl tonic::IntoRequest<super::FinalizeUpgradeRequest>,
@@ -2397,7 +2400,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "FinalizeUpgrade"));
             self.inner.unary(req, path, codec).await
         }
-        /// Takes a broker out of the cluster for good.
+        /// Permanently removes a broker from the cluster.
         pub async fn remove_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::RemoveBrokerRequest>,
@@ -2419,7 +2422,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "RemoveBroker"));
             self.inner.unary(req, path, codec).await
         }
-        /// Says how many brokers decide about the cluster's metadata.
+        /// Sets the number of voters in the metadata group.
         pub async fn count_voters(
             &mut self,
             request: impl tonic::IntoRequest<super::CountVotersRequest>,
@@ -2441,7 +2444,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "CountVoters"));
             self.inner.unary(req, path, codec).await
         }
-        /// Keeps new replicas from a broker, or lets them come again. INVALID_REQUEST: there is no such broker.
+        /// Cordons or uncordons a broker. A cordoned broker receives no new replicas. INVALID_REQUEST if it does not exist.
         pub async fn cordon_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::CordonBrokerRequest>,
@@ -2463,7 +2466,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "CordonBroker"));
             self.inner.unary(req, path, codec).await
         }
-        /// Writes the metadata into their log now. Answered when that is committed.
+        /// Writes a metadata snapshot, and responds once it is committed.
         pub async fn snapshot_metadata(
             &mut self,
             request: impl tonic::IntoRequest<super::SnapshotMetadataRequest>,
@@ -2485,7 +2488,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "SnapshotMetadata"));
             self.inner.unary(req, path, codec).await
         }
-        /// NOT SAFE. A partition goes on with the log of one replica: what only the others hold is lost.
+        /// CAN LOSE DATA. Recovers a partition from one replica. Records that only other replicas hold are lost.
         pub async fn recover_partition(
             &mut self,
             request: impl tonic::IntoRequest<super::RecoverPartitionRequest>,
@@ -2507,7 +2510,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "RecoverPartition"));
             self.inner.unary(req, path, codec).await
         }
-        /// NOT SAFE. The metadata go on with the copy of the broker that is asked, where a majority is gone for good.
+        /// CAN LOSE DATA. Recovers the metadata from this broker's copy after a majority of voters is permanently lost.
         pub async fn recover_metadata(
             &mut self,
             request: impl tonic::IntoRequest<super::RecoverMetadataRequest>,
@@ -2529,7 +2532,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "RecoverMetadata"));
             self.inner.unary(req, path, codec).await
         }
-        /// Says how much a broker is wanted as a leader.
+        /// Sets a broker's leader priority.
         pub async fn prioritize_broker(
             &mut self,
             request: impl tonic::IntoRequest<super::PrioritizeBrokerRequest>,
@@ -2631,8 +2634,7 @@ pub mod broker_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Between two heartbeats: held by the coordinator until the member's next heartbeat would bring news, for 5 s at most. It changes
-        /// nothing, and may be cancelled at any time.
+        /// Waits up to 5 s until the member's next heartbeat would return a change. Has no side effects and may be cancelled.
         pub async fn hold_heartbeat(
             &mut self,
             request: impl tonic::IntoRequest<super::HoldHeartbeatRequest>,
@@ -2757,7 +2759,7 @@ pub mod broker_client {
                 );
             self.inner.unary(req, path, codec).await
         }
-        /// Makes a schema the next version of a subject; one that it has already stays what it is.
+        /// Registers a schema as the next version of a subject, or returns the existing version.
         pub async fn register_schema(
             &mut self,
             request: impl tonic::IntoRequest<super::RegisterSchemaRequest>,
@@ -2782,7 +2784,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "RegisterSchema"));
             self.inner.unary(req, path, codec).await
         }
-        /// Whether a schema would be taken.
+        /// Checks a schema's compatibility without registering it.
         pub async fn check_schema(
             &mut self,
             request: impl tonic::IntoRequest<super::CheckSchemaRequest>,
@@ -2852,7 +2854,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "ListSubjects"));
             self.inner.unary(req, path, codec).await
         }
-        /// Marks versions as deleted: they can still be read by their ids. Or removes for good what was marked before.
+        /// Soft-deletes versions, which remain readable by id, or permanently deletes soft-deleted versions.
         pub async fn delete_schema(
             &mut self,
             request: impl tonic::IntoRequest<super::DeleteSchemaRequest>,
@@ -2877,7 +2879,7 @@ pub mod broker_client {
                 .insert(GrpcMethod::new("raftline.api.v1.Broker", "DeleteSchema"));
             self.inner.unary(req, path, codec).await
         }
-        /// What new versions have to fit, and what may be done.
+        /// Returns a subject's compatibility level and mode.
         pub async fn describe_subject(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeSubjectRequest>,
@@ -3105,7 +3107,7 @@ pub mod broker_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::ProduceRequest>>,
         ) -> std::result::Result<tonic::Response<Self::ProduceStream>, tonic::Status>;
-        /// Appends one batch as Produce does, and tells where its time went. Waits up to a second longer for replicas that lag.
+        /// Appends one batch like Produce, and returns a latency breakdown. Waits up to one extra second for lagging replicas.
         async fn trace_produce(
             &self,
             request: tonic::Request<super::ProduceRequest>,
@@ -3157,9 +3159,9 @@ pub mod broker_server {
             tonic::Response<super::InitProducerReply>,
             tonic::Status,
         >;
-        /// Makes a topic with all its partitions; answers once that is committed. TOPIC_EXISTS, INVALID_TOPIC_NAME,
-        /// INVALID_PARTITIONS, INVALID_REPLICATION, INVALID_CONFIG. Like every change of metadata it may be sent to any
-        /// broker: NOT_COORDINATOR names the one to ask, TIMED_OUT and LEADERSHIP_LOST leave the outcome unknown.
+        /// Creates a topic, and responds once the change is committed. Errors: TOPIC_EXISTS, INVALID_TOPIC_NAME,
+        /// INVALID_PARTITIONS, INVALID_REPLICATION, INVALID_CONFIG. Any broker accepts metadata changes. NOT_COORDINATOR names the
+        /// broker to retry at. After TIMED_OUT or LEADERSHIP_LOST the outcome is unknown.
         async fn create_topic(
             &self,
             request: tonic::Request<super::CreateTopicRequest>,
@@ -3183,8 +3185,8 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::AddPartitionsRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Moves a partition's replicas to other brokers; answers once that is committed, and long before they are there: Metadata tells who
-        /// comes and who goes. UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST. Since level 6.
+        /// Starts a partition reassignment, and responds before the data is copied. Metadata shows the replicas being added and
+        /// removed. Errors: UNKNOWN_TOPIC_OR_PARTITION, INVALID_REQUEST. Since level 6.
         async fn move_partition(
             &self,
             request: tonic::Request<super::MovePartitionRequest>,
@@ -3202,7 +3204,7 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::NodeStatusRequest>,
         ) -> std::result::Result<tonic::Response<super::NodeStatusReply>, tonic::Status>;
-        /// What /metrics of the HTTP listener tells, also where there is none.
+        /// Returns the same metrics as /metrics, even if the broker has no HTTP listener.
         async fn read_metrics(
             &self,
             request: tonic::Request<super::ReadMetricsRequest>,
@@ -3223,14 +3225,14 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::TransferRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Has the node that is asked trust its wall clock, which it doubts since it jumped: for whoever has set it right. Where
-        /// three brokers' clocks are known and it is off their median, it is doubted again at once.
+        /// Makes this broker trust its wall clock again after a clock jump. If three brokers' clocks are known and this one differs
+        /// from their median, it is distrusted again immediately.
         async fn trust_clock(
             &self,
             request: tonic::Request<super::TrustClockRequest>,
         ) -> std::result::Result<tonic::Response<super::TrustClockReply>, tonic::Status>;
-        /// Lets the cluster write what is newer, once all its brokers know it: from then on no older version can take part, or read
-        /// their directories. INVALID_REQUEST: says who does not know it, or does not answer. Since level 2.
+        /// Raises the feature level. Older versions can then neither join nor open the data directories. INVALID_REQUEST lists the
+        /// brokers that do not support the level or do not respond. Since level 2.
         async fn finalize_upgrade(
             &self,
             request: tonic::Request<super::FinalizeUpgradeRequest>,
@@ -3238,37 +3240,37 @@ pub mod broker_server {
             tonic::Response<super::FinalizeUpgradeReply>,
             tonic::Status,
         >;
-        /// Takes a broker out of the cluster for good.
+        /// Permanently removes a broker from the cluster.
         async fn remove_broker(
             &self,
             request: tonic::Request<super::RemoveBrokerRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Says how many brokers decide about the cluster's metadata.
+        /// Sets the number of voters in the metadata group.
         async fn count_voters(
             &self,
             request: tonic::Request<super::CountVotersRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Keeps new replicas from a broker, or lets them come again. INVALID_REQUEST: there is no such broker.
+        /// Cordons or uncordons a broker. A cordoned broker receives no new replicas. INVALID_REQUEST if it does not exist.
         async fn cordon_broker(
             &self,
             request: tonic::Request<super::CordonBrokerRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Writes the metadata into their log now. Answered when that is committed.
+        /// Writes a metadata snapshot, and responds once it is committed.
         async fn snapshot_metadata(
             &self,
             request: tonic::Request<super::SnapshotMetadataRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// NOT SAFE. A partition goes on with the log of one replica: what only the others hold is lost.
+        /// CAN LOSE DATA. Recovers a partition from one replica. Records that only other replicas hold are lost.
         async fn recover_partition(
             &self,
             request: tonic::Request<super::RecoverPartitionRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// NOT SAFE. The metadata go on with the copy of the broker that is asked, where a majority is gone for good.
+        /// CAN LOSE DATA. Recovers the metadata from this broker's copy after a majority of voters is permanently lost.
         async fn recover_metadata(
             &self,
             request: tonic::Request<super::RecoverMetadataRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Says how much a broker is wanted as a leader.
+        /// Sets a broker's leader priority.
         async fn prioritize_broker(
             &self,
             request: tonic::Request<super::PrioritizeBrokerRequest>,
@@ -3298,8 +3300,7 @@ pub mod broker_server {
             tonic::Response<super::ConsumerGroupHeartbeatReply>,
             tonic::Status,
         >;
-        /// Between two heartbeats: held by the coordinator until the member's next heartbeat would bring news, for 5 s at most. It changes
-        /// nothing, and may be cancelled at any time.
+        /// Waits up to 5 s until the member's next heartbeat would return a change. Has no side effects and may be cancelled.
         async fn hold_heartbeat(
             &self,
             request: tonic::Request<super::HoldHeartbeatRequest>,
@@ -3337,7 +3338,7 @@ pub mod broker_server {
             &self,
             request: tonic::Request<super::DeleteConsumerGroupRequest>,
         ) -> std::result::Result<tonic::Response<super::AdminReply>, tonic::Status>;
-        /// Makes a schema the next version of a subject; one that it has already stays what it is.
+        /// Registers a schema as the next version of a subject, or returns the existing version.
         async fn register_schema(
             &self,
             request: tonic::Request<super::RegisterSchemaRequest>,
@@ -3345,7 +3346,7 @@ pub mod broker_server {
             tonic::Response<super::RegisterSchemaReply>,
             tonic::Status,
         >;
-        /// Whether a schema would be taken.
+        /// Checks a schema's compatibility without registering it.
         async fn check_schema(
             &self,
             request: tonic::Request<super::CheckSchemaRequest>,
@@ -3364,7 +3365,7 @@ pub mod broker_server {
             tonic::Response<super::ListSubjectsReply>,
             tonic::Status,
         >;
-        /// Marks versions as deleted: they can still be read by their ids. Or removes for good what was marked before.
+        /// Soft-deletes versions, which remain readable by id, or permanently deletes soft-deleted versions.
         async fn delete_schema(
             &self,
             request: tonic::Request<super::DeleteSchemaRequest>,
@@ -3372,7 +3373,7 @@ pub mod broker_server {
             tonic::Response<super::DeleteSchemaReply>,
             tonic::Status,
         >;
-        /// What new versions have to fit, and what may be done.
+        /// Returns a subject's compatibility level and mode.
         async fn describe_subject(
             &self,
             request: tonic::Request<super::DescribeSubjectRequest>,
@@ -5726,8 +5727,8 @@ pub mod authentication_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// Where the listener has SASL, each call says who asks in the header `authorization`: `Bearer` and a JWT, `Basic` as in HTTP, or
-    /// `Ticket` and what an exchange here has given. A client's certificate does without. Else the call ends as UNAUTHENTICATED.
+    /// On a SASL listener, each call carries the header `authorization`: `Bearer` with a JWT, `Basic` as in HTTP, or `Ticket`
+    /// with a ticket from this service. A client certificate replaces the header. Other calls fail with UNAUTHENTICATED.
     #[derive(Debug, Clone)]
     pub struct AuthenticationClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -5856,8 +5857,8 @@ pub mod authentication_server {
             tonic::Status,
         >;
     }
-    /// Where the listener has SASL, each call says who asks in the header `authorization`: `Bearer` and a JWT, `Basic` as in HTTP, or
-    /// `Ticket` and what an exchange here has given. A client's certificate does without. Else the call ends as UNAUTHENTICATED.
+    /// On a SASL listener, each call carries the header `authorization`: `Bearer` with a JWT, `Basic` as in HTTP, or `Ticket`
+    /// with a ticket from this service. A client certificate replaces the header. Other calls fail with UNAUTHENTICATED.
     #[derive(Debug)]
     pub struct AuthenticationServer<T> {
         inner: Arc<T>,

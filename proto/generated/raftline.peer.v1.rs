@@ -86,7 +86,7 @@ pub mod coordinate_request {
         ChangeAccess(::prost::bytes::Bytes),
     }
 }
-/// Where a broker is.
+/// Registers a broker's addresses.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RegisterBroker {
     #[prost(uint32, tag = "1")]
@@ -102,7 +102,7 @@ pub struct RegisterBroker {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Passed over below feature level 6.
+    /// Ignored below feature level 6.
     #[prost(string, optional, tag = "5")]
     pub rack: ::core::option::Option<::prost::alloc::string::String>,
 }
@@ -122,7 +122,7 @@ pub struct CreateTopic {
         ::prost::alloc::string::String,
         ::prost::alloc::string::String,
     >,
-    /// Instead of both numbers; empty: the coordinator places them.
+    /// Explicit replica lists, which replace both counts. If empty, the controller places the replicas.
     #[prost(message, repeated, tag = "6")]
     pub assignment: ::prost::alloc::vec::Vec<Replicas>,
 }
@@ -172,7 +172,7 @@ pub struct AddPartitions {
     /// How many there shall be.
     #[prost(uint32, tag = "2")]
     pub total: u32,
-    /// Of each that is new; empty: the coordinator places them.
+    /// The replicas of each new partition. If empty, the controller places them.
     #[prost(message, repeated, tag = "3")]
     pub assignment: ::prost::alloc::vec::Vec<Replicas>,
 }
@@ -183,16 +183,16 @@ pub struct PlacePartition {
     pub name: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub partition: u32,
-    /// Where they are to be, the preferred leader first; none: where they were before what is under way.
+    /// The target replicas, with the preferred leader first. An empty list cancels the reassignment in progress.
     #[prost(uint32, repeated, tag = "3")]
     pub replicas: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, optional, tag = "4")]
     pub witness: ::core::option::Option<u32>,
-    /// Whether the coordinator is to leave the preferred leader alone from now on; not set: as before.
+    /// Whether the controller must keep the preferred leader. If unset, the setting is unchanged.
     #[prost(bool, optional, tag = "5")]
     pub is_pinned: ::core::option::Option<bool>,
 }
-/// The leader of a partition reports that its replicas are where they were wanted.
+/// A partition leader's report that a reassignment is complete.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SettlePartition {
     /// 16 bytes.
@@ -205,7 +205,7 @@ pub struct SettlePartition {
     pub voters: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint64, tag = "4")]
     pub term: u64,
-    /// Which of the wishes for its replicas that answers, counted from 1.
+    /// The assignment epoch that was completed, counted from 1.
     #[prost(uint64, tag = "5")]
     pub wish: u64,
 }
@@ -219,13 +219,13 @@ pub struct ReportReplica {
     pub partition: u32,
     #[prost(uint32, tag = "3")]
     pub node: u32,
-    /// The last wish for the partition's replicas that it knows; 0 if there was none.
+    /// The latest assignment epoch known to the broker, or 0 if there is none.
     #[prost(uint64, tag = "4")]
     pub wish: u64,
-    /// The group has settled without the replica, and the broker wants a new one. Else it is closed, with bytes of it lost.
+    /// True if the group dropped the replica and the broker needs a new one. If false, the replica is closed after data loss.
     #[prost(bool, tag = "5")]
     pub is_gone: bool,
-    /// It is neither, but comes with an old log that its leader cannot bring up to date. Since feature level 8.
+    /// True if instead the replica's log is too old for the leader to update. Since feature level 8.
     #[prost(bool, tag = "6")]
     pub is_outdated: bool,
 }
@@ -235,38 +235,38 @@ pub struct AdmitBroker {
     #[prost(uint32, tag = "1")]
     pub node: u32,
 }
-/// A broker is to be no part of the cluster any more.
+/// Removes a broker from the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RemoveBroker {
     #[prost(uint32, tag = "1")]
     pub node: u32,
-    /// Its disk is: the replicas on it are given up. Else it must have none.
+    /// The broker's disk is lost, and its replicas are abandoned. If false, it must have no replicas.
     #[prost(bool, tag = "2")]
     pub is_lost: bool,
-    /// By this disk alone.
+    /// The request applies only to this incarnation.
     #[prost(uint64, tag = "3")]
     pub incarnation: u64,
-    /// With is_lost: so are the records of which it has the only copy.
+    /// With is_lost, accepts the loss of records whose only copy was on that disk.
     #[prost(bool, tag = "4")]
     pub accepts_loss: bool,
 }
-/// So many brokers are to vote in the coordinator group.
+/// Sets the number of voters in the metadata group.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CountVoters {
     #[prost(uint32, tag = "1")]
     pub wanted: u32,
 }
-/// A block of them, for a broker to give away.
+/// Allocates a block of producer ids to a broker.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AllocateProducerIds {}
-/// The cluster may write what is newer from now on, if all brokers know it. Since feature level 2.
+/// Raises the feature level, if all brokers support it. Since feature level 2.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseFeatureLevel {
     /// 0: the highest that all brokers know.
     #[prost(uint32, tag = "1")]
     pub level: u32,
 }
-/// Schemas change, if those subjects are still as they were when that was decided; else it is refused as SCHEMAS_CHANGED.
+/// Changes schemas. Fails with SCHEMAS_CHANGED if the subjects changed since the request was prepared.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ChangeSchemas {
     #[prost(message, repeated, tag = "1")]
@@ -283,7 +283,7 @@ pub mod change_schemas {
         /// Marks them as deleted.
         #[prost(message, tag = "3")]
         Delete(super::SubjectVersions),
-        /// They go for good.
+        /// Deletes the versions permanently.
         #[prost(message, tag = "4")]
         Remove(super::SubjectVersions),
         /// The name, and all that is set for it from now on.
@@ -352,7 +352,7 @@ pub struct SchemaReference {
     #[prost(uint32, tag = "3")]
     pub version: u32,
 }
-/// Changes nothing: through which entry is everything committed by now?
+/// Returns the commit index of the metadata group. Changes nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConfirmMetadata {}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -413,7 +413,7 @@ pub struct TopicCreated {
     #[prost(uint32, tag = "2")]
     pub partitions: u32,
 }
-/// Why it was not done.
+/// The reason that a request was rejected.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Refused {
     #[prost(enumeration = "RefusedReason", tag = "1")]
@@ -441,7 +441,7 @@ pub mod peer_frame {
         Batch(super::Batch),
     }
 }
-/// Who dials, and whom it means to reach.
+/// The handshake request, which identifies the sender and the intended receiver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Hello {
     /// The oldest version of this protocol that the sender speaks. Without one that both speak the receiver refuses.
@@ -466,11 +466,10 @@ pub struct Hello {
     /// The disk that the sender knows the node by; 0 if it has never met it.
     #[prost(fixed64, tag = "8")]
     pub to_incarnation: u64,
-    /// How often the sender's directory was started: a lower number than before is an old copy of it.
+    /// The number of starts of the sender's data directory. A decrease reveals a restored copy.
     #[prost(uint64, tag = "9")]
     pub from_starts: u64,
-    /// How many records the sender's shards have put on record on stable storage, since its directory was formatted: a lower
-    /// number than was heard before is a disk that was set back.
+    /// The number of state records that the sender's shards have fsynced since formatting. A decrease reveals a disk rollback.
     #[prost(uint64, tag = "10")]
     pub from_recorded: u64,
     /// The newest version of this protocol that the sender speaks; 0: no other than the oldest.
@@ -497,7 +496,7 @@ pub mod peer_verdict {
         Refusal(super::Refusal),
     }
 }
-/// Who answers.
+/// The response to an accepted handshake, which identifies the receiver.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Welcome {
     #[prost(uint32, tag = "1")]
@@ -602,7 +601,7 @@ pub struct EntryId {
     #[prost(uint64, tag = "2")]
     pub index: u64,
 }
-/// A sign of life of a node, about ten a second per pair; a new boot means that it restarted.
+/// A broker heartbeat, sent about ten times per second to each peer. A new boot id means that the sender restarted.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Alive {
     #[prost(fixed64, tag = "1")]
@@ -610,7 +609,7 @@ pub struct Alive {
     /// The time as the sender knows it, in milliseconds since 1970: its wall clock, or what that should say while it is doubted.
     #[prost(int64, tag = "2")]
     pub wall_ms: i64,
-    /// How many shards the sender has, and which of them do not go on.
+    /// The sender's shard count. The next field gives the shards that are stuck.
     #[prost(uint32, tag = "3")]
     pub shards: u32,
     #[prost(uint32, repeated, tag = "4")]
@@ -627,10 +626,10 @@ pub struct Alive {
     /// As Hello.from_recorded.
     #[prost(uint64, tag = "8")]
     pub recorded: u64,
-    /// Whether its replica of the coordinator group is closed: it opens no new partition.
+    /// Whether the sender's replica of the metadata group is closed, so that it opens no new partitions.
     #[prost(bool, tag = "9")]
     pub metadata_closed: bool,
-    /// Whether it has not heard the receiver for as long as makes a node count as down: it votes for others.
+    /// Whether the sender's heartbeat timeout for the receiver has expired, so that it votes for other candidates.
     #[prost(bool, tag = "10")]
     pub deaf: bool,
     /// As Hello.feature_level_max.
@@ -640,8 +639,8 @@ pub struct Alive {
     /// them.
     #[prost(uint64, tag = "12")]
     pub sent_us: u64,
-    /// `sent_us` of the last sign that came from the receiver, and for how many microseconds it was kept. 0: none came since the last
-    /// one went.
+    /// The `sent_us` of the last heartbeat from the receiver, followed by how many microseconds ago it arrived. 0 if none
+    /// arrived since the previous heartbeat was sent.
     #[prost(uint64, tag = "13")]
     pub echoed_us: u64,
     #[prost(uint64, tag = "14")]
@@ -672,7 +671,7 @@ pub struct Closed {
     #[prost(uint64, repeated, tag = "1")]
     pub groups: ::prost::alloc::vec::Vec<u64>,
 }
-/// The entry of the metadata group through which the sender's doors know the metadata: told when it changes.
+/// The metadata index that the sender's APIs have applied. Sent when it changes.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Applied {
     #[prost(uint64, tag = "1")]
@@ -791,26 +790,26 @@ pub struct Rejected {
     #[prost(message, optional, tag = "2")]
     pub hint: ::core::option::Option<EntryId>,
 }
-/// What the follower had vouched for is gone with the torn end of its log: it is to be sent again.
+/// The follower lost acknowledged entries with the torn tail of its log. The leader must resend them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Torn {
     /// The last entry that it holds.
     #[prost(message, optional, tag = "1")]
     pub last: ::core::option::Option<EntryId>,
 }
-/// "Campaign now" (leadership transfer). The leader's term.
+/// Tells a follower to start an election now, for a leadership transfer. Carries the leader's term.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TimeoutNow {
     #[prost(uint64, tag = "1")]
     pub term: u64,
 }
-/// "I lead this term no more": followers need not wait for a timeout.
+/// Announces that the leader of this term has stepped down, so followers need not wait for a timeout.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SteppedDown {
     #[prost(uint64, tag = "1")]
     pub term: u64,
 }
-/// "You said in this term that you have this entry on stable storage", to one whose answer says that it does not.
+/// Tells a follower that it earlier acknowledged, in this term, an entry that its latest response shows it lacks.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Vouched {
     /// The leader's term.
@@ -819,7 +818,7 @@ pub struct Vouched {
     #[prost(message, optional, tag = "2")]
     pub entry: ::core::option::Option<EntryId>,
 }
-/// "Throw your log away and begin at mine": the follower's log ends before the leader's begins.
+/// Tells a follower to discard its log and restart at the leader's first entry, because its log ends before that entry.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Reset {
     /// The leader's term.
@@ -1205,7 +1204,7 @@ pub struct TransferLeadershipRequest {
     pub cluster_name: ::prost::alloc::string::String,
     #[prost(uint64, tag = "2")]
     pub group: u64,
-    /// Absent: to whoever is furthest.
+    /// If absent, the most up-to-date replica is chosen.
     #[prost(uint32, optional, tag = "3")]
     pub to: ::core::option::Option<u32>,
 }
@@ -1227,7 +1226,7 @@ pub mod transfer_leadership_reply {
         /// The partition is not led here.
         #[prost(message, tag = "3")]
         NotLeader(super::Done),
-        /// Too much waits here: nothing was done.
+        /// The broker is overloaded. Nothing was done.
         #[prost(message, tag = "4")]
         Busy(super::Done),
     }
@@ -1271,7 +1270,7 @@ pub struct MetadataPart {
     #[prost(bytes = "bytes", tag = "2")]
     pub part: ::prost::bytes::Bytes,
 }
-/// What replicas of a group ask each other beside Raft.
+/// Messages between the replicas of a group that are not part of Raft itself.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Side {
     /// Whole entries, back to back.
@@ -1395,10 +1394,10 @@ pub struct ReadTermsReply {
     /// The groups in which this broker has lost its votes, too, and tells no term.
     #[prost(uint64, repeated, tag = "3")]
     pub voteless: ::prost::alloc::vec::Vec<u64>,
-    /// By group, the last entry of each replica that is open. Older brokers tell none: nobody takes a log for whole by their word.
+    /// The last entry of each open replica, by group. Older brokers send none, so their response never proves a log complete.
     #[prost(btree_map = "uint64, message", tag = "4")]
     pub ends: ::prost::alloc::collections::BTreeMap<u64, EntryId>,
-    /// By group, who votes where this broker leads. Older brokers tell none: more others have to answer then.
+    /// The voters of each group that this broker leads. Older brokers send none, so more peers must respond.
     #[prost(btree_map = "uint64, message", tag = "5")]
     pub led: ::prost::alloc::collections::BTreeMap<u64, Electorate>,
     /// The groups in which it tells a term, and cannot vote: its replica is closed, or has lost its votes. Older brokers tell none.
@@ -1676,7 +1675,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("raftline.peer.v1.Peer", "Control"));
             self.inner.streaming(req, path, codec).await
         }
-        /// A broker has the coordinator's leader decide; another one refuses, and says who leads.
+        /// Asks the controller to change the metadata. Any other broker rejects the request and names the controller.
         pub async fn coordinate(
             &mut self,
             request: impl tonic::IntoRequest<super::CoordinateRequest>,
@@ -1738,7 +1737,7 @@ pub mod peer_server {
             &self,
             request: tonic::Request<tonic::Streaming<super::PeerFrame>>,
         ) -> std::result::Result<tonic::Response<Self::ControlStream>, tonic::Status>;
-        /// A broker has the coordinator's leader decide; another one refuses, and says who leads.
+        /// Asks the controller to change the metadata. Any other broker rejects the request and names the controller.
         async fn coordinate(
             &self,
             request: tonic::Request<super::CoordinateRequest>,
@@ -2002,9 +2001,9 @@ pub mod forwarding_client {
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
-    /// What a broker has another one do for a client of its own, whom it has let in. Whoever is asked answers from what it has
-    /// itself, or refuses: nothing is passed on twice. A broker of another cluster is refused (FAILED_PRECONDITION). Needs no feature
-    /// level: brokers from before this service answer UNIMPLEMENTED, and whoever asks does without.
+    /// Requests that a broker forwards on behalf of a client that it has admitted. The receiver responds from its own state or
+    /// rejects the request; it never forwards it again. A broker of another cluster gets FAILED_PRECONDITION. Needs no feature
+    /// level: older brokers return UNIMPLEMENTED, which callers tolerate.
     #[derive(Debug, Clone)]
     pub struct ForwardingClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2180,7 +2179,7 @@ pub mod forwarding_client {
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadMetadata"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// How far partitions are committed that have a replica here.
+        /// Returns the high watermarks of partitions that have a replica on this broker.
         pub async fn read_ends(
             &mut self,
             request: impl tonic::IntoRequest<super::ReadEndsRequest>,
@@ -2224,7 +2223,7 @@ pub mod forwarding_client {
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "ReadTerms"));
             self.inner.unary(req, path, codec).await
         }
-        /// What a broker has to know that is about to join the cluster. FAILED_PRECONDITION: it cannot yet. Since feature level 6.
+        /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet. Since feature level 6.
         pub async fn describe_members(
             &mut self,
             request: impl tonic::IntoRequest<super::DescribeMembersRequest>,
@@ -2276,7 +2275,7 @@ pub mod forwarding_client {
                 .insert(GrpcMethod::new("raftline.peer.v1.Forwarding", "AppendAudit"));
             self.inner.unary(req, path, codec).await
         }
-        /// What the console of another broker shows of this one. Nothing is decided by it.
+        /// Returns read-only data about this broker for another broker's console.
         pub async fn inspect(
             &mut self,
             request: impl tonic::IntoRequest<super::InspectRequest>,
@@ -2351,7 +2350,7 @@ pub mod forwarding_server {
             tonic::Response<Self::ReadMetadataStream>,
             tonic::Status,
         >;
-        /// How far partitions are committed that have a replica here.
+        /// Returns the high watermarks of partitions that have a replica on this broker.
         async fn read_ends(
             &self,
             request: tonic::Request<super::ReadEndsRequest>,
@@ -2361,7 +2360,7 @@ pub mod forwarding_server {
             &self,
             request: tonic::Request<super::ReadTermsRequest>,
         ) -> std::result::Result<tonic::Response<super::ReadTermsReply>, tonic::Status>;
-        /// What a broker has to know that is about to join the cluster. FAILED_PRECONDITION: it cannot yet. Since feature level 6.
+        /// Returns the cluster state that a joining broker needs. FAILED_PRECONDITION if it cannot join yet. Since feature level 6.
         async fn describe_members(
             &self,
             request: tonic::Request<super::DescribeMembersRequest>,
@@ -2377,15 +2376,15 @@ pub mod forwarding_server {
             tonic::Response<super::AppendAuditReply>,
             tonic::Status,
         >;
-        /// What the console of another broker shows of this one. Nothing is decided by it.
+        /// Returns read-only data about this broker for another broker's console.
         async fn inspect(
             &self,
             request: tonic::Request<super::InspectRequest>,
         ) -> std::result::Result<tonic::Response<super::InspectReply>, tonic::Status>;
     }
-    /// What a broker has another one do for a client of its own, whom it has let in. Whoever is asked answers from what it has
-    /// itself, or refuses: nothing is passed on twice. A broker of another cluster is refused (FAILED_PRECONDITION). Needs no feature
-    /// level: brokers from before this service answer UNIMPLEMENTED, and whoever asks does without.
+    /// Requests that a broker forwards on behalf of a client that it has admitted. The receiver responds from its own state or
+    /// rejects the request; it never forwards it again. A broker of another cluster gets FAILED_PRECONDITION. Needs no feature
+    /// level: older brokers return UNIMPLEMENTED, which callers tolerate.
     #[derive(Debug)]
     pub struct ForwardingServer<T> {
         inner: Arc<T>,
