@@ -23,7 +23,7 @@ fn opens_whole(release: &str, check: impl Fn(&Broker)) -> Broker {
     broker.kill();
     std::fs::remove_dir_all(broker.data().join("data")).expect("removed");
     unpack(release, broker.data());
-    broker.start_again(&FLAGS);
+    broker.start_again(&[&FLAGS[..], &["--shards", "2"]].concat());
     check(&broker);
     broker.ok(&["cluster", "upgrade", "finalize"], b"");
     broker.ok(&["cluster", "snapshot"], b"");
