@@ -6,7 +6,7 @@
 //! 1. [`frame::Splitter`] takes frames off what a connection received;
 //! 2. [`request::open`] reads the header and lets in what [`api::Served`] lists;
 //! 3. [`messages::Body::decode`] screens and decodes the body; it shares the frame's memory;
-//! 4. the dispatcher finds an answer, and [`api_versions::answer`], [`produce::ProduceAnswer::encode`],
+//! 4. the dispatcher finds an answer, and [`api_versions`], [`produce::ProduceAnswer::encode`],
 //!    [`fetch::FetchAnswer::encode`] or [`messages::encode`] makes a frame of it, size included; or the sender may not ask for
 //!    that, and [`refusals::refuse`] says so.
 //!

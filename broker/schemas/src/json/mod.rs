@@ -82,12 +82,15 @@ impl Retrieve for MissingResources {
     }
 }
 
+/// Schema documents, each with its URI.
+type Documents = Vec<(String, Value)>;
+
 /// Returns the schema's base URI, and each repaired reference with its absolute URI.
 fn resources(
     schema: &Value,
     references: &[Reference<'_>],
     draft: Draft,
-) -> Result<(Uri<String>, Vec<(String, Value)>), SchemaError> {
+) -> Result<(Uri<String>, Documents), SchemaError> {
     let base = uri::from_str(draft.create_resource_ref(schema).id().unwrap_or_default())?;
     let mut others = Vec::with_capacity(references.len());
     for reference in references {
