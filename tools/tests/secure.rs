@@ -268,7 +268,7 @@ fn the_commands_do_what_they_say(cluster: &Securing) -> String {
         (ADMIN, "quota list", "user=bob,client-id=<default> consumer_byte_rate"),
         (ADMIN, "quota delete --user bob --default client-id", "consumer_byte_rate"),
         (ADMIN, "quota list -o json", "[]"),
-        (ADMIN, "user delete bob", "deleted"),
+        (ADMIN, "user delete bob", "Deleted user bob"),
         (ADMIN, "user describe bob", "user `bob` does not exist"),
         (ADMIN, "acl create ann describe cluster", "kafka-cluster"),
     ];

@@ -151,7 +151,7 @@ fn changes_need_their_feature_level_are_checked_and_outlast_snapshots() {
         (user("a", 4095), "iterations"),
         (user("a", 16_385), "iterations"),
         (user("ANONYMOUS", 4096), "name"),
-        (user(&"a".repeat(1025), 4096), "bound"),
+        (user(&"a".repeat(1025), 4096), "exceed the limit"),
         (quota("ip", QuotaKind::Fetch), "not for an ip"),
         (quota("user", QuotaKind::Connections), "is for an ip"),
     ] {

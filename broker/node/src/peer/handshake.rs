@@ -453,7 +453,7 @@ mod tests {
             let refusal = one.judge(&Hello { from_boot: boot, ..old.clone() }).unwrap_err();
             assert_eq!(refusal.reason(), RefusalReason::OldCopy);
             let text = refusal.message;
-            assert!(text.contains("start 2 of its") && text.contains("start 1 now"), "{text}");
+            assert!(text.contains("start count 2 for its") && text.contains("now reports 1"), "{text}");
         }
         let twin = Hello { from_boot: 0x44, ..next.hello(NodeId(1)) };
         assert_eq!(one.judge(&twin).unwrap_err().reason(), RefusalReason::OldCopy);
