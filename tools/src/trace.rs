@@ -78,12 +78,17 @@ pub async fn run(
 
 /// Warns that the record is real. Asks only if a person is reading: a script inherits the terminal as stdin, but captures the result.
 async fn confirm(common: &Common, topic: &str) -> anyhow::Result<()> {
+    let is_json = common.output == OutputFormat::Json;
+    // Existing scripts merge stderr into stdout and parse the result.
+    if is_json && !io::stderr().is_terminal() {
+        return Ok(());
+    }
     let warning = format!(
         "this writes a real record to {topic}, and its consumers will read it. Prefer a scratch topic"
     );
     let is_interactive =
         io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
-    if !is_interactive || common.output == OutputFormat::Json {
+    if !is_interactive || is_json {
         note(&format!("note: {warning}"));
         return Ok(());
     }

@@ -75,5 +75,7 @@ fn trace_produce_asks_on_a_terminal_and_only_warns_in_a_script() {
     }
     let script = broker.run(&["trace", "produce", "t"], b"");
     assert!(script.status.success() && String::from_utf8_lossy(&script.stderr).contains("real record"));
-    assert_eq!(count(), 5);
+    let json = broker.run(&["trace", "produce", "t", "-o", "json"], b"");
+    assert!(json.status.success() && json.stderr.is_empty(), "{json:?}");
+    assert_eq!(count(), 6);
 }
