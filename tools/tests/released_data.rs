@@ -1,4 +1,4 @@
-//! Data directories written by earlier releases open with all their contents. `released/make` wrote them, and says what they hold.
+//! Data directories written by earlier releases open without loss. `released/make` creates the fixtures and lists their contents.
 
 mod common;
 

@@ -1,4 +1,4 @@
-//! The registry accepts what Confluent's accepts, and finds what serialisers send.
+//! Compatibility with Confluent's registry: schema registration, and lookups by serialisers.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;

@@ -1,4 +1,4 @@
-//! Checks the lines of `raftline produce` for what editors do to text: a byte order mark, CRLF, or another encoding.
+//! Checks each input line of `raftline produce` for a byte order mark, CRLF, or an encoding other than UTF-8.
 //!
 //! A record is bytes, so only the mark is removed. Anything else is reported once per file.
 
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raftline_security::text::{BYTE_ORDER_MARK, TextError, WideEncoding};
 use std::io::{self, Read};
 
-/// What the command does with a line.
+/// How the command uses an input line.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum LineContent {
     /// Sends it unchanged.
