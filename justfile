@@ -30,6 +30,12 @@ test *options:
 sim *options:
     cargo run --release --bin raftline-tests -- sim {{options}}
 
+# Mutate the lines changed since `base` and report mutants that no test catches (needs cargo-mutants)
+mutants base="HEAD":
+    mkdir -p target
+    git diff {{base}} > target/mutants.diff
+    cargo mutants --in-diff target/mutants.diff --output target
+
 # Unmodified Kafka clients against three brokers: kcat, confluent_kafka, kafka_python, java_tools, …
 kafka client="kcat":
     cargo build -p raftline-broker

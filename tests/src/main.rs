@@ -55,11 +55,11 @@ enum Command {
     /// Switches deliberate faults on, one at a time, and sees each be noticed.
     Mutations {
         /// Only these; tests/mutations lists them.
-        #[arg(conflicts_with = "drawn")]
+        #[arg(conflicts_with = "essential")]
         names: Vec<String>,
-        /// Only those of the promises that the project stands on, and so many others, drawn by the commit.
+        /// Run only the mutants that break durability or election safety.
         #[arg(long)]
-        drawn: Option<usize>,
+        essential: bool,
     },
     /// The senders of `hostile`: print how many connections were closed.
     #[command(hide = true)]
@@ -205,7 +205,9 @@ fn main() -> ExitCode {
             with_brokers(async |program| versions::versions(Path::new(program), &before).await)
         }
         Command::Hostile(args) => hostile(args.what()),
-        Command::Mutations { names, drawn } => mutations(&names, drawn),
+        Command::Mutations { essential: true, .. } => mutations(Choice::Essential),
+        Command::Mutations { names, .. } if names.is_empty() => mutations(Choice::All),
+        Command::Mutations { names, .. } => mutations(Choice::Named(&names)),
         Command::Senders { folder, what, sound } => {
             let target = HostileTarget::find(&folder, what.listener).expect("the broker listens");
             let frames = if sound { Frames::Sound } else { Frames::Hostile };
@@ -218,12 +220,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn mutations(names: &[String], drawn: Option<usize>) -> ExitCode {
-    let choice = match drawn {
-        Some(others) => Choice::Drawn { others },
-        None if names.is_empty() => Choice::All,
-        None => Choice::Named(names),
-    };
+fn mutations(choice: Choice<'_>) -> ExitCode {
     exit_code(judge::run(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), choice))
 }
 

@@ -8,8 +8,6 @@ use std::process::{Command, Output};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
-use rand::SeedableRng;
-use rand::seq::IndexedRandom;
 
 use super::{PlantedFault, SWITCH, plant, read};
 
@@ -23,11 +21,8 @@ pub enum Choice<'n> {
     All,
     /// Those with these names.
     Named(&'n [String]),
-    /// What the project stands on, and some others that change with each commit, of one kind.
-    Drawn {
-        /// How many others.
-        others: usize,
-    },
+    /// Those marked as `essential`, which every change is tested against.
+    Essential,
 }
 
 /// Tries faults, each by itself, and prints by what each was noticed. `root` is a checkout; what git ignores of it does not
@@ -37,7 +32,7 @@ pub enum Choice<'n> {
 /// A fault was not noticed, or could not be tried.
 pub fn run(root: &Path, choice: Choice<'_>) -> Result<()> {
     let faults = read(root)?;
-    let chosen = choose(root, &faults, choice)?;
+    let chosen = choose(&faults, choice)?;
     let copy = Copy::new(root, &faults)?;
     copy.build(&chosen)?;
     let (next, unnoticed) = (AtomicUsize::new(0), AtomicUsize::new(0));
@@ -63,7 +58,7 @@ pub fn run(root: &Path, choice: Choice<'_>) -> Result<()> {
     Ok(())
 }
 
-fn choose<'f>(root: &Path, faults: &'f [PlantedFault], choice: Choice<'_>) -> Result<Vec<&'f PlantedFault>> {
+fn choose<'f>(faults: &'f [PlantedFault], choice: Choice<'_>) -> Result<Vec<&'f PlantedFault>> {
     match choice {
         Choice::All => Ok(faults.iter().collect()),
         Choice::Named(names) => {
@@ -73,19 +68,7 @@ fn choose<'f>(root: &Path, faults: &'f [PlantedFault], choice: Choice<'_>) -> Re
             };
             names.iter().map(named).collect()
         }
-        Choice::Drawn { others } => {
-            let commit = said(Command::new("git").arg("-C").arg(root).args(["rev-parse", "HEAD"]))?;
-            let seed = u64::from_str_radix(commit.get(..16).unwrap_or_default(), 16)?;
-            println!("drawn by commit {}", commit.trim());
-            let mut rng = rand_xoshiro::Xoshiro256PlusPlus::seed_from_u64(seed);
-            let (promises, rest): (Vec<&PlantedFault>, Vec<&PlantedFault>) =
-                faults.iter().partition(|fault| fault.promise);
-            // All that the same test target notices, for each has to be built.
-            let target = rest.choose(&mut rng).and_then(|fault| fault.target()).map(|(target, _)| target);
-            let alike = |fault: &&PlantedFault| fault.target().map(|(target, _)| target) == target;
-            let alike: Vec<&PlantedFault> = rest.into_iter().filter(alike).collect();
-            Ok(promises.into_iter().chain(alike.choose_multiple(&mut rng, others).copied()).collect())
-        }
+        Choice::Essential => Ok(faults.iter().filter(|fault| fault.essential).collect()),
     }
 }
 

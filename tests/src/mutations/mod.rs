@@ -25,7 +25,7 @@ pub struct PlantedFault {
     pub what: String,
     /// The project stands on what this fault breaks: every change is tried against it.
     #[serde(default)]
-    pub promise: bool,
+    pub essential: bool,
     /// Arguments of `cargo test --workspace` that name the tests which must fail. Without them the simulator must.
     pub test: Option<String>,
     /// The simulator must fail within so many seeds, 1,000 if nothing is said.

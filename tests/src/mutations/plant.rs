@@ -136,7 +136,7 @@ mod tests {
         PlantedFault {
             name: name.into(),
             what: String::new(),
-            promise: false,
+            essential: false,
             test: None,
             seeds: 1,
             edits: edits.iter().map(edit).collect(),
