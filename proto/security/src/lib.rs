@@ -10,6 +10,7 @@
 pub mod certificate;
 #[cfg(feature = "broker")]
 pub mod dev;
+pub mod digest;
 pub mod files;
 #[cfg(feature = "broker")]
 pub mod mapping;

@@ -7,13 +7,13 @@ use arc_swap::ArcSwap;
 use raftline_proto::ids::NodeId;
 use raftline_proto::time::Timestamp;
 use raftline_security::certificate::{Holder, node_uri};
+use raftline_security::digest::sha256;
 use raftline_security::files::{self, FileError};
 use raftline_security::rustls::ServerConfig;
 use raftline_security::rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use raftline_security::rustls::sign::{CertifiedKey, SingleCertAndKey};
 use raftline_security::tls::provider;
 use raftline_security::trust::{self, ClientAuth, TrustStore};
-use sha2::{Digest, Sha256};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::signal::unix::Signal;
@@ -210,8 +210,5 @@ fn certificate_files(files: &TlsFiles) -> impl Iterator<Item = (&'static str, &P
 
 fn digest(files: &TlsFiles) -> [u8; 32] {
     let paths = certificate_files(files).map(|(_, path)| path).chain([&files.server.1, &files.peer.1]);
-    paths
-        .fold(Sha256::new(), |digest, path| digest.chain_update(files::read(path).unwrap_or_default()))
-        .finalize()
-        .into()
+    sha256(paths.map(|path| files::read(path).unwrap_or_default()))
 }

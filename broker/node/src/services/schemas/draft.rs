@@ -6,11 +6,11 @@ use raftline_proto::limits::SCHEMA_DETAILS_BYTES_MAX;
 use raftline_proto::metadata::{Schema, SchemaReference};
 use raftline_schemas::limits::{REFERENCES_MAX, SCHEMA_BYTES_MAX};
 use raftline_schemas::{Language, ParsedSchema, SchemaError, Validation, kept_text};
+use raftline_security::digest::sha256;
 use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::{context_of, qualified};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
 /// What a client says of it.
@@ -116,11 +116,11 @@ impl SchemaDraft {
         let others = referenced(schemas, context, &references)?;
         let parsed = parse(self.language, &self.text, &others, validation)?;
         let details = self.details.written()?;
-        let mut digest = Sha256::new();
+        let mut hashed = Vec::new();
         // Each with its length, so that no two say the same together.
         let mut add = |part: &str| {
-            digest.update((part.len() as u64).to_be_bytes());
-            digest.update(part);
+            hashed.extend((part.len() as u64).to_be_bytes());
+            hashed.extend(part.as_bytes());
         };
         [self.language.name(), parsed.normal_form(), &details].into_iter().for_each(&mut add);
         for reference in &references {
@@ -142,7 +142,7 @@ impl SchemaDraft {
             text,
             references,
             details,
-            digest: digest.finalize().into(),
+            digest: sha256([hashed]),
         };
         Ok(Read { parsed, schema: Arc::new(schema) })
     }

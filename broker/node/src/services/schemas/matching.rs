@@ -7,9 +7,9 @@ use super::{RegisteredSchema, as_references, referenced};
 use parking_lot::Mutex;
 use raftline_proto::metadata::Schema;
 use raftline_schemas::{Language, canonical_form, protobuf, record_name};
+use raftline_security::digest::sha256;
 use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::{SubjectVersion, context_of, qualified};
-use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -34,12 +34,12 @@ impl CanonicalForms {
     fn get(&self, schemas: &Schemas, context: &str, schema: &Schema) -> Option<Hash> {
         let others = referenced(schemas, context, &schema.references).ok()?;
         let digests = others.iter().map(|(_, other)| other.digest).chain([schema.digest]);
-        let key = digests.fold(Sha256::new(), Digest::chain_update).finalize().into();
+        let key = sha256(digests);
         if let Some(form) = self.0.lock().get(&key) {
             return *form;
         }
         let form = canonical_form(Language::named(&schema.language)?, &schema.text, &as_references(&others));
-        let form = form.ok().map(|form| Sha256::digest(form).into());
+        let form = form.ok().map(|form| sha256([form]));
         let mut forms = self.0.lock();
         if forms.len() >= CACHED_FORMS_MAX {
             forms.clear();
