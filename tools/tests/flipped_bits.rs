@@ -16,6 +16,33 @@ fn a_broker_recovers_from_a_flipped_bit_in_any_file_after_a_power_cut() {
     flip_a_bit_in_each_file(Outage::PowerCut);
 }
 
+/// Above the durable floor, damage looks like an unfinished write. Only the leader knows that the entry was acknowledged.
+#[test]
+fn a_damaged_last_entry_is_replicated_again_and_leaves_only_a_warning() {
+    let mut three = Three::start_all_with(1, &["--shards", "1"]);
+    let directory = three.data_dir(3);
+    let floors = directory.join("shard-0/floors");
+    let mut written = Vec::new();
+    // Broker 3 must be a follower whose acknowledgement has reached the leader, which can take a few attempts.
+    let has_warned = (0..20).any(|number| {
+        let synced_floors = std::fs::read(&floors).expect("readable");
+        written.push(number);
+        three.write("t", &format!("{number}\n"));
+        three.until_healthy();
+        three.kill(3);
+        std::fs::write(&floors, synced_floors).expect("written");
+        let segments = common::files_below(&directory.join("groups/1"));
+        let last = segments.iter().filter(|path| path.extension() == Some("segment".as_ref())).max();
+        flip(last.expect("a segment"), true, 0);
+        three.start_one(3, &["--shards", "1"]);
+        until_said("\"healthy\":true", || three.run(&["cluster", "health"]).1.to_string())
+            .contains("damaged log tail")
+    });
+    assert!(has_warned, "{}", three.log(3));
+    three.kill(1);
+    assert_eq!(three.numbers(), written);
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outage {
     Crash,

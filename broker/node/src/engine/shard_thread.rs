@@ -502,7 +502,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm) {
         let partition = self.links.view.place_of(group);
         tracing::error!(partition, "alarm: {alarm}");
-        self.links.view.note_alarm(group, alarm.kind(), alarm.to_string());
+        self.links.view.note_alarm(group, &alarm);
     }
 
     fn group_failed(&mut self, group: GroupId, reason: &str) {

@@ -3,6 +3,8 @@
 mod catching_up;
 
 use crate::engine::readmission::WaitingLog;
+use raftline_raft::types::Alarm;
+use raftline_shard::types::ShardAlarm;
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -82,6 +84,8 @@ pub struct Alarms {
     pub last: VecDeque<(GroupId, String)>,
     /// How many of each kind.
     pub kinds: BTreeMap<&'static str, u64>,
+    /// The last group whose damaged log tail was replicated again. This counts in `kinds` only, because it needs no operator.
+    pub repaired_tail: Option<GroupId>,
 }
 
 /// So many alarms are kept.
@@ -354,11 +358,15 @@ impl NodeView {
         self.alarms.read().clone()
     }
 
-    pub(crate) fn note_alarm(&self, group: GroupId, kind: &'static str, text: String) {
+    pub(crate) fn note_alarm(&self, group: GroupId, alarm: &ShardAlarm) {
         let mut alarms = self.alarms.write();
+        *alarms.kinds.entry(alarm.kind()).or_default() += 1;
+        if matches!(alarm, ShardAlarm::Raft(Alarm::Torn { .. })) {
+            alarms.repaired_tail = Some(group);
+            return;
+        }
         alarms.count += 1;
-        *alarms.kinds.entry(kind).or_default() += 1;
-        alarms.last.push_back((group, text));
+        alarms.last.push_back((group, alarm.to_string()));
         if alarms.last.len() > ALARMS_KEPT {
             alarms.last.pop_front();
         }

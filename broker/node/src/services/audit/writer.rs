@@ -81,6 +81,12 @@ impl Broker {
                 AUDIT.name
             ));
         }
+        warnings.extend(self.view.alarms().repaired_tail.map(|group| {
+            format!(
+                "a damaged log tail of {} was replicated again from the leader: check the disk, and that it honours fsync",
+                self.view.place_of(group)
+            )
+        }));
         warnings
     }
 }
