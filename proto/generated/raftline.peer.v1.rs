@@ -1625,56 +1625,6 @@ pub mod peer_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Appends with entries.
-        pub async fn bulk(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::PeerFrame>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::PeerVerdict>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Peer/Bulk",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.peer.v1.Peer", "Bulk"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Everything else.
-        pub async fn control(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::PeerFrame>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::PeerVerdict>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/raftline.peer.v1.Peer/Control",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("raftline.peer.v1.Peer", "Control"));
-            self.inner.streaming(req, path, codec).await
-        }
         /// Asks the controller to change the metadata. Any other broker rejects the request and names the controller.
         pub async fn coordinate(
             &mut self,
@@ -1715,28 +1665,6 @@ pub mod peer_server {
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
     #[async_trait]
     pub trait Peer: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the Bulk method.
-        type BulkStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::PeerVerdict, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Appends with entries.
-        async fn bulk(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::PeerFrame>>,
-        ) -> std::result::Result<tonic::Response<Self::BulkStream>, tonic::Status>;
-        /// Server streaming response type for the Control method.
-        type ControlStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::PeerVerdict, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Everything else.
-        async fn control(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::PeerFrame>>,
-        ) -> std::result::Result<tonic::Response<Self::ControlStream>, tonic::Status>;
         /// Asks the controller to change the metadata. Any other broker rejects the request and names the controller.
         async fn coordinate(
             &self,
@@ -1819,94 +1747,6 @@ pub mod peer_server {
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
-                "/raftline.peer.v1.Peer/Bulk" => {
-                    #[allow(non_camel_case_types)]
-                    struct BulkSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::PeerFrame>
-                    for BulkSvc<T> {
-                        type Response = super::PeerVerdict;
-                        type ResponseStream = T::BulkStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::PeerFrame>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::bulk(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = BulkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/raftline.peer.v1.Peer/Control" => {
-                    #[allow(non_camel_case_types)]
-                    struct ControlSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::PeerFrame>
-                    for ControlSvc<T> {
-                        type Response = super::PeerVerdict;
-                        type ResponseStream = T::ControlStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::PeerFrame>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::control(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = ControlSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
                 "/raftline.peer.v1.Peer/Coordinate" => {
                     #[allow(non_camel_case_types)]
                     struct CoordinateSvc<T: Peer>(pub Arc<T>);

@@ -1,4 +1,4 @@
-//! The transport between brokers: frames on TCP or TLS, or streams of gRPC with a broker that knows no frames.
+//! The transport between brokers: frames on TCP or TLS.
 //!
 //! Every node dials every other, twice (bulk and control), and sends only on what it dialled; the answering
 //! direction carries the verdict of the handshake and nothing else. Both ends know each other's cluster, node id

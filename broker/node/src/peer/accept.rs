@@ -34,9 +34,8 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
-use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
-use tonic::{Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status};
 
 /// The service of `peer.proto`.
 #[derive(Clone)]
@@ -80,8 +79,6 @@ impl PeerProof {
     }
 }
 
-type Verdicts = ReceiverStream<Result<PeerVerdict, Status>>;
-
 impl PeerService {
     pub(super) fn new(
         shared: Arc<SharedPeers>,
@@ -97,7 +94,7 @@ impl PeerService {
         Self { shared, shards, pulse, view, clock, coordinator, stop, streams, refused }
     }
 
-    /// Serves a connection of frames until it ends. `is_allowed` is asked about the method of `peer.proto` that it stands for.
+    /// Serves a connection of frames until it ends. `is_allowed` is asked with the name of its class.
     ///
     /// # Errors
     /// Why it has ended, unless this side has ended it.
@@ -110,18 +107,18 @@ impl PeerService {
         let (from, mut to) = tokio::io::split(socket);
         let mut reader = FrameReader::new(from);
         let class = timeout(limits::PEER_HANDSHAKE_TIMEOUT, reader.preface()).await??;
-        // Without a preface the caller tries gRPC, which has words for this.
+        // A caller that gets no preface asks over gRPC for the reason.
         if !is_allowed(class.method()) {
             return Ok(());
         }
         let (mut watch, mut outgoing) = (reader.watch(class), Outgoing::beginning(class));
-        let mut verdicts = self.serve(class, caller, Inlet::Plain(reader)).await.map_err(io::Error::other)?;
+        let mut verdicts = self.serve(class, caller, reader).await?;
         loop {
             tokio::select! {
                 biased;
                 verdict = verdicts.recv() => match verdict {
-                    Some(Ok(verdict)) => outgoing.push_verdict(&verdict),
-                    Some(Err(_)) | None => return Ok(()),
+                    Some(verdict) => outgoing.push_verdict(&verdict),
+                    None => return Ok(()),
                 },
                 due = watch.tick() => due.map(|()| outgoing.push_keep_alive())?,
             }
@@ -129,36 +126,26 @@ impl PeerService {
         }
     }
 
-    async fn serve_grpc(
-        &self,
-        class: ConnectionClass,
-        request: Request<Streaming<PeerFrame>>,
-    ) -> Result<Response<Verdicts>, Status> {
-        let caller = request.extensions().get().copied().unwrap_or((None, PeerProof::NotNeeded));
-        let verdicts = self.serve(class, caller, Inlet::Grpc(request.into_inner().into())).await?;
-        Ok(Response::new(ReceiverStream::new(verdicts)))
-    }
-
     /// Judges the hello, and has the rest read for as long as somebody takes the verdicts.
     async fn serve(
         &self,
         class: ConnectionClass,
         (address, proof): (Option<SocketAddr>, PeerProof),
-        mut frames: Inlet,
-    ) -> Result<mpsc::Receiver<Result<PeerVerdict, Status>>, Status> {
-        let hello = match timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.next()).await {
-            Ok(Ok(Some(PeerFrame { frame: Some(Frame::Hello(hello)) }))) => hello,
-            Ok(Ok(_)) => {
-                return Err(Status::invalid_argument("the first frame of a peer's stream is a hello"));
-            }
-            Ok(Err(why)) => return Err(Status::invalid_argument(why)),
-            Err(_) => return Err(Status::deadline_exceeded("no hello in time")),
+        mut frames: FrameReader,
+    ) -> io::Result<mpsc::Receiver<PeerVerdict>> {
+        let first = timeout(limits::PEER_HANDSHAKE_TIMEOUT, frames.frame()).await??;
+        let judged = match first.frame {
+            Some(Frame::Hello(hello)) => self.judge(hello, proof).await?,
+            Some(Frame::Batch(_)) | None => Err(Refusal {
+                reason: RefusalReason::Malformed.into(),
+                message: "the first frame on a peer connection must be a hello".to_owned(),
+            }),
         };
         let (sender, verdicts) = mpsc::channel(2);
-        match self.judge(hello, proof).await? {
+        match judged {
             Ok(remote) => {
                 let welcome = Verdict::Welcome(self.shared.local.welcome(remote.protocol));
-                drop(sender.try_send(Ok(PeerVerdict { verdict: Some(welcome) })));
+                drop(sender.try_send(PeerVerdict { verdict: Some(welcome) }));
                 let ends = self.replace(remote.node, class);
                 self.shared.known.lend(remote.node, |peer| peer.bell.notify_one());
                 let stream = Inflow { service: self.clone(), remote, class, frames, verdicts: sender };
@@ -169,7 +156,7 @@ impl PeerService {
                     self.shared.stranger.notify_one();
                 }
                 self.log_refusal(address, &refusal);
-                drop(sender.try_send(Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) })));
+                drop(sender.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
             }
         }
         Ok(verdicts)
@@ -189,7 +176,7 @@ impl PeerService {
         }
     }
 
-    async fn judge(&self, hello: Hello, proof: PeerProof) -> Result<Result<Remote, Refusal>, Status> {
+    async fn judge(&self, hello: Hello, proof: PeerProof) -> io::Result<Result<Remote, Refusal>> {
         if let Some(why) = proof.against(NodeId(hello.from_node)) {
             let message =
                 format!("node {} refuses node {}: {why}", self.shared.local.identity.node(), hello.from_node);
@@ -199,8 +186,7 @@ impl PeerService {
         let judge =
             move || shared.local.judge(&hello).inspect_err(|_| shared.stop_if_second_cluster(&hello, uptime));
         // The first meeting is written to the disk.
-        let judged = tokio::task::spawn_blocking(judge).await;
-        judged.map_err(|error| Status::internal(error.to_string()))
+        Ok(tokio::task::spawn_blocking(judge).await?)
     }
 
     /// Ends the earlier stream of the peer and class.
@@ -230,17 +216,6 @@ impl PeerService {
 
 #[tonic::async_trait]
 impl Peer for PeerService {
-    type BulkStream = Verdicts;
-    type ControlStream = Verdicts;
-
-    async fn bulk(&self, request: Request<Streaming<PeerFrame>>) -> Result<Response<Verdicts>, Status> {
-        self.serve_grpc(ConnectionClass::Bulk, request).await
-    }
-
-    async fn control(&self, request: Request<Streaming<PeerFrame>>) -> Result<Response<Verdicts>, Status> {
-        self.serve_grpc(ConnectionClass::Control, request).await
-    }
-
     async fn coordinate(
         &self,
         request: Request<CoordinateRequest>,
@@ -249,25 +224,11 @@ impl Peer for PeerService {
     }
 }
 
-/// What a peer sends, by either transport.
-enum Inlet {
-    Plain(FrameReader),
-    Grpc(Box<Streaming<PeerFrame>>),
-}
-
-impl Inlet {
-    /// `None` at the end, however that came. The error is a frame over the bound, or not of the schema.
-    async fn next(&mut self) -> Result<Option<PeerFrame>, String> {
-        match self {
-            Self::Plain(reader) => match reader.frame().await {
-                Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error.to_string()),
-                frame => Ok(frame.ok()),
-            },
-            Self::Grpc(stream) => match stream.message().await {
-                Err(status) if is_transport(&status) => Ok(None),
-                frame => frame.map_err(|status| status.message().to_owned()),
-            },
-        }
+/// Returns `None` when the connection has ended. Fails if the frame is too large or cannot be decoded.
+async fn next_frame(reader: &mut FrameReader) -> Result<Option<PeerFrame>, String> {
+    match reader.frame().await {
+        Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(error.to_string()),
+        frame => Ok(frame.ok()),
     }
 }
 
@@ -276,8 +237,8 @@ struct Inflow {
     service: PeerService,
     remote: Remote,
     class: ConnectionClass,
-    frames: Inlet,
-    verdicts: mpsc::Sender<Result<PeerVerdict, Status>>,
+    frames: FrameReader,
+    verdicts: mpsc::Sender<PeerVerdict>,
 }
 
 impl Inflow {
@@ -305,7 +266,7 @@ impl Inflow {
             );
             tracing::error!(%peer, class = ?self.class, reason = %why, "malformed message from peer");
             let refusal = Refusal { reason: RefusalReason::Malformed.into(), message };
-            drop(self.verdicts.try_send(Ok(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) })));
+            drop(self.verdicts.try_send(PeerVerdict { verdict: Some(Verdict::Refusal(refusal)) }));
         }
     }
 }
@@ -321,12 +282,12 @@ async fn ended(gone: Option<CancellationToken>) {
 async fn receive(
     service: &PeerService,
     remote: Remote,
-    frames: &mut Inlet,
+    frames: &mut FrameReader,
     queue: InflowQueue<'_>,
 ) -> Result<(), String> {
     let dropped = OnceEach::new(limits::PEER_LINE_EVERY);
     loop {
-        let batch = match frames.next().await? {
+        let batch = match next_frame(frames).await? {
             Some(PeerFrame { frame: Some(Frame::Batch(batch)) }) => batch,
             Some(_) => return Err("expected a batch frame".to_owned()),
             None => return Ok(()),
@@ -423,11 +384,4 @@ fn check_incarnations(service: &PeerService, remote: Remote, batch: &Batch) -> R
     let (from, to) = pair;
     let met = remote.incarnation;
     Err(format!("a batch from disk {from} to disk {to} on a connection from disk {met} to disk {ours}"))
-}
-
-fn is_transport(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::Unknown | tonic::Code::Internal
-    ) && std::error::Error::source(status).is_some()
 }

@@ -12,12 +12,13 @@ use crate::clock::Clock;
 use crate::engine::pulse::{PulseEvent, PulseLine};
 use crate::limits;
 use crate::log_limit::OnceEach;
-use line::{Line, Socket, Transport};
+use line::Line;
 use raftline_proto::ids::NodeId;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_verdict::Verdict;
 use raftline_proto::peer::{Batch, Hello, PeerFrame, PeerVerdict, Refusal, RefusalReason};
 use raftline_proto::time::Monotonic;
+use raftline_security::tls::Duplex;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -163,14 +164,12 @@ impl Dialler {
 
     /// Connects, introduces itself, and returns when it is over.
     async fn session(&mut self) -> Ended {
-        let (links, transport) = match self.links(Transport::Frames).await {
-            Err(Ended::NotReached { found: Found::NoFrames, .. }) => {
-                (self.links(Transport::Grpc).await, Transport::Grpc)
-            }
-            links => (links, Transport::Frames),
-        };
-        let (mut control, mut bulk) = match links {
+        let (mut control, mut bulk) = match self.links().await {
             Ok(links) => links,
+            Err(ended @ Ended::NotReached { found: Found::NoFrames, .. }) => {
+                let diagnosis = line::diagnose(&self.shared.connector, self.peer, &self.address);
+                return Box::pin(diagnosis).await.unwrap_or(ended);
+            }
             Err(ended) => return ended,
         };
         if control.remote != bulk.remote {
@@ -188,7 +187,7 @@ impl Dialler {
         self.reach = Reach::Was;
         tracing::info!(
             peer = %self.peer, address = %self.address, incarnation = %control.remote.incarnation,
-            boot = %control.remote.boot, protocol = control.remote.protocol, ?transport, "connected to peer"
+            boot = %control.remote.boot, protocol = control.remote.protocol, "connected to peer"
         );
         tokio::select! {
             ended = control.over() => ended,
@@ -197,11 +196,9 @@ impl Dialler {
     }
 
     /// The connection for control and that for bulk, both welcomed.
-    async fn links(&self, transport: Transport) -> Result<(Link, Link), Ended> {
-        let connect =
-            |class| Socket::connect(&self.shared.connector, transport, (self.peer, &self.address), class);
-        let (bulk, control) =
-            tokio::try_join!(connect(ConnectionClass::Bulk), connect(ConnectionClass::Control))?;
+    async fn links(&self) -> Result<(Link, Link), Ended> {
+        let connect = || line::connect(&self.shared.connector, self.peer, &self.address);
+        let (bulk, control) = tokio::try_join!(connect(), connect())?;
         tokio::try_join!(
             self.introduce(ConnectionClass::Control, control),
             self.introduce(ConnectionClass::Bulk, bulk)
@@ -209,7 +206,7 @@ impl Dialler {
     }
 
     /// Says hello on a new connection and waits for the verdict.
-    async fn introduce(&self, class: ConnectionClass, socket: Socket) -> Result<Link, Ended> {
+    async fn introduce(&self, class: ConnectionClass, socket: Box<dyn Duplex>) -> Result<Link, Ended> {
         let queue = self.shared.known.lend(self.peer, |peer| Arc::clone(peer.queues.queue(class)));
         let queue = queue.ok_or_else(|| Ended::Unfit("it is not a peer of this node".to_owned()))?;
         let guard = QueueGuard { connection: queue.attach(), queue: Arc::clone(&queue) };

@@ -34,7 +34,7 @@ impl ConnectionClass {
         }
     }
 
-    /// Its method in `peer.proto`.
+    /// Returns the API name under which a connection of this class is authorised and audited.
     pub(super) const fn method(self) -> &'static str {
         match self {
             Self::Bulk => "Bulk",

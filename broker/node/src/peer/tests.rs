@@ -9,7 +9,6 @@ use crate::engine::view::NodeView;
 use bytes::Bytes;
 use raftline_proto::entry::{EntryBody, EntryInfo};
 use raftline_proto::ids::{EntryId, GroupId, Incarnation, Index, Offset, Term};
-use raftline_proto::peer::peer_client::PeerClient;
 use raftline_proto::peer::peer_frame::Frame;
 use raftline_proto::peer::peer_server::PeerServer;
 use raftline_proto::peer::peer_verdict::Verdict;
@@ -21,7 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 use tonic::transport::Server;
 
 /// Nothing here takes long; a test that waits for this has failed.
@@ -92,17 +91,9 @@ fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedRece
     (Shards::new(vec![sender]), pulse, events_here)
 }
 
-/// What a node's listener understands.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Version {
-    Present,
-    WithoutFrames,
-}
-
 /// As a broker's listener does it.
 async fn sort(
     listener: TcpListener,
-    version: Version,
     service: PeerService,
     for_grpc: mpsc::Sender<std::io::Result<TcpStream>>,
 ) {
@@ -110,7 +101,7 @@ async fn sort(
     while let Ok((stream, address)) = listener.accept().await {
         let (service, for_grpc, mut first) = (service.clone(), for_grpc.clone(), [0]);
         connections.spawn(async move {
-            if stream.peek(&mut first).await.is_ok() && first == [FIRST_BYTE] && version == Version::Present {
+            if stream.peek(&mut first).await.is_ok() && first == [FIRST_BYTE] {
                 drop(
                     service
                         .serve_frames(stream, (Some(address), super::PeerProof::NotNeeded), |_| true)
@@ -136,16 +127,6 @@ impl Node {
         addresses: &Addresses,
         listener: TcpListener,
     ) -> Self {
-        Self::start_as(Version::Present, directory, (node, cluster), addresses, listener)
-    }
-
-    fn start_as(
-        version: Version,
-        directory: tempfile::TempDir,
-        (node, cluster): (u32, &str),
-        addresses: &Addresses,
-        listener: TcpListener,
-    ) -> Self {
         let drawn = Incarnation(rand::random());
         let identity = Identity::claim(directory.path(), NodeId(node), cluster, drawn).unwrap();
         let peers = Peers::new(Arc::new(identity), BootId(rand::random()), addresses);
@@ -161,7 +142,7 @@ impl Node {
             .add_service(PeerServer::new(service.clone()))
             .serve_with_incoming_shutdown(ReceiverStream::new(incoming), stop.clone().cancelled_owned());
         tasks.spawn(async move { server.await.unwrap() });
-        tasks.spawn(sort(listener, version, service, for_grpc));
+        tasks.spawn(sort(listener, service, for_grpc));
         peers.dial(&pulse, &view, clock, &stop, &mut tasks);
         Self { peers, is_behind, events, stop, tasks, view, directory: Some(directory) }
     }
@@ -293,25 +274,52 @@ async fn a_sign_of_life_is_heard_behind_more_replies_than_the_inbox_holds() {
 
 /// Small turns are written by who queues them and large ones by the task; from time to time the socket is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn appends_of_all_sizes_arrive_in_order_by_either_transport() {
-    for version in [Version::Present, Version::WithoutFrames] {
-        let (addresses, one, two) = listeners().await;
-        let mut one = Node::start(1, "c", &addresses, one);
-        let mut two = Node::start_as(version, tempfile::tempdir().unwrap(), (2, "c"), &addresses, two);
-        one.connected().await;
-        let counts: Vec<u64> = [1, 1, 20, 1, 5000, 2, 1000].repeat(30);
-        let mut outbox = one.peers.outbox();
-        for (group, count) in (1..).zip(&counts) {
-            let entries: Bytes = (5..5 + count).flat_map(|index| entry(group, index)).collect();
-            assert_eq!(outbox.send(NodeId(2), append(group, vec![entries])), SendOutcome::Sent);
-            outbox.flush();
-        }
-        for sent in (1..).zip(counts) {
-            let heard = two.event(|told| matches!(told, Heard::Shard(Event::Peer { .. }))).await;
-            let Heard::Shard(Event::Peer { group, entries, .. }) = heard else { unreachable!("filtered") };
-            assert_eq!((group.0, entries.len() as u64), sent);
-        }
+async fn appends_of_all_sizes_arrive_in_order() {
+    let (addresses, one, two) = listeners().await;
+    let mut one = Node::start(1, "c", &addresses, one);
+    let mut two = Node::start(2, "c", &addresses, two);
+    one.connected().await;
+    let counts: Vec<u64> = [1, 1, 20, 1, 5000, 2, 1000].repeat(30);
+    let mut outbox = one.peers.outbox();
+    for (group, count) in (1..).zip(&counts) {
+        let entries: Bytes = (5..5 + count).flat_map(|index| entry(group, index)).collect();
+        assert_eq!(outbox.send(NodeId(2), append(group, vec![entries])), SendOutcome::Sent);
+        outbox.flush();
     }
+    for sent in (1..).zip(counts) {
+        let heard = two.event(|told| matches!(told, Heard::Shard(Event::Peer { .. }))).await;
+        let Heard::Shard(Event::Peer { group, entries, .. }) = heard else { unreachable!("filtered") };
+        assert_eq!((group.0, entries.len() as u64), sent);
+    }
+}
+
+/// Starts node 1, whose peer closes frame connections and answers each gRPC request with `status`. Waits until node 1 reports `reason`.
+async fn reports_the_reason_of_a_peer_without_frames(status: tonic::Status, reason: &str) {
+    let (addresses, one, two) = listeners().await;
+    let one = Node::start(1, "c", &addresses, one);
+    let refuse = tower::service_fn(move |_| {
+        std::future::ready(Ok::<_, std::convert::Infallible>(status.clone().into_http::<tonic::body::Body>()))
+    });
+    let peer = Server::builder().serve_with_incoming(refuse, TcpListenerStream::new(two));
+    let reported = async {
+        while !one.peers.states()[&NodeId(2)].1.last_error.contains(reason) {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::select! {
+        ended = peer => panic!("the peer's server ended: {ended:?}"),
+        reported = tokio::time::timeout(PATIENCE, reported) => assert!(reported.is_ok(), "{:?}", one.peers.states()),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_peer_of_the_first_release_is_recognised() {
+    reports_the_reason_of_a_peer_without_frames(tonic::Status::unimplemented(""), "the first release").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_denied_broker_reports_the_peers_reason() {
+    reports_the_reason_of_a_peer_without_frames(tonic::Status::permission_denied("not you"), "not you").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -321,19 +329,11 @@ async fn a_frame_that_is_none_is_refused_in_words() {
     let directory = tempfile::tempdir().unwrap();
     let identity = Identity::claim(directory.path(), NodeId(2), "c", Incarnation(0xa2)).unwrap();
     let hello = Peers::new(Arc::new(identity), BootId(5), &addresses).shared.local.hello(NodeId(1));
-    let (from, mut to) = TcpStream::connect(&addresses[&NodeId(1)]).await.unwrap().into_split();
-    let mut outgoing = wire::Outgoing::beginning(outbox::ConnectionClass::Bulk);
-    outgoing.push_frame(PeerFrame { frame: Some(Frame::Hello(hello)) });
-    std::future::poll_fn(|context| outgoing.poll_write(&mut to, context)).await.unwrap();
-    let mut reader = wire::FrameReader::new(from);
-    reader.preface().await.unwrap();
-    assert!(matches!(reader.verdict().await.unwrap().verdict, Some(Verdict::Welcome(_))));
-    tokio::io::AsyncWriteExt::write_all(&mut to, &[0xff; 4]).await.unwrap();
-    let verdict = reader.verdict().await.unwrap().verdict;
-    assert!(
-        matches!(&verdict, Some(Verdict::Refusal(it)) if it.message.contains("a frame of")),
-        "{verdict:?}"
-    );
+    let mut caller = Caller::call(&addresses, Frame::Hello(hello)).await;
+    assert!(matches!(caller.verdict().await, Verdict::Welcome(_)));
+    tokio::io::AsyncWriteExt::write_all(&mut caller.writer, &[0xff; 4]).await.unwrap();
+    let verdict = caller.verdict().await;
+    assert!(matches!(&verdict, Verdict::Refusal(it) if it.message.contains("a frame of")), "{verdict:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -404,7 +404,7 @@ async fn an_entry_that_is_refused_costs_its_group_alone() {
     let caller = Peers::new(Arc::new(identity), BootId(5), &addresses);
     let disk = one.peers.shared.local.identity.incarnation();
     let hello = Frame::Hello(caller.shared.local.hello(NodeId(1)));
-    let mut stream = Caller::call(&addresses, hello).await.unwrap();
+    let mut stream = Caller::call(&addresses, hello).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
     let message = |group, entry| pb::GroupMessage {
         group,
@@ -421,7 +421,7 @@ async fn an_entry_that_is_refused_costs_its_group_alone() {
         to_incarnation: disk.0,
         messages: vec![message(7, damaged.into()), message(8, newer.into()), message(9, entry(9, 5))],
     };
-    stream.frames.send(PeerFrame { frame: Some(Frame::Batch(batch)) }).await.unwrap();
+    stream.send(Frame::Batch(batch)).await;
     let failed =
         one.event(|event| matches!(event, Heard::Shard(Event::Failed { .. } | Event::Peer { .. }))).await;
     assert!(
@@ -436,28 +436,32 @@ async fn an_entry_that_is_refused_costs_its_group_alone() {
 
 /// A caller that says what it likes, for node 2, to a lone node 1.
 struct Caller {
-    frames: mpsc::Sender<PeerFrame>,
-    verdicts: tonic::Streaming<pb::PeerVerdict>,
+    reader: wire::FrameReader,
+    writer: tokio::net::tcp::OwnedWriteHalf,
+    outgoing: wire::Outgoing,
 }
 
 impl Caller {
-    async fn call(addresses: &Addresses, first: Frame) -> Result<Self, tonic::Status> {
-        let address = format!("http://{}", addresses[&NodeId(1)]);
-        let endpoint = tonic::transport::Endpoint::from_shared(address).unwrap();
-        let mut client = PeerClient::new(endpoint.connect().await.unwrap());
-        let (frames, outgoing) = mpsc::channel(8);
-        frames.send(PeerFrame { frame: Some(first) }).await.unwrap();
-        let verdicts = client.bulk(ReceiverStream::new(outgoing)).await?.into_inner();
-        Ok(Self { frames, verdicts })
+    async fn call(addresses: &Addresses, first: Frame) -> Self {
+        let (from, writer) = TcpStream::connect(&addresses[&NodeId(1)]).await.unwrap().into_split();
+        let outgoing = wire::Outgoing::beginning(outbox::ConnectionClass::Bulk);
+        let mut caller = Self { reader: wire::FrameReader::new(from), writer, outgoing };
+        caller.send(first).await;
+        caller.reader.preface().await.unwrap();
+        caller
+    }
+
+    async fn send(&mut self, frame: Frame) {
+        self.outgoing.push_frame(PeerFrame { frame: Some(frame) });
+        std::future::poll_fn(|context| self.outgoing.poll_write(&mut self.writer, context)).await.unwrap();
     }
 
     async fn verdict(&mut self) -> Verdict {
-        let verdict = tokio::time::timeout(PATIENCE, self.verdicts.message()).await.unwrap();
-        verdict.unwrap().unwrap().verdict.unwrap()
+        tokio::time::timeout(PATIENCE, self.reader.verdict()).await.unwrap().unwrap().verdict.unwrap()
     }
 
     async fn malformed(&mut self, batch: pb::Batch) -> String {
-        self.frames.send(PeerFrame { frame: Some(Frame::Batch(batch)) }).await.unwrap();
+        self.send(Frame::Batch(batch)).await;
         match self.verdict().await {
             Verdict::Refusal(refusal) => {
                 assert_eq!(refusal.reason(), RefusalReason::Malformed);
@@ -484,28 +488,31 @@ async fn rule_breakers_are_cut_off_by_name_and_the_broker_goes_on() {
         messages: vec![pb::GroupMessage { group: 7, message }],
     };
 
-    let status = Caller::call(&addresses, Frame::Batch(batch(None))).await.map(drop).unwrap_err();
-    assert!(status.message().contains("hello"), "{status}");
+    let verdict = Caller::call(&addresses, Frame::Batch(batch(None))).await.verdict().await;
+    assert!(
+        matches!(&verdict, Verdict::Refusal(refusal) if refusal.message.contains("hello")),
+        "{verdict:?}"
+    );
 
-    let mut stream = Caller::call(&addresses, hello()).await.unwrap();
+    let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
     let text = stream.malformed(batch(None)).await;
     assert!(text.contains("without a body"), "{text}");
 
-    let mut stream = Caller::call(&addresses, hello()).await.unwrap();
+    let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
     let stale = pb::Batch { from_incarnation: 0xbb, ..batch(None) };
     let text = stream.malformed(stale).await;
     assert!(text.contains("00000000000000bb") && text.contains("00000000000000a2"), "{text}");
 
-    let mut stream = Caller::call(&addresses, hello()).await.unwrap();
+    let mut stream = Caller::call(&addresses, hello()).await;
     assert!(matches!(stream.verdict().await, Verdict::Welcome(_)));
     let body = convert::encode(append(7, vec![entry(7, 5)]), BootId(5)).message;
-    stream.frames.send(PeerFrame { frame: Some(Frame::Batch(batch(body))) }).await.unwrap();
+    stream.send(Frame::Batch(batch(body))).await;
     one.event(|told| matches!(told, Heard::Shard(Event::Peer { from: NodeId(2), .. }))).await;
 
-    let again = Caller::call(&addresses, hello()).await.unwrap();
-    let ended = tokio::time::timeout(PATIENCE, stream.verdicts.message()).await.unwrap();
-    assert!(matches!(ended, Ok(None) | Err(_)), "a new stream of the same peer ends the old one");
+    let again = Caller::call(&addresses, hello()).await;
+    let ended = tokio::time::timeout(PATIENCE, stream.reader.verdict()).await.unwrap();
+    assert!(ended.is_err(), "a new stream of the same peer ends the old one");
     drop((again, two));
 }

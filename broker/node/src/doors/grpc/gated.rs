@@ -214,8 +214,7 @@ fn patience(value: &str) -> Option<Duration> {
 }
 
 /// These are let in to begin. What goes by them then: of the native API each request, or each answer, is let in by itself.
-const STREAMS: [&str; 7] =
-    ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch", "Bulk", "Control"];
+const STREAMS: [&str; 5] = ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch"];
 
 /// The methods of the services that limit their messages to the size of a login. Of all others only Produce has a request stream.
 const SMALL_MESSAGES: [&str; 4] = ["Authenticate", "Check", "Watch", "ServerReflectionInfo"];
@@ -279,9 +278,7 @@ const METHODS: [(&str, Work, Right); 53] = [
 ];
 
 /// The methods of `peer.proto`. No ACL gives or takes them: they are for brokers, who may name anything.
-const METHODS_OF_BROKERS: [(&str, Work, Right); 12] = [
-    ("Bulk", Work::Alter, ByName),
-    ("Control", Work::Alter, ByName),
+const METHODS_OF_BROKERS: [(&str, Work, Right); 10] = [
     ("Coordinate", Work::Alter, ByName),
     ("AskConsumerGroup", Work::Groups, ByName),
     ("ListConsumerGroups", Work::Describe, ByName),

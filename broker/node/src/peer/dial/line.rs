@@ -1,4 +1,4 @@
-//! What carries one connection to a peer: frames on TCP or TLS, or a stream of gRPC for a broker that knows no frames.
+//! One outgoing connection to a peer, over TCP or TLS.
 
 use super::{Ended, Found, Frames};
 use crate::limits;
@@ -7,137 +7,106 @@ use crate::peer::outflow::Outflow;
 use crate::peer::wire::{FrameReader, Outgoing, Watch};
 use crate::security::{PeerConnector, PeerProtocol};
 use raftline_proto::ids::NodeId;
-use raftline_proto::peer::PeerVerdict;
 use raftline_proto::peer::peer_client::PeerClient;
+use raftline_proto::peer::{CoordinateRequest, PeerVerdict};
 use raftline_security::tls::Duplex;
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
 use tokio::time::timeout;
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Status, Streaming};
+use tonic::Code;
+use tonic::transport::Endpoint;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Transport {
-    Frames,
-    Grpc,
-}
-
-/// A connection on which nothing is said yet.
-pub(super) enum Socket {
-    Frames(Box<dyn Duplex>),
-    Grpc(Channel),
-}
-
-impl Socket {
-    pub(super) async fn connect(
-        connector: &PeerConnector,
-        transport: Transport,
-        (node, address): (NodeId, &str),
-        class: ConnectionClass,
-    ) -> Result<Self, Ended> {
-        let connecting = async {
-            Ok::<_, Box<dyn Error + Send + Sync>>(match transport {
-                Transport::Frames => {
-                    Self::Frames(connector.connect(address, Some(node), PeerProtocol::Frames).await?)
-                }
-                Transport::Grpc => {
-                    Self::Grpc(connector.channel(endpoint(address, class)?, Some(node)).await?)
-                }
-            })
-        };
-        match timeout(limits::PEER_HANDSHAKE_TIMEOUT, connecting).await {
-            Ok(Ok(socket)) => Ok(socket),
-            Ok(Err(error)) => Err(Ended::NotReached { error: chain(&*error), found: found_by(&*error) }),
-            Err(_) => Err(Ended::NotReached { error: "no answer in time".to_owned(), found: Found::Nothing }),
-        }
+/// Opens the socket for a frame connection.
+pub(super) async fn connect(
+    connector: &PeerConnector,
+    node: NodeId,
+    address: &str,
+) -> Result<Box<dyn Duplex>, Ended> {
+    let connecting = connector.connect(address, Some(node), PeerProtocol::Frames);
+    match timeout(limits::PEER_HANDSHAKE_TIMEOUT, connecting).await {
+        Ok(connected) => connected.map_err(|error| not_reached(&error)),
+        Err(_) => Err(Ended::NotReached { error: "no answer in time".to_owned(), found: Found::Nothing }),
     }
 }
 
-fn endpoint(address: &str, class: ConnectionClass) -> Result<Endpoint, tonic::transport::Error> {
-    Ok(Endpoint::from_shared(format!("http://{address}"))?
-        .initial_stream_window_size(limits::HTTP2_STREAM_WINDOW_BYTES)
-        .initial_connection_window_size(limits::HTTP2_CONNECTION_WINDOW_BYTES)
-        .max_frame_size(limits::HTTP2_FRAME_BYTES)
-        .http2_keep_alive_interval(limits::PEER_PING_INTERVAL)
-        .keep_alive_timeout(class.ping_timeout())
-        .keep_alive_while_idle(true))
+/// Finds out why a peer closed a frame connection without a reply, by sending an empty gRPC request.
+///
+/// Returns `None` if that request shows nothing wrong, or times out.
+pub(super) async fn diagnose(connector: &PeerConnector, node: NodeId, address: &str) -> Option<Ended> {
+    let asking = async {
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
+        let channel = match connector.channel(endpoint, Some(node)).await {
+            Ok(channel) => channel,
+            Err(error) => return Some(not_reached(&error)),
+        };
+        let status = PeerClient::new(channel).coordinate(CoordinateRequest::default()).await.err()?;
+        let error = if status.code() == Code::Unimplemented {
+            "the peer runs the first release of Raftline, which cannot be mixed with this version: stop all brokers, \
+             then start all of them with this version"
+                .to_owned()
+        } else {
+            // The status's own `Display` would add the debug form of its cause.
+            caused(status.message().to_owned(), status.source())
+        };
+        Some(Ended::NotReached { error, found: Found::Listener })
+    };
+    timeout(limits::PEER_HANDSHAKE_TIMEOUT, asking).await.ok()?
 }
 
-/// A connection that has been answered. Frames leave only while [`Line::verdict`] is awaited.
-pub(super) enum Line {
-    Frames { reader: FrameReader, outflow: Arc<Outflow>, watch: Watch },
-    Grpc { verdicts: Box<Streaming<PeerVerdict>>, _client: PeerClient<Channel> },
+fn not_reached(error: &(dyn Error + 'static)) -> Ended {
+    Ended::NotReached { error: chain(error), found: found_by(error) }
+}
+
+/// A connection whose hello was answered. Frames are written only while [`Line::verdict`] is awaited.
+pub(super) struct Line {
+    reader: FrameReader,
+    outflow: Arc<Outflow>,
+    watch: Watch,
 }
 
 impl Line {
     /// Sends `frames`, of which the first is the hello, and waits for the verdict.
     pub(super) async fn call(
-        socket: Socket,
+        socket: Box<dyn Duplex>,
         class: ConnectionClass,
         frames: Frames,
     ) -> Result<(Self, PeerVerdict), Ended> {
-        let not_reached = |error, found| Ended::NotReached { error, found };
-        let mut line = match socket {
-            Socket::Frames(stream) => {
-                let (from, to) = tokio::io::split(stream);
-                let outflow = Outflow::new(Arc::clone(&frames.queue), frames, Outgoing::beginning(class), to);
-                let mut reader = FrameReader::new(from);
-                let answered = tokio::select! {
-                    biased;
-                    preface = reader.preface() => preface,
-                    failure = outflow.run() => Err(failure),
-                };
-                answered.map_err(|error| not_reached(error.to_string(), Found::NoFrames))?;
-                Self::Frames { watch: reader.watch(class), reader, outflow }
-            }
-            Socket::Grpc(channel) => {
-                let mut client =
-                    PeerClient::new(channel).max_decoding_message_size(limits::PEER_HANDSHAKE_BYTES_MAX);
-                let response = match class {
-                    ConnectionClass::Bulk => client.bulk(frames).await,
-                    ConnectionClass::Control => client.control(frames).await,
-                };
-                let response = response.map_err(|status| not_reached(words(&status), Found::Listener))?;
-                Self::Grpc { verdicts: Box::new(response.into_inner()), _client: client }
-            }
+        let (from, to) = tokio::io::split(socket);
+        let outflow = Outflow::new(Arc::clone(&frames.queue), frames, Outgoing::beginning(class), to);
+        let mut reader = FrameReader::new(from);
+        let answered = tokio::select! {
+            biased;
+            preface = reader.preface() => preface,
+            failure = outflow.run() => Err(failure),
         };
-        let verdict = line.verdict().await.map_err(|why| not_reached(why, Found::Listener))?;
+        answered.map_err(|error| Ended::NotReached { error: error.to_string(), found: Found::NoFrames })?;
+        let mut line = Self { watch: reader.watch(class), reader, outflow };
+        let verdict =
+            line.verdict().await.map_err(|error| Ended::NotReached { error, found: Found::Listener })?;
         Ok((line, verdict))
     }
 
-    /// The next verdict, or why none will come.
+    /// Returns the next verdict, or the reason why the connection ended.
     pub(super) async fn verdict(&mut self) -> Result<PeerVerdict, String> {
-        match self {
-            Self::Frames { reader, outflow, watch } => {
-                let keeping_alive = async {
-                    loop {
-                        match watch.tick().await {
-                            Ok(()) => outflow.keep_alive(),
-                            Err(silent) => return silent,
-                        }
-                    }
-                };
-                // A refusal says more than the broken pipe that follows it.
-                let verdict = tokio::select! {
-                    biased;
-                    verdict = reader.verdict() => verdict,
-                    silent = keeping_alive => Err(silent),
-                    failure = outflow.run() => Err(failure),
-                };
-                verdict.map_err(|error| error.to_string())
+        let Self { reader, outflow, watch } = self;
+        let keeping_alive = async {
+            loop {
+                match watch.tick().await {
+                    Ok(()) => outflow.keep_alive(),
+                    Err(silent) => return silent,
+                }
             }
-            Self::Grpc { verdicts, .. } => {
-                let verdict = verdicts.message().await.map_err(|status| words(&status))?;
-                verdict.ok_or_else(|| "closed by the peer".to_owned())
-            }
-        }
+        };
+        // A refusal says more than the broken pipe that follows it.
+        let verdict = tokio::select! {
+            biased;
+            verdict = reader.verdict() => verdict,
+            silent = keeping_alive => Err(silent),
+            failure = outflow.run() => Err(failure),
+        };
+        verdict.map_err(|error| error.to_string())
     }
-}
-
-/// A status without the debug form of its cause that its own display adds.
-fn words(status: &Status) -> String {
-    caused(status.message().to_owned(), status.source())
 }
 
 /// The message with everything that caused it.

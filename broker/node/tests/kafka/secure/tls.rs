@@ -4,8 +4,11 @@ use super::{Secured, config, until};
 use crate::client::Connection;
 use crate::common::Running;
 use hyper_util::rt::TokioIo;
+use prost::Message;
 use raftline_proto::access::Permission::Allow;
-use raftline_proto::peer::{Hello, PeerFrame, peer_client::PeerClient, peer_frame::Frame};
+use raftline_proto::peer::{
+    CoordinateRequest, Hello, PeerFrame, PeerVerdict, peer_client::PeerClient, peer_frame::Frame,
+};
 use raftline_security::tls::{Duplex, client_config, connect};
 use std::os::unix::fs::PermissionsExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -85,13 +88,36 @@ async fn certificates_are_replaced_while_connections_stay() {
     secured.stop().await;
 }
 
+/// Opens a control connection with a hello from node 3, and returns the broker's verdict.
+async fn introduce_as_node_3(mut stream: Box<dyn Duplex>) -> PeerVerdict {
+    let hello = Hello { from_node: 3, to_node: 1, cluster_name: "dev".into(), ..<_>::default() };
+    let head = PeerFrame { frame: Some(Frame::Hello(hello)) }.encode_to_vec();
+    let sizes = [head.len() + 4, head.len()].map(|size| u32::try_from(size).unwrap().to_le_bytes());
+    stream.write_all(&[b"\xb7RAFTL1C", sizes.as_flattened(), &head].concat()).await.unwrap();
+    stream.flush().await.unwrap();
+    // The preface and the frame's size come first.
+    stream.read_exact(&mut [0; 12]).await.unwrap();
+    let mut head = vec![0; stream.read_u32_le().await.unwrap() as usize];
+    stream.read_exact(&mut head).await.unwrap();
+    PeerVerdict::decode(&*head).unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broker_is_believed_to_be_the_node_of_its_certificate_alone() {
     let secured = Secured::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
     let address = &secured.broker.address;
+    for (own, expected) in [
+        ("node-2", "node 1 refuses node 3: its certificate is that of node 2"),
+        ("node-3", "ProtocolVersion"),
+        ("Ann", "reason: Certificate"),
+        ("", "reason: Certificate"),
+    ] {
+        let stream = dial(&secured, address, ["ca.pem", own, "raftline-frames"]).await.unwrap();
+        let verdict = format!("{:?}", introduce_as_node_3(stream).await);
+        assert!(verdict.contains(expected), "`{own}`: {verdict}");
+    }
     for (own, protocol, expected) in [
-        ("node-2", "raftline-brokers", "node 1 refuses node 3: its certificate is that of node 2"),
-        ("node-3", "raftline-brokers", "ProtocolVersion"),
+        ("node-3", "raftline-brokers", "Ok(Response"),
         ("Ann", "raftline-brokers", "Unauthenticated"),
         ("", "raftline-brokers", "Unauthenticated"),
         // Who signs for clients makes no brokers.
@@ -104,15 +130,7 @@ async fn a_broker_is_believed_to_be_the_node_of_its_certificate_alone() {
         let mut peer = PeerClient::new(
             tonic::transport::Endpoint::from_static("http://broker").connect_with_connector_lazy(once),
         );
-        let hello = Hello { from_node: 3, to_node: 1, cluster_name: "dev".into(), ..<_>::default() };
-        let verdict = async {
-            peer.control(tokio_stream::once(PeerFrame { frame: Some(Frame::Hello(hello)) }))
-                .await?
-                .into_inner()
-                .message()
-                .await
-        };
-        let said = format!("{:?}", verdict.await);
+        let said = format!("{:?}", peer.coordinate(CoordinateRequest::default()).await);
         assert!(said.contains(expected), "`{own}` by {protocol}: {said}");
     }
     for (peer, tls, expected) in [
