@@ -6,10 +6,12 @@
 //! `counts` and `refusals` (what is told as metrics); `clock_note` (how the wall clock stood when a process ran here last).
 
 pub(crate) mod clock_note;
+pub(crate) mod completion;
 pub mod coordinator;
 pub(crate) mod counts;
 mod disk_probe;
 mod drops;
+mod engine_counts;
 pub mod executor;
 pub mod fetch_budget;
 mod freer;
@@ -20,6 +22,7 @@ mod leader_lines;
 pub(crate) mod leader_news;
 mod leaderships;
 pub mod machine_log;
+mod panic_guard;
 pub mod payload;
 pub mod preallocator;
 pub mod pulse;
@@ -35,6 +38,8 @@ pub mod shard_dirs;
 pub(crate) mod shard_thread;
 mod sinks;
 pub mod sync_pool;
+#[cfg(test)]
+mod test_rounds;
 pub mod thread_pool;
 pub(crate) mod trace;
 pub(crate) mod tracer;
@@ -59,6 +64,7 @@ use tokio::sync::mpsc;
 use crate::ballast;
 use crate::capacity;
 use crate::clock::Clock;
+use crate::engine::completion::Completion;
 use crate::engine::disk_probe::DiskProbe;
 use crate::engine::executor::{CompactionJob, Executor, FileWork, OpenJob, ReadJob};
 use crate::engine::freer::Freer;
@@ -69,7 +75,7 @@ use crate::engine::preallocator::{Finding, Preallocator};
 use crate::engine::pulse::{PulseEvent, PulseLine, PulseThread, ShardActivity};
 use crate::engine::scrubber::{Scrubber, Sighting};
 use crate::engine::shard_dirs::ShardDirsError;
-use crate::engine::shard_thread::{Completion, ShardLinks, ShardThread};
+use crate::engine::shard_thread::{ShardLinks, ShardThread};
 use crate::engine::sync_pool::SyncPool;
 use crate::engine::thread_pool::{Queued, ThreadPool};
 use crate::engine::view::NodeView;
@@ -445,16 +451,4 @@ fn heart(shards: &[ShardConfig], replicas_max: u32, clock: Clock, clock_doubt: O
 pub fn default_reserve(data_dir: &std::path::Path) -> io::Result<u64> {
     let facts = rustix::fs::statvfs(data_dir)?;
     Ok(limits::DISK_RESERVE_BYTES.min(facts.f_blocks.saturating_mul(facts.f_frsize) / 20))
-}
-
-/// Aborts the process if its thread panics: a broker that goes on without one of its threads would hang its clients
-/// and hold its leaderships for ever.
-pub(crate) struct AbortOnPanic;
-
-impl Drop for AbortOnPanic {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            std::process::abort();
-        }
-    }
 }

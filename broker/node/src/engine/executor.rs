@@ -14,12 +14,9 @@
 //! Nothing is told "durable" before its round came back through [`Executor::sync_done`]. The durable floors are noted
 //! after that and flushed lazily: they may lag behind, never lead.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use raftline_proto::command::TrimReason;
 use raftline_proto::ids::{GroupId, Incarnation, Index};
 use raftline_proto::payload::encode_membership;
 use raftline_proto::time::{Monotonic, Now};
@@ -29,16 +26,16 @@ use raftline_storage::{
 };
 
 use crate::engine::payload::{OutReply, Payload};
-use crate::limits;
-use crate::log_limit::LogLimit;
+use crate::engine::shard_dirs::torn_by;
 
 mod admitting;
-mod appending;
 mod compacting;
 mod deferring;
+mod deletion;
 mod fetching;
 mod filing;
 mod journaling;
+mod open_logs;
 mod opening;
 mod outside;
 mod repairing;
@@ -46,9 +43,7 @@ mod resting;
 mod round;
 mod serving;
 mod shipping;
-mod spare;
-#[cfg(test)]
-pub(crate) mod testing;
+mod shortages;
 #[cfg(test)]
 mod tests;
 pub mod trash;
@@ -58,126 +53,61 @@ use admitting::HeldBack;
 use compacting::Compactions;
 pub use compacting::{CompactionDone, CompactionJob};
 use deferring::{ReadOrder, ReadOrders};
+use deletion::Deletions;
 use fetching::LateReads;
 pub use fetching::{ReadDone, ReadJob};
-use filing::{Departure, FootersDue};
+use filing::FileQueue;
 pub use filing::{FileWork, FileWorkDone};
 pub use journaling::open_journal;
-pub(super) use journaling::torn_by;
+pub use open_logs::Names;
+use open_logs::OpenLogs;
+use opening::Openings;
 pub use opening::{OpenJob, OpenedLog};
-pub use outside::{Lacks, Outside};
-use repairing::DamagedLog;
+pub use outside::Outside;
+use repairing::Repairs;
 use resting::Resting;
 pub use round::SyncRound;
+use round::SyncRounds;
 use serving::{OffsetSearch, Replicate};
 use shipping::Arrivals;
-use spare::Spare;
-use trash::TrashNames;
+pub use shortages::Lacks;
+use shortages::Shortages;
+use trash::Garbage;
 use voteless::Voteless;
 
 /// Performs one shard's effects. See the module's description.
+///
+/// Each part is defined in the submodule that works on it. Steps that span several parts are methods of the executor.
 pub struct Executor<D: Disk> {
     disk: D,
     groups_dir: PathBuf,
-    state: StateFile<D>,
-    journal: SharedJournal<D>,
-    /// Logs that count as torn when they are opened, since the journal was.
-    torn: BTreeSet<GroupId>,
     /// When the last turn ended.
     now: Monotonic,
-    groups: BTreeMap<GroupId, Box<Group<D>>>,
-    damaged: BTreeMap<GroupId, DamagedLog<D>>,
-    voteless: Voteless,
-    /// Groups whose logs are being opened elsewhere, with their latest settings.
-    being_opened: BTreeMap<GroupId, LogConfig>,
-    /// Groups whose logs are open, with the next entry to replay.
-    opening: VecDeque<(GroupId, Index)>,
-    /// Groups with entries buffered and not yet written, once each.
-    unwritten: Vec<GroupId>,
-    /// Groups that refused an append this turn, once each.
-    refused: Vec<GroupId>,
-    /// Groups with something written that no round covers yet.
-    dirty: BTreeSet<GroupId>,
-    /// Deleted groups. The state file does not say so yet.
-    doomed: Vec<GroupId>,
-    /// Deleted groups; the round in flight makes the state file say so.
-    forgetting: Vec<GroupId>,
-    /// Deleted groups whose directories may go now.
-    forgotten: Vec<GroupId>,
-    /// All of these, and those whose directories are being renamed.
-    departures: BTreeMap<GroupId, Departure>,
-    /// Groups whose logs could not be opened, for want of a descriptor or because of another I/O error, and when to retry.
-    short: Vec<GroupId>,
-    short_until: Option<Monotonic>,
-    /// The groups with another I/O error. Their replicas are closed until a retry succeeds.
-    unopened: BTreeSet<GroupId>,
-    /// Groups whose logs were cut and wait for room to go on.
-    owing: BTreeSet<GroupId>,
-    /// Events whose entries wait for room.
+
+    // Writes and their durability.
+    logs: OpenLogs<D>,
+    state: StateFile<D>,
+    journal: SharedJournal<D>,
+    rounds: SyncRounds,
     held_back: HeldBack,
+    shortages: Shortages<D>,
+
+    // Reads on other threads.
     late_reads: LateReads,
     read_orders: ReadOrders,
-    /// Renamed, and to be freed.
-    trash: Vec<PathBuf>,
-    trash_names: TrashNames,
-    /// Files of segments that are no part of their logs any more.
-    old_files: Vec<PathBuf>,
-    /// Segments whose names others have, to be closed elsewhere.
-    nameless: Vec<Arc<D::File>>,
-    /// Whether a [`FileWork`] is under way.
-    filing: bool,
-    footers: FootersDue,
-    arrivals: Arrivals<D>,
-    resting: Resting,
-    spare: Spare<D>,
-    /// Lines about what all groups may lack at once.
-    shortages: LogLimit,
+
+    // Replicas that are not open.
+    openings: Openings,
+    voteless: Voteless,
+    repairs: Repairs<D>,
+    deletions: Deletions,
+
+    // Background work on files.
+    file_queue: FileQueue,
     compactions: Compactions<D>,
-    sync: SyncState,
-    lazy: LazyState,
-    names: Names,
-    bytes_appended: u64,
-    lacks: Lacks,
+    arrivals: Arrivals<D>,
+    garbage: Garbage<D>,
 }
-
-/// An open group.
-struct Group<D: Disk> {
-    log: Log<D>,
-    /// Invariant: in `Executor::unwritten` exactly if this is set.
-    unwritten: bool,
-    /// The disk refused an append this turn: later ones of the same turn would leave a gap, so they are dropped.
-    refused: bool,
-    /// The disk refused the last write.
-    full: bool,
-    /// Why records went last.
-    trim_reason: Option<TrimReason>,
-    /// An allocation is under way that nobody waits for.
-    allocating: bool,
-    /// How many are, all told.
-    allocations: usize,
-    /// Read or written since resting groups were looked for last.
-    awake: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SyncState {
-    Idle,
-    InFlight,
-    /// A sync failed: nothing is performed any more.
-    Failed,
-}
-
-/// Whether durable floors or commit hints have changed since they were flushed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LazyState {
-    Clean,
-    /// They have, in this turn.
-    Changed,
-    ChangedSince(Monotonic),
-}
-
-/// What people call a group: topic and partition.
-pub type Names = Arc<dyn Fn(GroupId) -> String + Send + Sync>;
 
 impl<D: Disk> Executor<D> {
     /// An executor for one shard of the broker at `data_dir`, which exists.
@@ -188,59 +118,39 @@ impl<D: Disk> Executor<D> {
         let dir = data_dir.join(format!("shard-{shard}"));
         let state = StateFile::open(disk.clone(), &dir, shard)?;
         let (journal, replayed) = journaling::open_journal(&disk, data_dir, shard, incarnation)?;
-        let spare = Spare::new(disk.clone(), dir.join("state"));
-        let mut executor = Self {
-            torn: journaling::torn_by(replayed, &state),
+        let shortages = Shortages::new(&disk, dir.join("state"));
+        let openings = Openings::new(torn_by(replayed, &state));
+        let groups_dir = logs_dir(data_dir);
+        let garbage = Garbage::find(&disk, &groups_dir, shard)
+            .map_err(|source| StateError::Io { file: groups_dir.clone(), source })?;
+        Ok(Self {
             voteless: Voteless::of(&state),
             disk,
-            groups_dir: logs_dir(data_dir),
+            groups_dir,
+            now: Monotonic::ZERO,
+            logs: OpenLogs::new(),
             state,
             journal,
-            now: Monotonic::ZERO,
-            groups: BTreeMap::new(),
-            damaged: BTreeMap::new(),
-            being_opened: BTreeMap::new(),
-            opening: VecDeque::new(),
-            unwritten: Vec::new(),
-            refused: Vec::new(),
-            dirty: BTreeSet::new(),
-            doomed: Vec::new(),
-            forgetting: Vec::new(),
-            forgotten: Vec::new(),
-            departures: BTreeMap::new(),
-            short: Vec::new(),
-            short_until: None,
-            unopened: BTreeSet::new(),
-            owing: BTreeSet::new(),
+            rounds: SyncRounds::new(),
             held_back: HeldBack::default(),
+            shortages,
             late_reads: LateReads::default(),
             read_orders: ReadOrders::default(),
-            trash: Vec::new(),
-            trash_names: TrashNames::default(),
-            old_files: Vec::new(),
-            nameless: Vec::new(),
-            filing: false,
-            footers: FootersDue::default(),
-            resting: Resting::new(usize::MAX),
-            spare,
-            shortages: LogLimit::once_in(limits::SHORTAGE_LINE_EVERY),
+            openings,
+            repairs: Repairs::new(),
+            deletions: Deletions::default(),
+            file_queue: FileQueue::new(),
             compactions: Compactions::default(),
-            sync: SyncState::Idle,
-            lazy: LazyState::Clean,
-            bytes_appended: 0,
-            lacks: Lacks::default(),
-            names: Arc::new(|group| format!("group {group}")),
             arrivals: Arrivals::new(),
-        };
-        let file = executor.groups_dir.clone();
-        executor.find_trash(shard).map_err(|source| StateError::Io { file, source })?;
-        Ok(executor)
+            garbage,
+        })
     }
 
     /// What people call a group, for the log.
     #[must_use]
-    pub fn named_by(self, names: Names) -> Self {
-        Self { names, ..self }
+    pub fn named_by(mut self, names: Names) -> Self {
+        self.logs.names = names;
+        self
     }
 
     /// Logs have at most about so many files open between turns, a few that are being written aside.
@@ -248,7 +158,8 @@ impl<D: Disk> Executor<D> {
     pub fn holding(mut self, files_max: usize) -> Self {
         // Most of what the journal's two laps hold open, logs do as well.
         self.journal.limits.files = (files_max / 4).max(2);
-        Self { resting: Resting::new(files_max), ..self }
+        self.logs.resting = Resting::new(files_max);
+        self
     }
 
     /// See [`StateFile::rewritten_from`].
@@ -265,7 +176,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         for effect in effects.drain(..) {
-            if self.sync != SyncState::Failed {
+            if !self.rounds.has_failed() {
                 self.perform_one(effect, outside, answers);
             }
         }
@@ -274,38 +185,36 @@ impl<D: Disk> Executor<D> {
     /// Ends the turn: writes what is buffered, goes on with groups that are being opened, removes what was deleted and
     /// starts a sync round if none is in flight.
     pub fn end_turn(&mut self, now: Now, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
-        if self.sync == SyncState::Failed {
+        if self.rounds.has_failed() {
             return;
         }
         self.now = now.monotonic;
-        self.write_all();
+        self.logs.write_all(&mut self.shortages);
         self.journal.tick(self.now);
-        self.tell_refused(answers);
-        self.spare.take_back();
+        self.logs.tell_refused(answers);
+        self.shortages.take_spare_back(&self.disk);
         self.open_again(outside, answers);
         self.try_again(now.monotonic, outside, answers);
         self.replay_some(now.monotonic, outside, answers);
         self.begin_compaction(outside, answers);
-        if self.sync == SyncState::Idle {
+        if self.rounds.is_idle() {
             self.put_away(outside, answers);
         }
-        if self.lazy == LazyState::Changed {
-            self.lazy = LazyState::ChangedSince(now.monotonic);
-        }
-        if self.sync == SyncState::Idle
-            && let Some(round) = self.begin_round(now.monotonic, self.lazy_due(now.monotonic), outside)
+        self.rounds.end_turn(now.monotonic);
+        if self.rounds.is_idle()
+            && let Some(round) = self.begin_round(now.monotonic, self.rounds.lazy_due(now.monotonic), outside)
         {
-            self.sync = SyncState::InFlight;
+            self.rounds.start();
             outside.start_sync(round);
         }
-        if self.lacks.descriptors {
+        if self.shortages.lacks.descriptors {
             self.journal.end_lap();
         }
-        if self.sync == SyncState::Idle {
+        if self.rounds.is_idle() {
             // The state file had nothing to say about them.
             self.put_away(outside, answers);
         }
-        self.rest_some(now.monotonic);
+        self.logs.rest_some(now.monotonic);
     }
 
     /// An allocation came back.
@@ -320,20 +229,17 @@ impl<D: Disk> Executor<D> {
         if let Err(error) = &result
             && allocation.sync_failed()
         {
-            self.sync = SyncState::Failed;
-            outside.sync_failed(error);
+            self.rounds.fail(error, outside);
             return;
         }
-        if self.allocated_in_vain(group) {
+        if self.deletions.allocated_in_vain(group) {
             return;
         }
         if !allocation.can_wait() {
             self.held_back.made(group, result.is_ok());
         }
-        if let Some(damaged) = self.damaged.get_mut(&group) {
-            damaged.allocations = damaged.allocations.saturating_sub(1);
-        }
-        if let Some(open) = self.groups.get_mut(&group) {
+        self.repairs.allocated(group);
+        if let Some(open) = self.logs.groups.get_mut(&group) {
             open.allocations = open.allocations.saturating_sub(1);
             open.allocating &= allocation.is_awaited();
             open.log.allocated(allocation, result);
@@ -355,20 +261,13 @@ impl<D: Disk> Executor<D> {
     /// How much waits to be done: groups to be opened, written, synced or deleted, and files to be removed.
     #[must_use]
     pub fn waiting(&self) -> usize {
-        let groups = self.unwritten.len() + self.refused.len() + self.dirty.len() + self.doomed.len();
-        let unopened = self.departures.len()
-            + self.being_opened.len()
-            + self.opening.len()
-            + self.short.len()
-            + self.owing.len();
-        groups
-            + unopened
+        self.logs.waiting()
+            + self.openings.waiting()
+            + self.deletions.waiting()
             + self.held_back.groups()
             + self.late_reads.len()
             + self.read_orders.len()
-            + self.trash.len()
-            + self.old_files.len()
-            + self.nameless.len()
+            + self.garbage.waiting()
     }
 
     /// How much the shard has put on record: see [`StateFile::recorded`].
@@ -380,37 +279,44 @@ impl<D: Disk> Executor<D> {
     /// When [`Executor::end_turn`] has something to do although nothing happens.
     #[must_use]
     pub fn deadline(&self) -> Option<Monotonic> {
-        let flush = match (self.sync, self.lazy) {
-            (SyncState::Failed, _) => return None,
-            (SyncState::Idle, LazyState::ChangedSince(since)) => Some(since + limits::LAZY_FLUSH_INTERVAL),
-            // A round that comes back makes a turn of its own.
-            (SyncState::Idle | SyncState::InFlight, _) => None,
-        };
-        let others =
-            [self.resting.deadline(), self.short_until, self.held_back.deadline(), self.journal.deadline()];
-        flush.into_iter().chain(others.into_iter().flatten()).min()
+        if self.rounds.has_failed() {
+            return None;
+        }
+        let deadlines = [
+            self.rounds.deadline(),
+            self.logs.resting.deadline(),
+            self.openings.deadline(),
+            self.held_back.deadline(),
+            self.journal.deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
     }
 
     /// A group's log, to look at: what a checker or an offline comparison reads. `None` if the group is not open.
     #[must_use]
     pub fn log(&self, group: GroupId) -> Option<&Log<D>> {
-        self.groups.get(&group).map(|open| &open.log)
+        self.logs.groups.get(&group).map(|open| &open.log)
     }
 
     /// How many bytes of entries were appended since this was last asked.
     pub fn take_bytes_appended(&mut self) -> u64 {
-        std::mem::take(&mut self.bytes_appended)
+        std::mem::take(&mut self.logs.bytes_appended)
     }
 
     /// What was lacking since this was asked last.
     pub fn take_lacks(&mut self) -> Lacks {
-        std::mem::take(&mut self.lacks)
+        std::mem::take(&mut self.shortages.lacks)
+    }
+
+    /// Whether many groups have gone to rest since this was true last, and fewer are awake: the time to give memory back.
+    pub fn take_calm(&mut self) -> bool {
+        self.logs.take_calm()
     }
 
     /// Whether a sync round is in flight.
     #[must_use]
     pub fn is_syncing(&self) -> bool {
-        self.sync == SyncState::InFlight
+        self.rounds.is_in_flight()
     }
 
     /// Writes and syncs all there is, floors included, on this thread: the last act of a graceful stop, once no
@@ -419,16 +325,16 @@ impl<D: Disk> Executor<D> {
     /// # Errors
     /// Whatever the disk said.
     pub fn shutdown(&mut self, outside: &mut impl Outside<D>) -> io::Result<()> {
-        if self.sync == SyncState::Failed {
+        if self.rounds.has_failed() {
             return Ok(());
         }
-        assert!(self.sync == SyncState::Idle, "the last round has come back");
-        self.cancel_compaction();
-        self.write_all();
+        assert!(self.rounds.is_idle(), "the last round has come back");
+        self.compactions.cancel();
+        self.logs.write_all(&mut self.shortages);
         // Twice: the first round's success is what the second one notes.
         for _ in 0..2 {
             let Some(round) = self.begin_round(Monotonic::ZERO, Lazy::Flush, outside) else { break };
-            self.sync = SyncState::InFlight;
+            self.rounds.start();
             let result = round.run();
             self.sync_done(round, &result, outside, &mut Vec::new());
             result?;
@@ -450,13 +356,9 @@ impl<D: Disk> Executor<D> {
         match effect {
             Effect::Open { group, config } => self.open(group, config, outside, answers),
             Effect::Configure { group, config } => {
-                if let Some(latest) = self.being_opened.get_mut(&group) {
-                    *latest = config;
-                }
-                if let Some(Departure { opens_again: Some(latest), .. }) = self.departures.get_mut(&group) {
-                    *latest = config;
-                }
-                if let Some(open) = self.groups.get_mut(&group) {
+                self.openings.configure(group, config);
+                self.deletions.configure(group, config);
+                if let Some(open) = self.logs.groups.get_mut(&group) {
                     open.log.configure(log_options(config));
                 }
             }
@@ -474,14 +376,16 @@ impl<D: Disk> Executor<D> {
             }
             Effect::NoteCommit { group, commit } => {
                 self.state.note_commit(group, commit);
-                self.footers.look_at(group);
-                self.note_lazy();
+                self.file_queue.check_footers(group);
+                self.rounds.note_lazy();
             }
-            Effect::Append { entry, payload } => self.append(&entry, payload),
+            Effect::Append { entry, payload } => self.logs.append(&entry, payload),
             Effect::Accept { group, entries, skip_bytes, payload } => {
-                self.accept(group, &entries, skip_bytes, &payload);
+                if self.logs.accept(group, &entries, skip_bytes, &payload) {
+                    self.discard_staged(group);
+                }
             }
-            Effect::RefuseAppends { group } => self.refuse_appends(group),
+            Effect::RefuseAppends { group } => self.logs.refuse_appends(group, &mut self.shortages),
             Effect::VerifyCopies(check) => answers.extend(outside.verify_copies(*check)),
             Effect::Truncate { group, from } => {
                 self.change(group, outside, answers, |log| log.truncate(from));
@@ -519,8 +423,8 @@ impl<D: Disk> Executor<D> {
                 let search = OffsetSearch { request, by, from, up_to };
                 self.defer(group, ReadOrder::Search(search), outside, answers);
             }
-            Effect::Survey { group } => self.survey(group, answers),
-            Effect::Compact { group, rule } => self.compact(group, rule),
+            Effect::Survey { group } => self.logs.survey(group, answers),
+            Effect::Compact { group, rule } => self.compactions.enqueue(group, rule),
             Effect::Appraise { group, older_than, bytes_max, up_to } => {
                 self.appraise(group, (older_than, bytes_max), up_to, answers);
             }
@@ -555,8 +459,8 @@ impl<D: Disk> Executor<D> {
             self.set_damaged(group);
             outside.group_damaged(group);
         }
-        self.groups.remove(&group);
-        self.dirty.remove(&group);
+        self.logs.groups.remove(&group);
+        self.logs.dirty.remove(&group);
         outside.group_failed(group, &reason);
         answers.push(Event::Failed { group, cause, reason });
     }
@@ -565,19 +469,6 @@ impl<D: Disk> Executor<D> {
     fn write_floors(&mut self) {
         if let Err(error) = self.state.write_floors() {
             tracing::debug!(%error, "the floors wait for their next flush");
-        }
-    }
-
-    fn note_lazy(&mut self) {
-        if self.lazy == LazyState::Clean {
-            self.lazy = LazyState::Changed;
-        }
-    }
-
-    fn lazy_due(&self, now: Monotonic) -> Lazy {
-        match self.lazy {
-            LazyState::ChangedSince(since) if now >= since + limits::LAZY_FLUSH_INTERVAL => Lazy::Flush,
-            _ => Lazy::Hold,
         }
     }
 }

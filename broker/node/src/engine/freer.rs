@@ -17,8 +17,8 @@ use raftline_proto::time::Monotonic;
 use raftline_storage::{Disk, RealDisk, lease_file};
 
 use crate::clock::Clock;
-use crate::engine::AbortOnPanic;
 use crate::engine::executor::trash::{Trash, origin_of};
+use crate::engine::panic_guard::AbortOnPanic;
 use crate::engine::view::NodeView;
 use crate::limits;
 

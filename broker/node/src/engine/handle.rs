@@ -3,23 +3,20 @@
 //! A task submits an event and goes on; a request carries a [`ReplySink`], through which its one answer comes back.
 //! A full inbox answers [`Busy`] at the door: nothing queues without bound behind it.
 
-use crate::engine::readmission::Readmitted;
-use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raftline_proto::ids::GroupId;
 use raftline_shard::types::{Event, FetchRequest, LogRead, ProduceRequest, RequestId, SnapshotWrite};
 use raftline_storage::Suspect;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
-use crate::engine::counts::ShardSizes;
-use crate::engine::fetch_budget::FetchShare;
+use crate::engine::completion::{Completion, ShardSizes};
 use crate::engine::inbox::{Class, Sender};
-use crate::engine::latency::BatchTimer;
 use crate::engine::payload::{OutReply, Payload};
-use crate::engine::shard_thread::Completion;
+use crate::engine::readmission::Readmitted;
 use crate::engine::sinks::{Kind, Sinks};
+pub use crate::engine::sinks::{Permits, ReplySink};
 use crate::engine::trace::Trace;
 
 /// The shard cannot take it now (its inbox is full) or not any more (the process is stopping). Nothing was done:
@@ -27,50 +24,6 @@ use crate::engine::trace::Trace;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the broker is busy: nothing was done, try again")]
 pub struct Busy;
-
-/// Where the answer to a request goes. Exactly one answer comes, unless the process stops first: then the sink is
-/// dropped.
-#[derive(Debug)]
-pub enum ReplySink {
-    /// To one waiting task.
-    One(oneshot::Sender<OutReply>),
-    /// Into the stream of a connection, with the connection's own tag. Unbounded because a shard never waits; the
-    /// connection bounds it by bounding how many of its requests are in flight.
-    Stream {
-        /// The connection's end.
-        replies: mpsc::UnboundedSender<(u64, OutReply)>,
-        /// What the connection knows the request by.
-        tag: u64,
-    },
-    /// Into another sink. What the request has taken is given back at that moment, whether or not its client reads the answer.
-    Holding(Box<ReplySink>, Permits),
-    /// Into another sink, as one partition's part of an answer that may be full without it.
-    Sharing(Box<ReplySink>, FetchShare),
-    /// Into another sink, and how long that took is noted.
-    Timed(Box<(ReplySink, BatchTimer)>),
-}
-
-/// Shares of the broker's budgets. The batches of one request hold them together.
-pub type Permits = Arc<dyn Any + Send + Sync>;
-
-impl ReplySink {
-    /// Hands the answer over. That nobody waits for it any more is no error.
-    pub(crate) fn send(self, reply: OutReply) {
-        match self {
-            Self::One(sender) => drop(sender.send(reply)),
-            Self::Stream { replies, tag } => drop(replies.send((tag, reply))),
-            Self::Sharing(sink, _) => sink.send(reply),
-            Self::Timed(timed) => {
-                timed.1.stop(&reply);
-                timed.0.send(reply);
-            }
-            Self::Holding(sink, permits) => {
-                drop(permits);
-                sink.send(reply);
-            }
-        }
-    }
-}
 
 /// What travels through a shard's ring.
 #[derive(Debug)]
@@ -446,6 +399,7 @@ mod tests {
     use super::*;
     use crate::engine::inbox::{InboxBounds, inbox};
     use std::task::{Context, Waker};
+    use tokio::sync::mpsc;
 
     #[test]
     fn fetches_that_end_keep_no_producer_waiting() {

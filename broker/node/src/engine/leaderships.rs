@@ -5,7 +5,6 @@
 //! the process runs.
 
 use crate::engine::payload::LeaderNews;
-use crate::engine::view::GroupLeader;
 use foldhash::HashMap;
 use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_raft::types::Role;
@@ -28,6 +27,16 @@ pub(crate) struct Leaderships {
     change: u64,
     /// Groups that have had a leader since they are here, or that were waited for long enough.
     settled: BTreeSet<GroupId>,
+}
+
+/// What this node knows of a group's leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GroupLeader {
+    pub term: Term,
+    /// The leader, if known.
+    pub leader: Option<NodeId>,
+    /// This node's role in the group.
+    pub role: Role,
 }
 
 impl Leaderships {

@@ -15,7 +15,7 @@ use raftline_proto::ids::GroupId;
 use raftline_shard::types::DiskSpace;
 use raftline_storage::{Allocation, Disk};
 
-use crate::engine::AbortOnPanic;
+use crate::engine::panic_guard::AbortOnPanic;
 use crate::limits;
 
 /// What the thread tells the shards.

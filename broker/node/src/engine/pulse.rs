@@ -16,8 +16,8 @@ use raftline_shard::types::Condition;
 use raftline_shard::types::{Event, LivenessChange};
 
 use crate::clock::Clock;
-use crate::engine::AbortOnPanic;
 use crate::engine::handle::Shards;
+use crate::engine::panic_guard::AbortOnPanic;
 use crate::engine::payload::{PeerBody, PeerMessage, PeerSender};
 use crate::engine::view::NodeView;
 use crate::identity::Recorded;

@@ -1,7 +1,7 @@
 //! The two threads of a shard (docs/decisions/0032). The one whose turn has begun a round of one file syncs it, and takes the next turn
 //! as well: neither wakes anybody. What comes in meanwhile wakes the other, so no turn waits for the disk.
 
-use crate::engine::AbortOnPanic;
+use crate::engine::panic_guard::AbortOnPanic;
 use crate::engine::seat::Seat;
 use crate::limits;
 use parking_lot::Mutex;

@@ -5,9 +5,8 @@
 //! 3. The identity promises M state files. This one write decides which folders count.
 //! 4. [`settle`] removes the old folders, and gives the staged ones their names.
 
-use super::executor::torn_by;
 use super::readmission::RECORDED_STEP;
-use super::shard_dirs::{self, ShardDirsError, is_on, shard_dir, staged_dir};
+use super::shard_dirs::{self, ShardDirsError, is_on, shard_dir, staged_dir, torn_by};
 use crate::identity::Copies;
 use raftline_proto::ids::Incarnation;
 use raftline_storage::{Disk, GROUPS_UNKNOWN, Replacement, StateError, StateFile, journal};

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use raftline_storage::{Disk, Listing, Scrub, Suspect};
 
-use crate::engine::AbortOnPanic;
+use crate::engine::panic_guard::AbortOnPanic;
 use crate::limits;
 
 /// What the thread has seen, for the logs to judge.
@@ -136,7 +136,7 @@ impl Pass {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::executor::testing::rounds;
+    use crate::engine::test_rounds::rounds;
     use raftline_storage::SimDisk;
 
     /// From the beginning of a pass to that of the next.

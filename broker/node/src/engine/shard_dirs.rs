@@ -7,8 +7,10 @@
 //! 3. it votes in term 5 again, for somebody else: two leaders.
 
 use crate::identity::Copies;
-use raftline_proto::ids::{GroupId, Term};
+use raftline_proto::ids::{GroupId, Position, Term};
+use raftline_storage::journal::Replayed;
 use raftline_storage::{Disk, FloorsFile, StateError, StateFile, logs_dir};
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -200,6 +202,16 @@ fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         listed => listed,
     }
+}
+
+/// The logs that may have lost their ends with records of the journal.
+pub(crate) fn torn_by<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
+    let Replayed { is_torn, mut homeless, .. } = replayed;
+    homeless.retain(|group| state.get(*group).floor > Position::ZERO);
+    if !homeless.is_empty() {
+        tracing::warn!(groups = ?homeless, "the journal had entries of logs whose directories are missing: after a power cut, these lack them if they are put back");
+    }
+    state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }
 
 #[cfg(test)]

@@ -4,7 +4,6 @@
 //! → effects in order → one write a group, one sync round, one write a peer, one wake a client's socket → park until the inbox rings or the next
 //! deadline. If a turn gave answers, the next one follows without parking.
 
-use crate::engine::readmission::Readmitted;
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,20 +20,18 @@ use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::JOURNAL_LEVEL;
 use raftline_shard::shard::Counters;
 use raftline_shard::types::{CoordinatorCommand, CopyCheck, Effect, Event, RequestId, ShardAlarm};
-use raftline_storage::{Allocation, Listing, RealDisk, Suspect};
-use tokio::sync::{mpsc, oneshot};
+use raftline_storage::{Allocation, RealDisk};
+use tokio::sync::mpsc;
 
 use crate::clock::Clock;
-use crate::engine::AbortOnPanic;
-use crate::engine::counts::{Distribution, ShardSizes};
+use crate::engine::completion::{Completion, ShardSizes};
+use crate::engine::counts::Distribution;
 use crate::engine::executor::trash::Trash;
-use crate::engine::executor::{
-    CompactionDone, CompactionJob, Executor, FileWork, FileWorkDone, OpenJob, OpenedLog, Outside, ReadDone,
-    ReadJob, SyncRound,
-};
+use crate::engine::executor::{CompactionJob, Executor, FileWork, OpenJob, Outside, ReadJob, SyncRound};
 use crate::engine::fetch_budget::FetchShare;
 use crate::engine::handle::{Shards, Submission};
 use crate::engine::inbox::Receiver;
+use crate::engine::panic_guard::AbortOnPanic;
 use crate::engine::payload::{OutReply, Payload, PeerMessage, PeerSender, SendOutcome};
 use crate::engine::preallocator::Allocations;
 use crate::engine::pulse::ShardActivity;
@@ -50,36 +47,6 @@ use crate::limits;
 
 /// The two lines between which a partition takes no records can be logged by themselves: all of a change of roles costs as much as that.
 const HAND_OVER_TARGET: &str = "raftline_broker::hand_over";
-
-/// What is never refused at a shard's inbox.
-pub(crate) enum Completion {
-    /// Something happened that must not be lost.
-    Event(Box<Event<Payload>>),
-    /// A sync round came to its end.
-    Synced { round: SyncRound<RealDisk>, result: io::Result<()> },
-    /// An allocation was run.
-    Allocated { group: GroupId, allocation: Allocation<RealDisk>, result: io::Result<()> },
-    /// A log was opened, or not.
-    Opened(Box<OpenedLog<RealDisk>>),
-    /// Another thread has read from a log.
-    Read(Box<ReadDone>),
-    /// A compaction came to its end.
-    Compacted(Box<CompactionDone<RealDisk>>),
-    /// Files were renamed and removed.
-    FilesDone(Box<FileWorkDone<RealDisk>>),
-    /// A place that a log of this shard has to examine.
-    Suspect(Suspect),
-    /// The same, with the verdict of [`Executor::examine`] sent back.
-    Examine(Suspect, oneshot::Sender<bool>),
-    /// The files that the logs of all shards have.
-    Listed(Arc<Listing>),
-    /// Other brokers have told their terms.
-    Readmitted(Readmitted),
-    /// Somebody looks at the metrics.
-    Measure(oneshot::Sender<ShardSizes>),
-    /// Sync, flush and end.
-    Stop,
-}
 
 /// What connects a shard with the rest of the node.
 pub(crate) struct ShardLinks {
@@ -231,9 +198,11 @@ impl<S: PeerSender> ShardThread<S> {
                     self.executor.check_listed(&listing, &mut self.world, &mut self.answers);
                 }
                 Completion::Readmitted(readmitted) => self.executor.readmit(readmitted),
-                Completion::Measure(asker) => drop(
-                    asker.send(ShardSizes { in_flight: self.shard.in_flight(), ..self.executor.sizes() }),
-                ),
+                Completion::Measure(asker) => drop(asker.send(ShardSizes {
+                    in_flight: self.shard.in_flight(),
+                    logs: self.executor.log_sizes(),
+                    read_and_held: self.executor.bytes_held(),
+                })),
                 Completion::Stop => self.stopping = true,
             }
         }

@@ -3,7 +3,7 @@
 
 use crate::eager;
 use crate::engine::fetch_budget::FetchShare;
-use crate::engine::handle::ReplySink;
+use crate::engine::latency::BatchTimer;
 use crate::engine::payload::{OutReply, Payload};
 use crate::limits;
 use foldhash::HashMap;
@@ -12,9 +12,54 @@ use raftline_proto::ids::Term;
 use raftline_shard::types::{
     CoordinatorError, DeleteError, Event, FetchError, ProduceError, Reply, RequestId,
 };
+use std::any::Any;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc, oneshot};
+
+/// Where the answer to a request goes. Exactly one answer comes, unless the process stops first: then the sink is
+/// dropped.
+#[derive(Debug)]
+pub enum ReplySink {
+    /// To one waiting task.
+    One(oneshot::Sender<OutReply>),
+    /// Into the stream of a connection, with the connection's own tag. Unbounded because a shard never waits; the
+    /// connection bounds it by bounding how many of its requests are in flight.
+    Stream {
+        /// The connection's end.
+        replies: mpsc::UnboundedSender<(u64, OutReply)>,
+        /// What the connection knows the request by.
+        tag: u64,
+    },
+    /// Into another sink. What the request has taken is given back at that moment, whether or not its client reads the answer.
+    Holding(Box<ReplySink>, Permits),
+    /// Into another sink, as one partition's part of an answer that may be full without it.
+    Sharing(Box<ReplySink>, FetchShare),
+    /// Into another sink, and how long that took is noted.
+    Timed(Box<(ReplySink, BatchTimer)>),
+}
+
+/// Shares of the broker's budgets. The batches of one request hold them together.
+pub type Permits = Arc<dyn Any + Send + Sync>;
+
+impl ReplySink {
+    /// Hands the answer over. That nobody waits for it any more is no error.
+    pub(crate) fn send(self, reply: OutReply) {
+        match self {
+            Self::One(sender) => drop(sender.send(reply)),
+            Self::Stream { replies, tag } => drop(replies.send((tag, reply))),
+            Self::Sharing(sink, _) => sink.send(reply),
+            Self::Timed(timed) => {
+                timed.1.stop(&reply);
+                timed.0.send(reply);
+            }
+            Self::Holding(sink, permits) => {
+                drop(permits);
+                sink.send(reply);
+            }
+        }
+    }
+}
 
 /// The sinks of all shards.
 #[derive(Clone, Debug)]
@@ -168,7 +213,6 @@ impl TurnReplies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::sync::oneshot;
 
     #[tokio::test]
     async fn what_is_decided_in_a_turn_that_does_not_end_is_answered_all_the_same() {

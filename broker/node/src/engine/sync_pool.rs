@@ -88,7 +88,7 @@ impl<D: Disk> SyncJob<D> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::executor::testing::rounds;
+    use crate::engine::test_rounds::rounds;
     use std::sync::mpsc;
 
     #[test]

@@ -9,7 +9,7 @@ use std::thread::{Builder, JoinHandle};
 
 use parking_lot::{Condvar, Mutex};
 
-use crate::engine::AbortOnPanic;
+use crate::engine::panic_guard::AbortOnPanic;
 use crate::limits;
 
 /// Threads that run jobs `J`. Whoever submits bounds the queue.

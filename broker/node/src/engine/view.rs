@@ -10,9 +10,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::engine::counts::EngineCounts;
 use crate::engine::drops::Drops;
+use crate::engine::engine_counts::EngineCounts;
 use crate::engine::leader_lines::{self, LeaderLines};
+pub use crate::engine::leaderships::GroupLeader;
 use crate::engine::leaderships::Leaderships;
 use crate::engine::payload::LeaderNews;
 use crate::engine::reports::Reports;
@@ -21,7 +22,6 @@ use arc_swap::ArcSwap;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use raftline_proto::ids::{GroupId, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
-use raftline_raft::types::Role;
 use raftline_shard::ClockDoubt;
 use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::{Condition, CoordinatorCommand, CopyCheck, LivenessChange};
@@ -98,16 +98,6 @@ enum Reachability {
     Up { visit: u64 },
     /// It does not.
     Down { since: Monotonic },
-}
-
-/// What this node knows of a group's leader.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GroupLeader {
-    pub term: Term,
-    /// The leader, if known.
-    pub leader: Option<NodeId>,
-    /// This node's role in the group.
-    pub role: Role,
 }
 
 impl Default for NodeView {

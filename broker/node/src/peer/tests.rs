@@ -71,13 +71,13 @@ fn shards(is_behind: Arc<AtomicBool>) -> (Shards, PulseLine, mpsc::UnboundedRece
     let forward = move || {
         let (mut submissions, mut completions): (
             Vec<Submission>,
-            Vec<crate::engine::shard_thread::Completion>,
+            Vec<crate::engine::completion::Completion>,
         ) = (Vec::new(), Vec::new());
         while !events.is_closed() {
             let count = if is_behind.load(Ordering::SeqCst) { 0 } else { 64 };
             receiver.take(count, &mut submissions, &mut completions);
             for completion in completions.drain(..) {
-                if let crate::engine::shard_thread::Completion::Event(event) = completion {
+                if let crate::engine::completion::Completion::Event(event) = completion {
                     drop(events.send(Heard::Shard(*event)));
                 }
             }

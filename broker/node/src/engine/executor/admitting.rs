@@ -13,6 +13,7 @@ use raftline_raft::types::Message;
 use raftline_shard::types::{Event, ProduceRequest};
 use raftline_storage::{Demand, Disk, Room};
 
+use super::open_logs::OpenLogs;
 use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
@@ -76,6 +77,73 @@ impl HeldBack {
             queue.room = if is_made { Making::Not } else { Making::Failed };
         }
     }
+
+    /// Lets in what has waited for room in one group's log, in order, until there is none.
+    fn admit_some<D: Disk>(
+        &mut self,
+        now: Monotonic,
+        group: GroupId,
+        logs: &mut OpenLogs<D>,
+        outside: &mut impl Outside<D>,
+        admitted: &mut Vec<Event<Payload>>,
+    ) {
+        let Some(mut queue) = self.queues.remove(&group) else { return };
+        let goes_on = queue.room == Making::Failed || self.is_full();
+        while let Some(held) = queue.events.pop_front() {
+            let let_in = match queue.room {
+                _ if goes_on || now >= held.until() => Ok(()),
+                Making::UnderWay => Err(Making::UnderWay),
+                Making::Not | Making::Failed => self.let_in(group, held.demand, logs, outside),
+            };
+            if let Err(room) = let_in {
+                queue.events.push_front(held);
+                queue.room = room;
+                self.queues.insert(group, queue);
+                return;
+            }
+            self.bytes -= held.demand.bytes();
+            admitted.push(held.event);
+        }
+    }
+
+    /// Lets entries in that can be written into room that is there, or that nobody can make for them now. For others it is
+    /// made.
+    fn let_in<D: Disk>(
+        &mut self,
+        group: GroupId,
+        demand: Demand,
+        logs: &mut OpenLogs<D>,
+        outside: &mut impl Outside<D>,
+    ) -> Result<(), Making> {
+        if let Some(queue) = self.queues.get(&group) {
+            return Err(queue.room);
+        }
+        if demand.is_empty() {
+            return Ok(());
+        }
+        logs.touch(group);
+        let Some(open) = logs.groups.get_mut(&group).filter(|open| !open.full) else { return Ok(()) };
+        // Room is made for what is alone: making it takes the next file away for a while, which others may need.
+        if let Some(before) = self.let_in.get_mut(&group) {
+            let coming = before.and(demand);
+            if !open.log.has_room(coming) {
+                return Err(Making::Not);
+            }
+            *before = coming;
+            return Ok(());
+        }
+        match open.log.room_for(demand) {
+            Room::Here | Room::Unknown => {}
+            Room::BeingMade => return Err(Making::UnderWay),
+            Room::ToBeMade(allocation) => {
+                open.allocations += 1;
+                outside.allocate(group, allocation);
+                return Err(Making::UnderWay);
+            }
+        }
+        self.let_in.insert(group, demand);
+        Ok(())
+    }
 }
 
 impl WaitingEvent {
@@ -99,14 +167,14 @@ impl<D: Disk> Executor<D> {
         let mut admitted = Vec::new();
         let groups: Vec<GroupId> = self.held_back.queues.keys().copied().collect();
         for group in groups {
-            self.admit_some(now, group, outside, &mut admitted);
+            self.held_back.admit_some(now, group, &mut self.logs, outside, &mut admitted);
         }
         for event in events {
             let Some((group, demand)) = room_wanted(&event, &appends) else {
                 admitted.push(event);
                 continue;
             };
-            match self.let_in(group, demand, outside) {
+            match self.held_back.let_in(group, demand, &mut self.logs, outside) {
                 Ok(()) => admitted.push(event),
                 Err(room) => {
                     let new = || Queue { events: VecDeque::new(), room };
@@ -118,71 +186,6 @@ impl<D: Disk> Executor<D> {
         }
         self.late_reads.note_completed(&admitted);
         admitted
-    }
-
-    /// Lets in what has waited for room in one group's log, in order, until there is none.
-    fn admit_some(
-        &mut self,
-        now: Monotonic,
-        group: GroupId,
-        outside: &mut impl Outside<D>,
-        admitted: &mut Vec<Event<Payload>>,
-    ) {
-        let Some(mut queue) = self.held_back.queues.remove(&group) else { return };
-        let goes_on = queue.room == Making::Failed || self.held_back.is_full();
-        while let Some(held) = queue.events.pop_front() {
-            let let_in = match queue.room {
-                _ if goes_on || now >= held.until() => Ok(()),
-                Making::UnderWay => Err(Making::UnderWay),
-                Making::Not | Making::Failed => self.let_in(group, held.demand, outside),
-            };
-            if let Err(room) = let_in {
-                queue.events.push_front(held);
-                queue.room = room;
-                self.held_back.queues.insert(group, queue);
-                return;
-            }
-            self.held_back.bytes -= held.demand.bytes();
-            admitted.push(held.event);
-        }
-    }
-
-    /// Lets entries in that can be written into room that is there, or that nobody can make for them now. For others it is
-    /// made.
-    fn let_in(
-        &mut self,
-        group: GroupId,
-        demand: Demand,
-        outside: &mut impl Outside<D>,
-    ) -> Result<(), Making> {
-        if let Some(queue) = self.held_back.queues.get(&group) {
-            return Err(queue.room);
-        }
-        if demand.is_empty() {
-            return Ok(());
-        }
-        self.touch(group);
-        let Some(open) = self.groups.get_mut(&group).filter(|open| !open.full) else { return Ok(()) };
-        // Room is made for what is alone: making it takes the next file away for a while, which others may need.
-        if let Some(before) = self.held_back.let_in.get_mut(&group) {
-            let coming = before.and(demand);
-            if !open.log.has_room(coming) {
-                return Err(Making::Not);
-            }
-            *before = coming;
-            return Ok(());
-        }
-        match open.log.room_for(demand) {
-            Room::Here | Room::Unknown => {}
-            Room::BeingMade => return Err(Making::UnderWay),
-            Room::ToBeMade(allocation) => {
-                open.allocations += 1;
-                outside.allocate(group, allocation);
-                return Err(Making::UnderWay);
-            }
-        }
-        self.held_back.let_in.insert(group, demand);
-        Ok(())
     }
 }
 

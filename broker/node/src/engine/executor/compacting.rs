@@ -10,7 +10,7 @@ use raftline_shard::types::{self, Event, FailureCause, Trim};
 use raftline_storage::{AdoptError, Compacted, Compaction, CompactionError, CompactionRule, Disk, Placement};
 
 use super::filing::Placed;
-use super::{Executor, Outside, SyncState};
+use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
 
@@ -42,6 +42,24 @@ impl<D: Disk> Default for Compactions<D> {
 }
 
 impl<D: Disk> Compactions<D> {
+    /// Takes an order in.
+    pub(super) fn enqueue(&mut self, group: GroupId, rule: types::CompactionRule) {
+        self.waiting.push_back((group, rule));
+    }
+
+    /// Whether a group's files are being worked on.
+    pub(super) fn is_compacting(&self, group: GroupId) -> bool {
+        self.running.as_ref().is_some_and(|running| running.group == group)
+    }
+
+    /// Has the job that is under way end soon: the process stops.
+    pub(super) fn cancel(&mut self) {
+        self.waiting.clear();
+        if let Some(running) = &self.running {
+            running.cancel.store(true, Ordering::Relaxed);
+        }
+    }
+
     /// Whether a segment waits for its name.
     pub(super) fn places(&self) -> bool {
         self.placement.is_some()
@@ -98,28 +116,6 @@ impl<D: Disk> CompactionDone<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Takes an order in.
-    pub(super) fn compact(&mut self, group: GroupId, rule: types::CompactionRule) {
-        self.compactions.waiting.push_back((group, rule));
-    }
-
-    /// Whether a group's files are being worked on.
-    pub(super) fn is_compacting(&self, group: GroupId) -> bool {
-        self.compactions.running.as_ref().is_some_and(|running| running.group == group)
-    }
-
-    /// Says how much of a log is compacted.
-    pub(super) fn survey(&self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
-        let Some(open) = self.groups.get(&group) else { return };
-        let facts = open.log.compaction_facts();
-        let facts = types::CompactionFacts {
-            clean_bytes: facts.clean_bytes,
-            dirty_bytes: facts.dirty_bytes,
-            dirty_since: facts.dirty_since,
-        };
-        answers.push(Event::Surveyed { group, facts });
-    }
-
     /// Begins the next job, if none is under way.
     pub(super) fn begin_compaction(
         &mut self,
@@ -129,9 +125,9 @@ impl<D: Disk> Executor<D> {
         while self.compactions.running.is_none()
             && let Some((group, rule)) = self.compactions.waiting.pop_front()
         {
-            self.write(group);
+            self.logs.write(group, &mut self.shortages);
             // Deleted or failed meanwhile.
-            let Some(open) = self.touch(group) else { continue };
+            let Some(open) = self.logs.touch(group) else { continue };
             let memory_bytes_max = limits::COMPACTION_MEMORY_BYTES;
             let types::CompactionRule { through, tombstones_before } = rule;
             let storage_rule = CompactionRule { through, tombstones_before, memory_bytes_max };
@@ -139,15 +135,15 @@ impl<D: Disk> Executor<D> {
                 Ok(None) => answers.push(Event::Compacted { group, rule }),
                 Ok(Some(compaction)) => {
                     // It may have sealed a segment.
-                    self.dirty.insert(group);
+                    self.logs.dirty.insert(group);
                     let cancel = compaction.canceller();
                     self.compactions.running =
                         Some(Running { group, rule, cancel, made: None, placing: false, trim: None });
                     outside.compact(CompactionJob { group, compaction });
                 }
                 Err(error) => {
-                    tracing::warn!(partition = (self.names)(group), %error, "a log cannot be compacted now; retrying later");
-                    self.dirty.insert(group);
+                    tracing::warn!(partition = self.logs.name_of(group), %error, "a log cannot be compacted now; retrying later");
+                    self.logs.dirty.insert(group);
                     answers.push(Event::CompactionFailed { group });
                 }
             }
@@ -164,7 +160,7 @@ impl<D: Disk> Executor<D> {
         let CompactionDone { group, result } = done;
         let running = self.compactions.running.as_mut().filter(|running| running.group == group);
         let Some(running) = running else { panic!("a compaction came back that was not under way") };
-        if self.sync == SyncState::Failed {
+        if self.rounds.has_failed() {
             return;
         }
         match result {
@@ -175,7 +171,7 @@ impl<D: Disk> Executor<D> {
             Err(error) => {
                 self.compactions.running = None;
                 // Deleted or failed meanwhile.
-                if !self.groups.contains_key(&group) {
+                if !self.logs.groups.contains_key(&group) {
                     return;
                 }
                 answers.push(Event::CompactionFailed { group });
@@ -186,7 +182,7 @@ impl<D: Disk> Executor<D> {
                     }
                     CompactionError::Cancelled => {}
                     _ => {
-                        tracing::warn!(partition = (self.names)(group), %error, "failed to compact a log; retrying later");
+                        tracing::warn!(partition = self.logs.name_of(group), %error, "failed to compact a log; retrying later");
                     }
                 }
             }
@@ -200,12 +196,12 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        self.write(group);
+        self.logs.write(group, &mut self.shortages);
         let Some(mut running) = self.compactions.running.take() else { return };
         let Some(mut made) = running.made.take() else { return };
-        let Some(open) = self.touch(group) else {
+        let Some(open) = self.logs.touch(group) else {
             // Deleted or failed meanwhile.
-            self.old_files.extend(made.into_files());
+            self.garbage.old_files.extend(made.into_files());
             return;
         };
         match open.log.place_next(&mut made) {
@@ -217,10 +213,10 @@ impl<D: Disk> Executor<D> {
             }
             Ok(None) => {
                 let facts = open.log.compaction_facts();
-                self.old_files.extend(made.into_files());
+                self.garbage.old_files.extend(made.into_files());
                 let Running { rule, .. } = running;
                 if (facts.clean_through, facts.tombstones_before) >= (rule.through, rule.tombstones_before) {
-                    tracing::debug!(partition = (self.names)(group), ?facts, "log compacted");
+                    tracing::debug!(partition = self.logs.name_of(group), ?facts, "log compacted");
                     answers.push(Event::Compacted { group, rule });
                 } else {
                     // The log was cut at its front, or began anew, while the job ran.
@@ -228,7 +224,7 @@ impl<D: Disk> Executor<D> {
                 }
             }
             Err(error) => {
-                self.old_files.extend(made.into_files());
+                self.garbage.old_files.extend(made.into_files());
                 self.not_taken(group, &error, outside, answers);
             }
         }
@@ -246,21 +242,23 @@ impl<D: Disk> Executor<D> {
             running.placing = false;
             running.trim.take()
         });
-        let taken = match self.groups.get_mut(&group) {
+        let taken = match self.logs.groups.get_mut(&group) {
             Some(open) => open.log.placed(placement, result),
             // Deleted or failed meanwhile. A failed sync is one all the same.
             None => result,
         };
         if let Err(error) = taken {
             let made = self.compactions.running.take().and_then(|running| running.made);
-            self.old_files.extend(made.into_iter().flat_map(Compacted::into_files));
+            self.garbage.old_files.extend(made.into_iter().flat_map(Compacted::into_files));
             self.not_taken(group, &error, outside, answers);
         }
-        self.gather(group);
+        if let Some(open) = self.logs.groups.get_mut(&group) {
+            self.garbage.gather(&mut open.log);
+        }
         if let Some(trim) = trim {
             self.trim(group, trim, answers);
         }
-        if self.sync != SyncState::Failed {
+        if !self.rounds.has_failed() {
             self.place_next(group, outside, answers);
         }
     }
@@ -274,21 +272,12 @@ impl<D: Disk> Executor<D> {
     ) {
         match error {
             AdoptError::SyncFailed { source, .. } => {
-                self.sync = SyncState::Failed;
-                outside.sync_failed(source);
+                self.rounds.fail(source, outside);
             }
             AdoptError::Io { .. } => {
-                tracing::warn!(partition = (self.names)(group), %error, "failed to install a compacted log; retrying later");
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to install a compacted log; retrying later");
                 answers.push(Event::CompactionFailed { group });
             }
-        }
-    }
-
-    /// Has the job that is under way end soon: the process stops.
-    pub(super) fn cancel_compaction(&mut self) {
-        self.compactions.waiting.clear();
-        if let Some(running) = &self.compactions.running {
-            running.cancel.store(true, Ordering::Relaxed);
         }
     }
 }

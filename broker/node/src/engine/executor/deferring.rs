@@ -15,7 +15,7 @@ use raftline_storage::{DeferredRead, Disk, EntriesRead, Log};
 
 use super::fetching::{JobKind, ReadJob};
 use super::serving::{OffsetSearch, Replicate, send_side};
-use super::{Executor, Outside, SyncState};
+use super::{Executor, Outside};
 use crate::engine::payload::{OutReply, Payload};
 use crate::limits;
 
@@ -66,6 +66,20 @@ impl ReadOrders {
         self.orders.len()
     }
 
+    /// Queues a read. Returns false if the same read is already pending.
+    fn push(&mut self, group: GroupId, order: ReadOrder) -> bool {
+        let Self { orders, queued, next_number, .. } = self;
+        // These are asked for again and again while a disk hangs.
+        let may_repeat = matches!(order, ReadOrder::Range { .. } | ReadOrder::Chunk { .. });
+        if may_repeat && orders.range(keys_of(group)).any(|(_, waiting)| *waiting == order) {
+            return false;
+        }
+        orders.insert((group, *next_number), order);
+        queued.push_back((group, *next_number));
+        *next_number += 1;
+        true
+    }
+
     /// The group's leadership has ended here, so entries that it has ordered stay here. Else:
     /// 1. the leader of term 2 orders entry 7, and the order waits; 2. the leader of term 3 replaces entries 6 and 7;
     /// 3. the new entry 7 is read, and leaves in a message that puts it behind the old entry 6.
@@ -109,16 +123,10 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let ReadOrders { orders, queued, next_number, .. } = &mut self.read_orders;
-        // These are asked for again and again while a disk hangs.
-        let may_repeat = matches!(order, ReadOrder::Range { .. } | ReadOrder::Chunk { .. });
-        if may_repeat && orders.range(keys_of(group)).any(|(_, waiting)| *waiting == order) {
+        if !self.read_orders.push(group, order) {
             return;
         }
-        orders.insert((group, *next_number), order);
-        queued.push_back((group, *next_number));
-        *next_number += 1;
-        self.write(group);
+        self.logs.write(group, &mut self.shortages);
         self.begin_deferred(outside, answers);
     }
 
@@ -130,7 +138,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         self.read_orders.out -= 1;
-        if self.sync != SyncState::Failed {
+        if !self.rounds.has_failed() {
             self.answer_order(key, result, outside, answers);
             self.begin_deferred(outside, answers);
         }
@@ -140,7 +148,7 @@ impl<D: Disk> Executor<D> {
         while self.read_orders.out < limits::READS_OUT_MAX
             && let Some(key @ (group, _)) = self.read_orders.queued.pop_front()
         {
-            self.touch(group);
+            self.logs.touch(group);
             let Some(order) = self.read_orders.orders.get(&key) else { continue };
             let Some(read) = self.log(group).and_then(|log| order.begin(log)) else {
                 self.answer_order(key, None, outside, answers);

@@ -10,7 +10,6 @@ use raftline_storage::{BatchesRead, BegunRead, DeferredRead, Disk, Excerpt, Read
 
 use super::deferring::{ReadKey, ReadResult};
 use super::{Executor, Outside};
-use crate::engine::counts::ShardSizes;
 use crate::engine::payload::{FetchedBatches, OutReply, Payload};
 use crate::limits;
 
@@ -103,9 +102,9 @@ impl<D: Disk> Executor<D> {
                 answers,
             );
         }
-        self.write(group);
+        self.logs.write(group, &mut self.shortages);
         let bytes_max = self.bytes_max(&read);
-        match self.touched(group).map(|open| open.log.begin_read(from, read.up_to, bytes_max)) {
+        match self.logs.touched(group).map(|open| open.log.begin_read(from, read.up_to, bytes_max)) {
             Ok(Ok(BegunRead::Done(found))) => self.answer(&read, Ok(found), outside, answers),
             Ok(Ok(BegunRead::Elsewhere(excerpt))) => {
                 let has_room = self.late_reads.has_room();
@@ -135,7 +134,7 @@ impl<D: Disk> Executor<D> {
         let Some(read) = self.late_reads.reads.remove(&request) else { return };
         let bytes_max = self.bytes_max(&read);
         // The excerpt has brought into memory what can be.
-        let found = self.touched(read.fetch.group).map(|open| {
+        let found = self.logs.touched(read.fetch.group).map(|open| {
             found.map_or_else(|| open.log.read_batches(read.fetch.from, read.up_to, bytes_max), Ok)
         });
         match found {
@@ -150,10 +149,14 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Of its logs, and of what was read from them.
-    pub(crate) fn sizes(&self) -> ShardSizes {
-        let logs = self.groups.iter().map(|(group, open)| (*group, open.log.bytes())).collect();
-        ShardSizes { logs, read_and_held: self.disk.bytes_held(), ..ShardSizes::default() }
+    /// Returns the size in bytes of each open log.
+    pub(crate) fn log_sizes(&self) -> Vec<(GroupId, u64)> {
+        self.logs.groups.iter().map(|(group, open)| (*group, open.log.bytes())).collect()
+    }
+
+    /// Returns the bytes that all shards have read for clients and that the clients have not received yet.
+    pub(crate) fn bytes_held(&self) -> u64 {
+        self.disk.bytes_held()
     }
 
     /// Clients that take their answers slowly hold what was read for them: then everybody gets a batch at a time.

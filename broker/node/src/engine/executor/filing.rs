@@ -6,14 +6,17 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::PathBuf;
 
-use raftline_proto::ids::{GroupId, Index};
-use raftline_shard::types::{Event, FailureCause, LogConfig};
-use raftline_storage::{AdoptError, Disk, FooterJob, JournalJob, JournalJobDone, Placement, is_shortage};
+use raftline_proto::ids::GroupId;
+use raftline_shard::types::{Event, FailureCause};
+use raftline_storage::{
+    AdoptError, Disk, FooterJob, JournalJob, JournalJobDone, Placement, StateFile, is_shortage,
+};
 
+use super::open_logs::OpenLogs;
 use super::repairing::{RepairJob, RepairJobDone};
 use super::shipping::{StagingJob, StagingJobDone};
 use super::trash::Trash;
-use super::{Executor, Outside, SyncState};
+use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
 
@@ -110,120 +113,47 @@ impl<D: Disk> FileWork<D> {
     }
 }
 
-/// Logs that may have a sealed segment without a footer.
-pub(super) struct FootersDue {
-    groups: BTreeSet<GroupId>,
-    segment_bytes_min: u64,
+/// The scheduling state of a shard's [`FileWork`].
+pub(super) struct FileQueue {
+    /// Whether a [`FileWork`] is under way.
+    is_busy: bool,
+    /// Logs that may have a sealed segment without a footer.
+    footers_due: BTreeSet<GroupId>,
+    footer_from_bytes: u64,
 }
 
-impl Default for FootersDue {
-    fn default() -> Self {
-        Self { groups: BTreeSet::new(), segment_bytes_min: limits::FOOTER_FROM_BYTES }
+impl FileQueue {
+    pub(super) const fn new() -> Self {
+        Self { is_busy: false, footers_due: BTreeSet::new(), footer_from_bytes: limits::FOOTER_FROM_BYTES }
     }
-}
 
-impl FootersDue {
     /// A start needs all of the coordinator's log anyway.
-    pub(super) fn look_at(&mut self, group: GroupId) {
+    pub(super) fn check_footers(&mut self, group: GroupId) {
         if group != GroupId::COORDINATOR {
-            self.groups.insert(group);
+            self.footers_due.insert(group);
         }
     }
-}
 
-/// A deleted group, until nothing of it is left but files under another name.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Departure {
-    /// Its directory has got that name.
-    is_renamed: bool,
-    /// So much is being done for it elsewhere still.
-    jobs: usize,
-    /// Its next replica on this node has come already.
-    pub(super) opens_again: Option<LogConfig>,
+    fn next_footer<D: Disk>(&mut self, logs: &mut OpenLogs<D>, state: &StateFile<D>) -> Option<FooterJob<D>> {
+        loop {
+            let group = *self.footers_due.first()?;
+            let (committed, bytes_min) = (state.get(group).commit_hint, self.footer_from_bytes);
+            let job =
+                logs.groups.get_mut(&group).and_then(|open| open.log.footer_wanted(committed, bytes_min));
+            if job.is_some() {
+                return job;
+            }
+            self.footers_due.pop_first();
+        }
+    }
 }
 
 impl<D: Disk> Executor<D> {
     /// Segments get footers from this size on: for worlds whose segments are tiny.
     #[must_use]
     pub fn with_footers_from(mut self, bytes: u64) -> Self {
-        self.footers.segment_bytes_min = bytes;
+        self.file_queue.footer_from_bytes = bytes;
         self
-    }
-
-    fn next_footer(&mut self) -> Option<FooterJob<D>> {
-        loop {
-            let group = *self.footers.groups.first()?;
-            let (committed, bytes_min) = (self.state.get(group).commit_hint, self.footers.segment_bytes_min);
-            let job =
-                self.groups.get_mut(&group).and_then(|open| open.log.footer_wanted(committed, bytes_min));
-            if job.is_some() {
-                return job;
-            }
-            self.footers.groups.pop_first();
-        }
-    }
-
-    /// Closes a group. Its directory is put away by [`Executor::put_away`], once the state file says that it is gone: else a
-    /// start in between would look for a log that had something durable, and find none.
-    pub(super) fn delete(&mut self, group: GroupId, followed: Index) {
-        self.state.remove(group, followed);
-        self.voteless.groups.remove(&group);
-        self.torn.remove(&group);
-        self.unopened.remove(&group);
-        if let Some(departure) = self.departures.get_mut(&group) {
-            // It has come back, and goes again before it was there.
-            departure.opens_again = None;
-            return;
-        }
-        let waits = self.short.contains(&group);
-        let is_being_opened = self.being_opened.remove(&group).is_some() && !waits;
-        let allocations = self.groups.remove(&group).map_or(0, |open| open.allocations);
-        self.short.retain(|short| *short != group);
-        self.opening.retain(|(opening, _)| *opening != group);
-        self.owing.remove(&group);
-        self.arrivals.forget(group);
-        self.dirty.remove(&group);
-        let of_damaged = self.damaged.remove(&group).map_or(0, |damaged| damaged.allocations);
-        let jobs = allocations + of_damaged + usize::from(is_being_opened);
-        self.departures.insert(group, Departure { jobs, ..Departure::default() });
-        self.doomed.push(group);
-    }
-
-    /// An allocation came back. Says whether it was for a log that is gone.
-    pub(super) fn allocated_in_vain(&mut self, group: GroupId) -> bool {
-        let Some(departure) = self.departures.get_mut(&group) else { return false };
-        departure.jobs = departure.jobs.saturating_sub(1);
-        true
-    }
-
-    /// A log was opened. Says whether that is of a group that was deleted meanwhile: its directory was made only after that, perhaps.
-    pub(super) fn opened_in_vain(&mut self, group: GroupId) -> bool {
-        let Some(departure) = self.departures.get_mut(&group) else { return false };
-        departure.jobs = departure.jobs.saturating_sub(1);
-        if std::mem::take(&mut departure.is_renamed) {
-            self.forgotten.push(group);
-        }
-        true
-    }
-
-    /// Opens what has come back since it was deleted, where nothing is left of what was there before.
-    pub(super) fn open_again(&mut self, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
-        let is_over = |group: &GroupId, departure: &mut Departure| {
-            departure.is_renamed && departure.jobs == 0 && self.journal.release(*group)
-        };
-        for (group, departure) in self.departures.extract_if(.., is_over).collect::<Vec<_>>() {
-            if let Some(config) = departure.opens_again {
-                self.open(group, config, outside, answers);
-            }
-        }
-    }
-
-    /// Takes over what a log wants removed.
-    pub(super) fn gather(&mut self, group: GroupId) {
-        if let Some(open) = self.groups.get_mut(&group) {
-            self.old_files.extend(open.log.take_removed());
-            self.nameless.extend(open.log.take_nameless());
-        }
     }
 
     /// Has removed what has gone. Directories get other names only between two sync rounds: one in flight may have to sync
@@ -232,11 +162,10 @@ impl<D: Disk> Executor<D> {
         if let Some(work) = self.next_file_work() {
             match outside.work_on_files(work) {
                 Some(work) => self.files_done(work.run(), outside, answers),
-                None => self.filing = true,
+                None => self.file_queue.is_busy = true,
             }
         }
-        let named = std::mem::take(&mut self.trash).into_iter().map(Trash::Named);
-        for trash in named.chain(self.nameless.drain(..).map(Trash::Nameless)) {
+        for trash in self.garbage.take_trash() {
             if let Some(trash) = outside.free(trash) {
                 trash.free(&self.disk);
             }
@@ -245,19 +174,18 @@ impl<D: Disk> Executor<D> {
 
     /// The next job, if there is any and none is under way.
     pub(super) fn next_file_work(&mut self) -> Option<FileWork<D>> {
-        if self.filing {
+        if self.file_queue.is_busy {
             return None;
         }
-        let (footer, repair) = (self.next_footer(), self.next_repair());
+        let footer = self.file_queue.next_footer(&mut self.logs, &self.state);
+        let repair = self.next_repair();
         // The files of a log that is being compacted are read by their names. It comes back, and then they go.
-        let (now, later): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.forgotten).into_iter().partition(|group| !self.is_compacting(*group));
-        self.forgotten = later;
+        let now = self.deletions.take_renames(|group| self.compactions.is_compacting(group));
         let journal = self.journal.next_job();
         let has_files = footer.is_some()
             || journal.is_some()
             || repair.is_some()
-            || !(self.old_files.is_empty() && self.arrivals.jobs.is_empty());
+            || !(self.garbage.old_files.is_empty() && self.arrivals.jobs.is_empty());
         let is_idle = now.is_empty() && !has_files;
         if is_idle && !self.compactions.places() {
             return None;
@@ -265,14 +193,10 @@ impl<D: Disk> Executor<D> {
         let placement = self.compactions.take_placement();
         let groups = now.into_iter().map(|group| {
             let dir = self.group_dir(group);
-            let trash = self.trash_names.next(&dir);
+            let trash = self.garbage.name_for(&dir);
             (group, dir, trash)
         });
         let groups = groups.collect();
-        let files = std::mem::take(&mut self.old_files).into_iter().map(|file| {
-            let trash = self.trash_names.next(file.parent().expect("it lies in a log's directory"));
-            (file, trash)
-        });
         let work = FileWork {
             disk: self.disk.clone(),
             repair,
@@ -281,7 +205,7 @@ impl<D: Disk> Executor<D> {
             placement,
             groups_dir: self.groups_dir.clone(),
             groups,
-            files: files.collect(),
+            files: self.garbage.take_old_files(),
             staging: std::mem::take(&mut self.arrivals.jobs),
         };
         let has_dirs = !work.groups.is_empty();
@@ -295,19 +219,18 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        self.filing = false;
+        self.file_queue.is_busy = false;
         for stored in done.stored {
             self.chunk_stored(stored, outside);
         }
-        if self.sync == SyncState::Failed {
+        if self.rounds.has_failed() {
             return;
         }
         if let Some(Err(error)) = done.journal.map(|done| self.journal.done(self.now, done)) {
-            self.sync = SyncState::Failed;
-            return outside.sync_failed(&error);
+            return self.rounds.fail(&error, outside);
         }
         if let Some(placed) = done.placed {
-            self.footers.look_at(placed.group);
+            self.file_queue.check_footers(placed.group);
             self.placed(placed, outside, answers);
         }
         if let Some(repaired) = done.repaired {
@@ -317,11 +240,9 @@ impl<D: Disk> Executor<D> {
             match outcome {
                 Ok(()) => {
                     outside.group_deleted(group);
-                    if let Some(departure) = self.departures.get_mut(&group) {
-                        departure.is_renamed = true;
-                    }
+                    self.deletions.renamed(group);
                 }
-                Err(error) if is_shortage(&error) => self.forgotten.push(group),
+                Err(error) if is_shortage(&error) => self.deletions.rename_again(group),
                 Err(error) => {
                     let reason = format!("{} could not be deleted: {error}", self.group_dir(group).display());
                     self.fail(group, FailureCause::Other, reason, outside, answers);
@@ -331,9 +252,8 @@ impl<D: Disk> Executor<D> {
         // Like any other failed sync: the kernel may report it once only, and the next sync of the same directory, which
         // makes a new group's name durable, would succeed without having done so.
         if let Err(error) = done.synced {
-            self.sync = SyncState::Failed;
-            return outside.sync_failed(&error);
+            return self.rounds.fail(&error, outside);
         }
-        self.trash.extend(done.trash);
+        self.garbage.renamed.extend(done.trash);
     }
 }

@@ -1,13 +1,12 @@
 //! The shard's journal: replayed before any log is opened, and kept short. What goes through it, storage decides.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use raftline_proto::ids::{GroupId, Incarnation, Position};
+use raftline_proto::ids::Incarnation;
 use raftline_storage::journal::{self, Replayed};
-use raftline_storage::{Disk, LapLimits, SharedJournal, StateError, StateFile};
+use raftline_storage::{Disk, LapLimits, SharedJournal, StateError};
 
 use super::Executor;
 use crate::limits;
@@ -35,16 +34,6 @@ pub fn open_journal<D: Disk>(
         tracing::info!(shard, records, is_torn, "journal replayed");
     }
     Ok((opened, replayed))
-}
-
-/// The logs that may have lost their ends with records of the journal.
-pub(crate) fn torn_by<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
-    let Replayed { is_torn, mut homeless, .. } = replayed;
-    homeless.retain(|group| state.get(*group).floor > Position::ZERO);
-    if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the journal had entries of logs whose directories are missing: after a power cut, these lack them if they are put back");
-    }
-    state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }
 
 impl<D: Disk> Executor<D> {

@@ -1,6 +1,6 @@
 //! Opening groups, a bounded bit a turn.
 
-use raftline_storage::put_strays_aside;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::path::PathBuf;
 
@@ -10,11 +10,73 @@ use raftline_proto::payload::decode_membership;
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use raftline_shard::types::{Event, FailureCause, LogConfig, OpenedGroup, RepairOutcome};
-use raftline_storage::{Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector, is_shortage, mend};
+use raftline_storage::{
+    Disk, Log, LogOptions, OpenError, ReadError, is_bad_sector, is_shortage, mend, put_strays_aside,
+};
 
-use super::{Executor, Group, Outside, log_options};
+use super::{Executor, Outside, log_options};
 use crate::engine::payload::Payload;
 use crate::limits;
+
+/// The logs that are being opened, and the ones that wait for another attempt.
+#[derive(Default)]
+pub(super) struct Openings {
+    /// Logs that count as torn when they are opened, since the journal was.
+    torn: BTreeSet<GroupId>,
+    /// Groups whose logs are being opened elsewhere, with their latest settings.
+    being_opened: BTreeMap<GroupId, LogConfig>,
+    /// Groups whose logs are open, with the next entry to replay.
+    replaying: VecDeque<(GroupId, Index)>,
+    /// Groups whose logs could not be opened, for want of a descriptor or because of another I/O error, and when to retry.
+    short: Vec<GroupId>,
+    short_until: Option<Monotonic>,
+    /// The groups with another I/O error. Their replicas are closed until a retry succeeds.
+    unopened: BTreeSet<GroupId>,
+}
+
+impl Openings {
+    pub(super) fn new(torn: BTreeSet<GroupId>) -> Self {
+        Self { torn, ..Self::default() }
+    }
+
+    pub(super) fn waiting(&self) -> usize {
+        self.being_opened.len() + self.replaying.len() + self.short.len()
+    }
+
+    /// Returns the time of the next retry.
+    pub(super) const fn deadline(&self) -> Option<Monotonic> {
+        self.short_until
+    }
+
+    pub(super) fn configure(&mut self, group: GroupId, config: LogConfig) {
+        if let Some(latest) = self.being_opened.get_mut(&group) {
+            *latest = config;
+        }
+    }
+
+    /// Forgets that the log of a deleted group was torn or failed to open.
+    pub(super) fn forget_faults(&mut self, group: GroupId) {
+        self.torn.remove(&group);
+        self.unopened.remove(&group);
+    }
+
+    /// Stops opening the log. Returns true if an [`OpenJob`] for it is still in flight.
+    pub(super) fn cancel(&mut self, group: GroupId) -> bool {
+        let waits = self.short.contains(&group);
+        self.short.retain(|short| *short != group);
+        self.stop_replay(group);
+        self.being_opened.remove(&group).is_some() && !waits
+    }
+
+    pub(super) fn stop_replay(&mut self, group: GroupId) {
+        self.replaying.retain(|(replaying, _)| *replaying != group);
+    }
+
+    fn retry_later(&mut self, group: GroupId, config: LogConfig) {
+        self.being_opened.insert(group, config);
+        self.short.push(group);
+    }
+}
 
 impl<D: Disk> Executor<D> {
     /// Has the log opened, elsewhere if the world can do that.
@@ -25,15 +87,13 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        if let Some(departure) = self.departures.get_mut(&group) {
-            // The directory is still that of the replica that was here before.
-            departure.opens_again = Some(config);
+        if self.deletions.postpones_open(group, config) {
             return;
         }
         if self.refuses_voteless(group, outside, answers) {
             return;
         }
-        self.being_opened.insert(group, config);
+        self.openings.being_opened.insert(group, config);
         let job = OpenJob {
             disk: self.disk.clone(),
             dir: self.group_dir(group),
@@ -55,13 +115,13 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let OpenedLog { group, dir, result } = opened;
-        if self.opened_in_vain(group) {
+        if self.deletions.opened_in_vain(group) {
             return;
         }
-        let Some(config) = self.being_opened.remove(&group) else { return };
-        if !matches!(result, Err(OpenError::Io { .. })) && self.unopened.remove(&group) {
+        let Some(config) = self.openings.being_opened.remove(&group) else { return };
+        if !matches!(result, Err(OpenError::Io { .. })) && self.openings.unopened.remove(&group) {
             // The shard has closed the replica, and opens the log again when it replaces it. Only this attempt saw a torn tail.
-            self.torn.extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
+            self.openings.torn.extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
             outside.group_reopened(group);
             return answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
         }
@@ -71,7 +131,7 @@ impl<D: Disk> Executor<D> {
                 log.remove_later();
                 let recovery = log.take_recovery();
                 self.arrivals.staged.extend(recovery.has_staged.then_some(group));
-                let (partition, last) = ((self.names)(group), log.last());
+                let (partition, last) = (self.logs.name_of(group), log.last());
                 if recovery.bytes_cut > 0 {
                     tracing::warn!(
                         partition, dir = %dir.display(), %last, bytes_cut = recovery.bytes_cut,
@@ -82,43 +142,31 @@ impl<D: Disk> Executor<D> {
                     let bytes_settled = recovery.bytes_settled;
                     tracing::info!(partition, %last, bytes_settled, "log recovered: repeated the fsync of data that was not durable");
                 }
-                tracing::debug!(partition = (self.names)(group), ?recovery, "log opened");
+                tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
                 // All that was found is durable now, and may be vouched for.
                 if log.durable_position() > self.state.get(group).floor {
                     self.state.note_floor(group, log.durable_position());
-                    self.note_lazy();
+                    self.rounds.note_lazy();
                     self.write_floors();
                 }
                 let first = log.start().0.index.next();
-                let open = Group {
-                    log,
-                    unwritten: false,
-                    refused: false,
-                    full: false,
-                    trim_reason: None,
-                    allocating: false,
-                    allocations: 0,
-                    awake: false,
-                };
-                self.groups.insert(group, Box::new(open));
-                self.opening.push_back((group, first));
-                self.footers.look_at(group);
-                self.touch(group);
+                self.logs.insert(group, log);
+                self.openings.replaying.push_back((group, first));
+                self.file_queue.check_footers(group);
+                self.logs.touch(group);
             }
             // Others may let go of theirs. Nothing is wrong with the log.
             Err(OpenError::Io { source, .. }) if is_shortage(&source) => {
-                tracing::debug!(partition = (self.names)(group), error = %source, "a log waits for a descriptor");
-                self.being_opened.insert(group, config);
-                self.short.push(group);
+                tracing::debug!(partition = self.logs.name_of(group), error = %source, "a log waits for a descriptor");
+                self.openings.retry_later(group, config);
             }
             Err(error) => {
                 let cause = cause_of(&error, self.state.get(group).floor);
                 let may_pass = matches!(error, OpenError::Io { .. }) && cause == FailureCause::Other;
-                let is_retry = self.unopened.contains(&group);
+                let is_retry = self.openings.unopened.contains(&group);
                 if may_pass || is_retry {
-                    self.unopened.insert(group);
-                    self.being_opened.insert(group, config);
-                    self.short.push(group);
+                    self.openings.unopened.insert(group);
+                    self.openings.retry_later(group, config);
                 }
                 if !is_retry {
                     self.fail(group, cause, error.to_string(), outside, answers);
@@ -135,47 +183,34 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        match self.short_until {
-            None if self.short.is_empty() && self.owing.is_empty() => {}
+        match self.openings.short_until {
+            None if self.openings.short.is_empty() && self.logs.owing.is_empty() => {}
             None => {
-                self.short_until = Some(now + limits::SHORTAGE_INTERVAL);
-                if let Some(first) = self.short.iter().find(|group| !self.unopened.contains(group)) {
-                    self.lacks.descriptors = true;
-                    self.tell_short(*first, self.short.len(), now);
+                self.openings.short_until = Some(now + limits::SHORTAGE_INTERVAL);
+                if let Some(first) =
+                    self.openings.short.iter().find(|group| !self.openings.unopened.contains(group))
+                {
+                    self.shortages.lacks.descriptors = true;
+                    self.tell_short(*first, self.openings.short.len(), now);
                 }
             }
             Some(until) if now < until => {}
             Some(_) => {
-                self.short_until = None;
-                for group in std::mem::take(&mut self.short) {
-                    if let Some(config) = self.being_opened.get(&group).copied() {
+                self.openings.short_until = None;
+                for group in std::mem::take(&mut self.openings.short) {
+                    if let Some(config) = self.openings.being_opened.get(&group).copied() {
                         self.open(group, config, outside, answers);
                     }
                 }
-                self.pay();
+                self.logs.pay();
             }
         }
     }
 
     fn tell_short(&self, first: GroupId, logs: usize, now: Monotonic) {
-        if self.shortages.admit(now).is_some() {
-            let first = (self.names)(first);
+        if self.shortages.may_warn(now) {
+            let first = self.logs.name_of(first);
             tracing::warn!(%first, logs, "logs wait for a descriptor: raise the limit (ulimit -n), and start again");
-        }
-    }
-
-    /// Has cut logs go on, where there is room now.
-    fn pay(&mut self) {
-        for group in std::mem::take(&mut self.owing) {
-            let Some(open) = self.touch(group) else { continue };
-            match open.log.pay() {
-                Ok(()) => {
-                    self.dirty.insert(group);
-                }
-                Err(_) => {
-                    self.owing.insert(group);
-                }
-            }
         }
     }
 
@@ -190,11 +225,11 @@ impl<D: Disk> Executor<D> {
         let mut budget =
             ReplayBudget { entries: limits::REPLAY_ENTRIES_MAX, bytes: limits::REPLAY_BYTES_MAX };
         while !budget.is_spent()
-            && let Some((group, from)) = self.opening.pop_front()
+            && let Some((group, from)) = self.openings.replaying.pop_front()
         {
             // Deleted or failed while it was being opened.
-            let (state, is_torn) = (self.state.get(group), self.torn.contains(&group));
-            let Some(open) = self.touch(group) else { continue };
+            let (state, is_torn) = (self.state.get(group), self.openings.torn.contains(&group));
+            let Some(open) = self.logs.touch(group) else { continue };
             let last = open.log.last();
             let outline = open.log.take_outline(from);
             let outlined = outline.as_ref().and_then(|outline| outline.last()).map(|(last, _)| last.id.index);
@@ -212,7 +247,7 @@ impl<D: Disk> Executor<D> {
                         answers.push(Event::Replay { group, commit_hint, entries });
                     }
                     if next <= last.index {
-                        self.opening.push_front((group, next));
+                        self.openings.replaying.push_front((group, next));
                         continue;
                     }
                     let (previous, offset) = open.log.start();
@@ -235,34 +270,20 @@ impl<D: Disk> Executor<D> {
                         torn: open.log.recovery().torn || is_torn,
                         term_starts: open.log.term_starts(),
                     };
-                    self.torn.remove(&group);
+                    self.openings.torn.remove(&group);
                     answers.push(Event::Opened { group, recovered });
                 }
                 // Its files went to rest, or were never opened. Nothing is wrong with the log.
                 Err(Unreplayed::Short(error)) => {
-                    tracing::debug!(partition = (self.names)(group), %error, "a log's replay waits for a descriptor");
-                    self.tell_short(group, self.opening.len() + 1, now);
-                    self.opening.push_back((group, from));
-                    self.short_until.get_or_insert(now + limits::SHORTAGE_INTERVAL);
+                    tracing::debug!(partition = self.logs.name_of(group), %error, "a log's replay waits for a descriptor");
+                    self.tell_short(group, self.openings.replaying.len() + 1, now);
+                    self.openings.replaying.push_back((group, from));
+                    self.openings.short_until.get_or_insert(now + limits::SHORTAGE_INTERVAL);
                     return;
                 }
                 Err(Unreplayed::Broken(cause, reason)) => self.fail(group, cause, reason, outside, answers),
             }
         }
-    }
-
-    /// Notes what earlier processes have not freed. The first shard has it freed, from its first turn on.
-    ///
-    /// # Errors
-    /// A failed sync: nothing may be opened on this disk.
-    pub(super) fn find_trash(&mut self, shard: u32) -> io::Result<()> {
-        let mut names = self.disk.list(&self.groups_dir).unwrap_or_default();
-        names.retain(|name| self.trash_names.note(name));
-        if shard != 0 || names.is_empty() {
-            return Ok(());
-        }
-        self.trash.extend(names.iter().map(|name| self.groups_dir.join(name)));
-        self.disk.sync_dir(&self.groups_dir)
     }
 
     /// The groups that have a directory, of all shards: what the shards are to be told before their start.

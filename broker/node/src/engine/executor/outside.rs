@@ -148,12 +148,3 @@ pub trait Outside<D: Disk> {
     /// The shard is drained.
     fn drained(&mut self);
 }
-
-/// What an executor could not do its work for.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Lacks {
-    /// Descriptors: a file could not be opened or made.
-    pub descriptors: bool,
-    /// Room, for the coordinator's log or for votes.
-    pub room: bool,
-}

@@ -12,14 +12,19 @@ use raftline_storage::{AdoptError, Disk, EntriesRead};
 
 use super::deferring::ReadOrder;
 use super::serving::send_side;
-use super::{Executor, Outside, SyncState};
+use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
+
+/// The damaged logs of a shard.
+pub(super) struct Repairs<D: Disk> {
+    damaged: BTreeMap<GroupId, DamagedLog<D>>,
+}
 
 /// A log that was closed since bytes of it are lost, or since shipped segments replace it.
 pub(super) struct DamagedLog<D: Disk> {
     /// So many allocations for it have not come back.
-    pub(super) allocations: usize,
+    allocations: usize,
     /// Where a read has failed.
     pub(super) suspect: Option<PathBuf>,
     repair: Option<Repair<D>>,
@@ -97,12 +102,30 @@ impl<D: Disk> RepairJob<D> {
     }
 }
 
+impl<D: Disk> Repairs<D> {
+    pub(super) const fn new() -> Self {
+        Self { damaged: BTreeMap::new() }
+    }
+
+    /// Notes that an allocation for the group has completed.
+    pub(super) fn allocated(&mut self, group: GroupId) {
+        if let Some(damaged) = self.damaged.get_mut(&group) {
+            damaged.allocations = damaged.allocations.saturating_sub(1);
+        }
+    }
+
+    /// Abandons the repair of a deleted group, and returns the number of its allocations that are still in flight.
+    pub(super) fn forget(&mut self, group: GroupId) -> usize {
+        self.damaged.remove(&group).map_or(0, |damaged| damaged.allocations)
+    }
+}
+
 impl<D: Disk> Executor<D> {
     /// Closes a log that is to be repaired.
     pub(super) fn set_damaged(&mut self, group: GroupId) -> &mut DamagedLog<D> {
-        let allocations = self.groups.remove(&group).map_or(0, |open| open.allocations);
-        self.opening.retain(|(opening, _)| *opening != group);
-        self.damaged.entry(group).or_insert(DamagedLog {
+        let allocations = self.logs.close(group);
+        self.openings.stop_replay(group);
+        self.repairs.damaged.entry(group).or_insert(DamagedLog {
             allocations,
             suspect: None,
             repair: None,
@@ -124,13 +147,13 @@ impl<D: Disk> Executor<D> {
             self.set_damaged(group);
         }
         if matches!(order, RepairOrder::Install { .. }) {
-            if !self.groups.contains_key(&group) {
+            if !self.logs.groups.contains_key(&group) {
                 // It has just failed, and the shard is about to hear so.
                 return;
             }
             self.set_damaged(group);
         }
-        match (self.damaged.get_mut(&group), order) {
+        match (self.repairs.damaged.get_mut(&group), order) {
             (Some(damaged), order @ RepairOrder::Serve { to, .. }) => {
                 drop(damaged.orders.insert(Some(to), order))
             }
@@ -153,7 +176,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         // One that is being opened is asked again.
-        let Some(open) = self.touch(group) else { return };
+        let Some(open) = self.logs.touch(group) else { return };
         let EntryRange { previous, last } = range;
         let is_held = open.log.holds(previous) && open.log.holds(last);
         let read = is_held.then(|| {
@@ -170,14 +193,14 @@ impl<D: Disk> Executor<D> {
 
     /// Between two sync rounds. The hard state has to be durable: a log that is opened again vouches for it.
     pub(super) fn next_repair(&mut self) -> Option<RepairJob<D>> {
-        let ready = self.damaged.iter().filter(|(group, damaged)| {
-            let is_quiet = damaged.allocations == 0 && !self.is_compacting(**group);
+        let ready = self.repairs.damaged.iter().filter(|(group, damaged)| {
+            let is_quiet = damaged.allocations == 0 && !self.compactions.is_compacting(**group);
             !damaged.orders.is_empty() && is_quiet && !self.state.is_due_for(**group)
         });
         let ready: Vec<GroupId> = ready.map(|(group, _)| *group).collect();
         let group = ready.into_iter().find(|group| self.journal.release(*group))?;
         let (disk, dir, floor) = (self.disk.clone(), self.group_dir(group), self.state.get(group).floor);
-        let damaged = self.damaged.get_mut(&group)?;
+        let damaged = self.repairs.damaged.get_mut(&group)?;
         let (_, order) = damaged.orders.pop_first()?;
         Some(RepairJob {
             disk,
@@ -201,12 +224,12 @@ impl<D: Disk> Executor<D> {
                 // Else opening would write it all again.
                 self.state.note_floor(group, floor);
                 self.state.note_commit(group, through);
-                self.note_lazy();
+                self.rounds.note_lazy();
                 self.write_floors();
                 outside.segments_installed(group, through);
             }
             Err(error) => {
-                tracing::warn!(partition = (self.names)(group), %error, "shipped segments cannot be installed now")
+                tracing::warn!(partition = self.logs.name_of(group), %error, "shipped segments cannot be installed now")
             }
         }
     }
@@ -219,16 +242,15 @@ impl<D: Disk> Executor<D> {
     ) {
         let RepairJobDone { group, repair, result } = done;
         if let Err(AdoptError::SyncFailed { source, .. }) = &result {
-            self.sync = SyncState::Failed;
-            return outside.sync_failed(source);
+            return self.rounds.fail(source, outside);
         }
         // It may have been deleted meanwhile.
-        let Some(damaged) = self.damaged.get_mut(&group) else { return };
+        let Some(damaged) = self.repairs.damaged.get_mut(&group) else { return };
         damaged.repair = repair;
         let outcome = match result {
             Ok(RepairResult::Own(outcome)) => outcome,
             Ok(RepairResult::Installed(installed)) => {
-                self.damaged.remove(&group);
+                self.repairs.damaged.remove(&group);
                 self.note_installed(group, installed, outside);
                 return answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
             }
@@ -242,12 +264,12 @@ impl<D: Disk> Executor<D> {
                 );
             }
             Err(error) => {
-                tracing::warn!(partition = (self.names)(group), %error, "the log cannot be repaired now");
+                tracing::warn!(partition = self.logs.name_of(group), %error, "the log cannot be repaired now");
                 RepairOutcome::Failed
             }
         };
         if outcome == RepairOutcome::Done {
-            self.damaged.remove(&group);
+            self.repairs.damaged.remove(&group);
             outside.group_repaired(group);
         }
         answers.push(Event::Repaired { group, outcome });

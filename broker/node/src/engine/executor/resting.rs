@@ -8,7 +8,7 @@ use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
 use raftline_storage::{Disk, OPEN_FILES_MAX};
 
-use super::{Executor, Group};
+use super::open_logs::{Group, OpenLogs};
 use crate::limits;
 
 /// Which groups may have files open.
@@ -57,7 +57,7 @@ impl Resting {
     }
 }
 
-impl<D: Disk> Executor<D> {
+impl<D: Disk> OpenLogs<D> {
     /// A group that is about to be read or written.
     pub(super) fn touch(&mut self, group: GroupId) -> Option<&mut Group<D>> {
         let is_asleep = self.groups.get(&group).is_some_and(|open| !open.awake);
@@ -74,9 +74,9 @@ impl<D: Disk> Executor<D> {
 
     /// Makes room for one more if those that are awake have as many files open as they may: first each keeps one alone.
     fn count_files(&mut self) {
-        let files = |executor: &Self| {
-            let open = |group: &GroupId| executor.groups.get(group).map_or(0, |open| open.log.files_open());
-            executor.resting.awake.iter().map(open).sum::<usize>()
+        let files = |logs: &Self| {
+            let open = |group: &GroupId| logs.groups.get(group).map_or(0, |open| open.log.files_open());
+            logs.resting.awake.iter().map(open).sum::<usize>()
         };
         let mut left = self.resting.files_max.saturating_sub(files(self)) / OPEN_FILES_MAX;
         // Nearly full counts as full: the last few places would each cost another count of thousands.
@@ -99,14 +99,12 @@ impl<D: Disk> Executor<D> {
 
     /// Closes what logs have open, but for what is still to be synced: something has to be opened that cannot wait.
     pub(super) fn close_files(&mut self) {
-        self.journal.end_lap();
         for open in self.groups.values_mut() {
             open.log.rest();
         }
     }
 
-    /// Whether many groups have gone to rest since this was true last, and fewer are awake: the time to give memory back.
-    pub fn take_calm(&mut self) -> bool {
+    pub(super) fn take_calm(&mut self) -> bool {
         if self.resting.has_calmed {
             self.resting.rested = 0;
         }

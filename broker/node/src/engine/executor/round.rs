@@ -9,8 +9,9 @@ use raftline_raft::types::LogStart;
 use raftline_shard::types::Event;
 use raftline_storage::{Disk, JournalWrite, Lazy, StateTicket, SyncPart, SyncSet, SyncTicket, is_shortage};
 
-use super::{Executor, LazyState, Outside, SyncState};
+use super::{Executor, Outside};
 use crate::engine::payload::Payload;
+use crate::limits;
 
 /// What one round makes durable. Comes back through [`super::Executor::sync_done`].
 pub struct SyncRound<D: Disk> {
@@ -71,6 +72,85 @@ impl<D: Disk> SyncRound<D> {
     }
 }
 
+/// The progress of a shard's sync rounds.
+pub(super) struct SyncRounds {
+    sync: SyncState,
+    lazy: LazyState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum SyncState {
+    Idle,
+    InFlight,
+    /// A sync failed: nothing is performed any more.
+    Failed,
+}
+
+/// Whether durable floors or commit hints have changed since they were flushed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LazyState {
+    Clean,
+    /// They have, in this turn.
+    Changed,
+    ChangedSince(Monotonic),
+}
+
+impl SyncRounds {
+    pub(super) const fn new() -> Self {
+        Self { sync: SyncState::Idle, lazy: LazyState::Clean }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.sync == SyncState::Idle
+    }
+
+    pub(super) fn is_in_flight(&self) -> bool {
+        self.sync == SyncState::InFlight
+    }
+
+    pub(super) fn has_failed(&self) -> bool {
+        self.sync == SyncState::Failed
+    }
+
+    pub(super) fn start(&mut self) {
+        self.sync = SyncState::InFlight;
+    }
+
+    /// Reports a failed fsync. The executor performs no effect afterwards.
+    pub(super) fn fail<D: Disk>(&mut self, error: &io::Error, outside: &mut impl Outside<D>) {
+        self.sync = SyncState::Failed;
+        outside.sync_failed(error);
+    }
+
+    pub(super) fn note_lazy(&mut self) {
+        if self.lazy == LazyState::Clean {
+            self.lazy = LazyState::Changed;
+        }
+    }
+
+    pub(super) fn lazy_due(&self, now: Monotonic) -> Lazy {
+        match self.lazy {
+            LazyState::ChangedSince(since) if now >= since + limits::LAZY_FLUSH_INTERVAL => Lazy::Flush,
+            _ => Lazy::Hold,
+        }
+    }
+
+    /// Starts the flush interval if floors or commit hints first changed in this turn.
+    pub(super) fn end_turn(&mut self, now: Monotonic) {
+        if self.lazy == LazyState::Changed {
+            self.lazy = LazyState::ChangedSince(now);
+        }
+    }
+
+    /// Returns when the lazy flush is due. A round in flight needs no deadline, because its completion starts a turn.
+    pub(super) fn deadline(&self) -> Option<Monotonic> {
+        match self.lazy {
+            LazyState::ChangedSince(since) if self.is_idle() => Some(since + limits::LAZY_FLUSH_INTERVAL),
+            LazyState::Clean | LazyState::Changed | LazyState::ChangedSince(_) => None,
+        }
+    }
+}
+
 impl<D: Disk> Executor<D> {
     /// Everything written and not yet covered, as one round; `None` if there is nothing.
     pub(super) fn begin_round(
@@ -80,26 +160,13 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
     ) -> Option<SyncRound<D>> {
         let state = self.begin_state(now, lazy);
-        let mut logs = Vec::new();
-        for group in std::mem::take(&mut self.dirty) {
-            let Some(open) = self.groups.get_mut(&group) else { continue };
-            if let Some(ticket) = open.log.begin_sync() {
-                logs.push((group, ticket));
-            }
-            if !open.allocating
-                && let Some(allocation) = open.log.allocation_wanted()
-            {
-                open.allocating = true;
-                open.allocations += 1;
-                outside.allocate(group, allocation);
-            }
-        }
+        let mut logs = self.logs.begin_sync(outside);
         if !self.state.is_due(Lazy::Hold) {
             // What is due of the state file is in this round, or was in an earlier one.
-            self.forgetting.append(&mut self.doomed);
+            self.deletions.round_begun();
         }
         if state.is_none() && logs.is_empty() {
-            self.forgotten.append(&mut self.forgetting);
+            self.deletions.round_done();
             return None;
         }
         let tickets = logs.iter_mut().map(|(_, ticket)| ticket);
@@ -115,21 +182,20 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        if self.sync == SyncState::Failed {
+        if self.rounds.has_failed() {
             // Another sync failed meanwhile: nothing that this one says counts.
             return;
         }
-        assert!(self.sync == SyncState::InFlight, "a round came back that was not in flight");
+        assert!(self.rounds.is_in_flight(), "a round came back that was not in flight");
         if let Err(error) = result {
-            self.sync = SyncState::Failed;
-            outside.sync_failed(error);
+            self.rounds.fail(error, outside);
             return;
         }
-        self.sync = SyncState::Idle;
-        self.forgotten.append(&mut self.forgetting);
+        self.rounds.sync = SyncState::Idle;
+        self.deletions.round_done();
         for (group, ticket) in round.logs {
             // It may have been deleted, or have failed, meanwhile.
-            if let Some(open) = self.groups.get_mut(&group) {
+            if let Some(open) = self.logs.groups.get_mut(&group) {
                 let last = open.log.durable_through(ticket.through());
                 self.state.note_floor(group, open.log.durable_position());
                 if let Some(let_go) = open.log.take_let_go() {
@@ -138,49 +204,49 @@ impl<D: Disk> Executor<D> {
                     let start = LogStart { previous: let_go.start.0, offset: let_go.start.1 };
                     answers.push(Event::Trimmed { group, start });
                 }
-                self.note_lazy();
+                self.rounds.note_lazy();
                 answers.push(Event::LogDurable { group, last });
-                self.gather(group);
+                self.garbage.gather(&mut open.log);
             }
         }
         if let Some(ticket) = round.state {
             for &(group, hard_state) in ticket.hard_states() {
-                if self.groups.contains_key(&group) {
+                if self.logs.groups.contains_key(&group) {
                     answers.push(Event::HardStateDurable { group, hard_state });
                 }
             }
-            self.nameless.extend(self.state.done(ticket));
+            self.garbage.nameless.extend(self.state.done(ticket));
             self.release_readmitted(outside, answers);
             if self.state.is_due(Lazy::Flush) {
                 // No record says yet that these hard states are synced: if nothing else is flushed, one has to be
                 // written for that alone, or damage to the last of them would look like a torn tail.
-                self.note_lazy();
+                self.rounds.note_lazy();
             }
         }
         self.write_floors();
     }
 
     /// Writes what is due of the state file.
-    pub(super) fn begin_state(&mut self, now: Monotonic, lazy: Lazy) -> Option<StateTicket<D>> {
+    fn begin_state(&mut self, now: Monotonic, lazy: Lazy) -> Option<StateTicket<D>> {
         match self.state.begin_sync(lazy) {
             // All of it stays due: the votes among it are withheld until there is room, or a descriptor, again.
             Err(error) => {
-                self.lacks.descriptors |= is_shortage(&error);
-                self.lacks.room |= error.kind() == io::ErrorKind::StorageFull;
-                if self.shortages.admit(now).is_some() {
+                self.shortages.lacks.descriptors |= is_shortage(&error);
+                self.shortages.lacks.room |= error.kind() == io::ErrorKind::StorageFull;
+                if self.shortages.may_warn(now) {
                     tracing::warn!(%error, "the state file cannot be written now: votes and terms wait");
                 }
-                self.lazy = LazyState::ChangedSince(now);
+                self.rounds.lazy = LazyState::ChangedSince(now);
                 if error.kind() == io::ErrorKind::StorageFull {
                     // What makes room does not wait for room. Should the process die now, its next one may take such a
                     // group for a damaged one until it hears of the deletion.
-                    self.forgotten.append(&mut self.doomed);
+                    self.deletions.skip_round();
                 }
                 None
             }
             Ok(ticket) => {
                 if lazy == Lazy::Flush {
-                    self.lazy = LazyState::Clean;
+                    self.rounds.lazy = LazyState::Clean;
                 }
                 ticket
             }

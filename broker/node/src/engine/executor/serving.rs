@@ -12,7 +12,7 @@ use raftline_storage::{
 };
 
 use super::deferring::ReadOrder;
-use super::{Executor, Group, Outside};
+use super::{Executor, Outside};
 use crate::engine::payload::{OutReply, Payload, PeerBody, PeerMessage, SendOutcome};
 
 /// The fields of an [`raftline_shard::types::Effect::Replicate`].
@@ -88,8 +88,8 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let Replicate { group, from, up_to, bytes_max, headers_only, .. } = replicate;
-        self.write(group);
-        let Some(open) = self.touch(group).filter(|open| !open.refused) else {
+        self.logs.write(group, &mut self.shortages);
+        let Some(open) = self.logs.touch(group).filter(|open| !open.refused) else {
             // What should be sent may not be in the log. The answer to the refused append comes before any retry.
             return answers.push(replicate.unsent(ReplicateOutcome::Busy));
         };
@@ -115,7 +115,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let Replicate { group, from, up_to, bytes_max, .. } = replicate;
-        let Some(open) = self.touch(group) else {
+        let Some(open) = self.logs.touch(group) else {
             return answers.push(replicate.unsent(ReplicateOutcome::Busy));
         };
         let read = found.map_or_else(|| open.log.read_entries(from, up_to, bytes_max), Ok);
@@ -162,8 +162,8 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
     ) {
         if let Message::AppendReply { result: AppendResult::Matched { .. }, .. } = message {
-            self.write(group);
-            if self.groups.get(&group).is_none_or(|open| open.refused) {
+            self.logs.write(group, &mut self.shortages);
+            if self.logs.groups.get(&group).is_none_or(|open| open.refused) {
                 // What it vouches for is not there. The leader asks again; by then the shard knows.
                 return;
             }
@@ -182,14 +182,14 @@ impl<D: Disk> Executor<D> {
     ) -> bool {
         let Suspect { group, sequence, at } = suspect;
         // Most often the file's entries end there. That is no use of the log, and keeps none from its rest.
-        if self.groups.get(&group).is_some_and(|open| open.log.has_written(sequence, at))
-            && let Some(open) = self.touch(group)
+        if self.logs.groups.get(&group).is_some_and(|open| open.log.has_written(sequence, at))
+            && let Some(open) = self.logs.touch(group)
             && let Err(error) = open.log.examine(sequence, at)
         {
             self.read_failed(group, &error, outside, answers);
             return false;
         }
-        self.groups.contains_key(&group)
+        self.logs.groups.contains_key(&group)
     }
 
     /// Closes the logs of which a file has gone.
@@ -199,7 +199,7 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        let groups = self.groups.iter();
+        let groups = self.logs.groups.iter();
         let lacking: Vec<_> = groups
             .filter_map(|(group, open)| Some((*group, open.log.check_listed(*group, listing).err()?)))
             .collect();
@@ -221,7 +221,7 @@ impl<D: Disk> Executor<D> {
             self.set_damaged(group).suspect = Some(file.clone());
             self.fail(group, FailureCause::Damage, format!("{error}. {PUT_IT_BACK}"), outside, answers);
         } else if !matches!(error, ReadError::Trimmed { .. }) {
-            tracing::warn!(partition = (self.names)(group), %error, "entries could not be read now");
+            tracing::warn!(partition = self.logs.name_of(group), %error, "entries could not be read now");
         }
     }
 
@@ -235,7 +235,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let request = search.request;
-        let found = self.touched(group).map(|open| found.map_or_else(|| search.run(&open.log), Ok));
+        let found = self.logs.touched(group).map(|open| found.map_or_else(|| search.run(&open.log), Ok));
         let refuse = |why| OutReply::Shard(Reply::Offset(Err(why)));
         match found {
             Ok(Ok(reply)) => outside.reply(request, reply),
@@ -259,7 +259,7 @@ impl<D: Disk> Executor<D> {
     ) {
         let read = match found {
             Some(found) => Ok(Ok(found)),
-            None => self.touched(group).map(|open| open.log.read_entries(index, index.next(), u64::MAX)),
+            None => self.logs.touched(group).map(|open| open.log.read_entries(index, index.next(), u64::MAX)),
         };
         let mut reply = OutReply::Shard(Reply::NoSnapshot);
         match read {
@@ -297,11 +297,6 @@ impl<D: Disk> Executor<D> {
             }
             reply => OutReply::Shard(reply),
         }
-    }
-
-    pub(super) fn touched(&mut self, group: GroupId) -> Result<&mut Group<D>, FetchError> {
-        self.touch(group)
-            .ok_or_else(|| FetchError::Storage(format!("the replica of group {group} is not open")))
     }
 }
 

@@ -10,7 +10,7 @@ use raftline_storage::{AdoptError, Disk};
 
 use super::deferring::ReadOrder;
 use super::serving::send_side;
-use super::{Executor, Outside, SyncState};
+use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
 
@@ -86,7 +86,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         let bytes_min = self.arrivals.bytes_min;
-        let Some(open) = self.touch(group) else { return };
+        let Some(open) = self.logs.touch(group) else { return };
         match order {
             ShipOrder::List { committed } => {
                 let found = open.log.sealed_segments(committed).filter(|(_, segments)| {
@@ -129,18 +129,17 @@ impl<D: Disk> Executor<D> {
     pub(super) fn chunk_stored(&mut self, done: StagingJobDone, outside: &mut impl Outside<D>) {
         let StagingJobDone { group, from, chunk, stored } = done;
         let bytes = match stored {
-            _ if self.sync == SyncState::Failed => return,
+            _ if self.rounds.has_failed() => return,
             Ok(bytes) => bytes,
             Err(AdoptError::SyncFailed { source, .. }) => {
-                self.sync = SyncState::Failed;
-                return outside.sync_failed(&source);
+                return self.rounds.fail(&source, outside);
             }
             Err(error) => {
-                tracing::warn!(partition = (self.names)(group), %error, "a shipped segment cannot be stored now");
+                tracing::warn!(partition = self.logs.name_of(group), %error, "a shipped segment cannot be stored now");
                 0
             }
         };
-        self.bytes_appended += bytes.saturating_sub(chunk.at);
+        self.logs.bytes_appended += bytes.saturating_sub(chunk.at);
         send_side(group, from, SideMessage::Stored { chunk, bytes }, Vec::new(), outside);
     }
 }

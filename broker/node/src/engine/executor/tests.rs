@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::engine::payload::{PeerBody, PeerMessage};
+use crate::limits;
 use raftline_proto::batch::{self, Builder, Codec};
 use raftline_proto::entry::{EntryBody, EntryHeader, EntryInfo, decode_run};
 use raftline_proto::ids::{EntryId, HardState, Membership, NodeId, Offset, Term};
@@ -9,6 +10,8 @@ use raftline_proto::time::Timestamp;
 use raftline_raft::types::{AckWanted, AppendResult, LogStart, Message, ReplicateOutcome, Round, Urgency};
 use raftline_shard::types::{FetchError, FindBy, OpenedGroup, Reply, RequestId};
 use raftline_storage::SimDisk;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 mod admitting;
@@ -21,7 +24,7 @@ mod reading;
 mod resharding;
 mod rotting;
 mod states;
-pub(super) mod world;
+mod world;
 
 use world::{GROUP, Machine, PEER};
 

@@ -1,6 +1,7 @@
 use super::*;
-use raftline_proto::ids::TopicId;
+use raftline_proto::ids::{EntryId, Offset, TopicId};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_raft::types::Role;
 use std::future::Future;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -125,12 +126,17 @@ fn what_a_node_says_of_itself_and_what_goes_wrong_is_kept() {
     view.set_liveness(NodeId(2), &LivenessChange::Condition(off.clone()), Monotonic::ZERO);
     assert_eq!(view.condition(NodeId(2)), off);
     assert!(!view.is_alive(NodeId(2)), "that it answers is told apart");
-    for number in 0..ALARMS_KEPT + 3 {
-        view.note_alarm(GROUP, "raft", number.to_string());
+    let alarm = |number| ShardAlarm::OffsetGap {
+        entry: EntryId::ZERO,
+        expected: Offset::ZERO,
+        found: Offset(number),
+    };
+    for number in 0..ALARMS_KEPT as u64 + 3 {
+        view.note_alarm(GROUP, &alarm(number));
     }
     let alarms = view.alarms();
     assert_eq!((alarms.count, alarms.last.len()), (19, ALARMS_KEPT));
-    assert_eq!(alarms.last.back(), Some(&(GROUP, "18".to_owned())));
+    assert_eq!(alarms.last.back(), Some(&(GROUP, alarm(18).to_string())));
     let at = |seconds| Monotonic::ZERO + Duration::from_secs(seconds);
     for (took, when) in [(3, 10), (2, 20)] {
         view.note_slow_sync(Duration::from_secs(took), at(when));

@@ -174,7 +174,7 @@ fn a_failed_sync_of_the_groups_directory_ends_everything() {
     machine.append(1, &[1]);
     machine.turn();
     machine.finish_sync();
-    machine.executor.forgotten.push(GroupId(9));
+    machine.executor.deletions.rename_again(GroupId(9));
     let mut done = machine.executor.next_file_work().unwrap().run();
     done.synced = Err(io::Error::other("the sync failed"));
     machine.executor.files_done(done, &mut machine.world, &mut Vec::new());

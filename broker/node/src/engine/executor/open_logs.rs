@@ -3,19 +3,123 @@
 //! Appends are buffered and written together. What the disk refuses is told at the end of the turn, once for each group,
 //! with the log's end as it is then.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+
 use raftline_proto::batch;
+use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryHeader, EntryInfo, EntryKind};
 use raftline_proto::ids::{GroupId, Index};
 use raftline_proto::time::Timestamp;
-use raftline_shard::types::{Event, FailureCause, Outlived, Trim};
-use raftline_storage::{AppendError, Disk, Log, is_shortage};
+use raftline_shard::types::{CompactionFacts, Event, FailureCause, FetchError, Outlived, Trim};
+use raftline_storage::{AppendError, Disk, Log, SyncTicket, is_shortage};
 
-use std::io;
-
+use super::resting::Resting;
+use super::shortages::Shortages;
 use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 
-impl<D: Disk> Executor<D> {
+/// The open logs of a shard, and the state of their writes.
+pub(super) struct OpenLogs<D: Disk> {
+    pub(super) groups: BTreeMap<GroupId, Box<Group<D>>>,
+    /// Groups with entries buffered and not yet written, once each.
+    unwritten: Vec<GroupId>,
+    /// Groups that refused an append this turn, once each.
+    refused: Vec<GroupId>,
+    /// Groups with something written that no round covers yet.
+    pub(super) dirty: BTreeSet<GroupId>,
+    /// Groups whose logs were cut and wait for room to go on.
+    pub(super) owing: BTreeSet<GroupId>,
+    pub(super) resting: Resting,
+    pub(super) bytes_appended: u64,
+    pub(super) names: Names,
+}
+
+/// An open group.
+pub(super) struct Group<D: Disk> {
+    pub(super) log: Log<D>,
+    /// Invariant: in `OpenLogs::unwritten` exactly if this is set.
+    pub(super) unwritten: bool,
+    /// The disk refused an append this turn: later ones of the same turn would leave a gap, so they are dropped.
+    pub(super) refused: bool,
+    /// The disk refused the last write.
+    pub(super) full: bool,
+    /// Why records went last.
+    pub(super) trim_reason: Option<TrimReason>,
+    /// An allocation is under way that nobody waits for.
+    pub(super) allocating: bool,
+    /// How many are, all told.
+    pub(super) allocations: usize,
+    /// Read or written since resting groups were looked for last.
+    pub(super) awake: bool,
+}
+
+/// What people call a group: topic and partition.
+pub type Names = Arc<dyn Fn(GroupId) -> String + Send + Sync>;
+
+impl<D: Disk> OpenLogs<D> {
+    pub(super) fn new() -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            unwritten: Vec::new(),
+            refused: Vec::new(),
+            dirty: BTreeSet::new(),
+            owing: BTreeSet::new(),
+            resting: Resting::new(usize::MAX),
+            bytes_appended: 0,
+            names: Arc::new(|group| format!("group {group}")),
+        }
+    }
+
+    pub(super) fn insert(&mut self, group: GroupId, log: Log<D>) {
+        let open = Group {
+            log,
+            unwritten: false,
+            refused: false,
+            full: false,
+            trim_reason: None,
+            allocating: false,
+            allocations: 0,
+            awake: false,
+        };
+        self.groups.insert(group, Box::new(open));
+    }
+
+    /// Closes the log, if it is open, and returns the number of its allocations that are still in flight.
+    pub(super) fn close(&mut self, group: GroupId) -> usize {
+        self.groups.remove(&group).map_or(0, |open| open.allocations)
+    }
+
+    /// Returns the name of the group in log lines.
+    pub(super) fn name_of(&self, group: GroupId) -> String {
+        (self.names)(group)
+    }
+
+    /// Counts the pending writes, refusals and fsyncs.
+    pub(super) fn waiting(&self) -> usize {
+        self.unwritten.len() + self.refused.len() + self.dirty.len() + self.owing.len()
+    }
+
+    /// Takes a ticket from each log with unsynced writes, and starts the preallocations that those logs want.
+    pub(super) fn begin_sync(&mut self, outside: &mut impl Outside<D>) -> Vec<(GroupId, SyncTicket<D>)> {
+        let mut logs = Vec::new();
+        for group in std::mem::take(&mut self.dirty) {
+            let Some(open) = self.groups.get_mut(&group) else { continue };
+            if let Some(ticket) = open.log.begin_sync() {
+                logs.push((group, ticket));
+            }
+            if !open.allocating
+                && let Some(allocation) = open.log.allocation_wanted()
+            {
+                open.allocating = true;
+                open.allocations += 1;
+                outside.allocate(group, allocation);
+            }
+        }
+        logs
+    }
+
     /// Stages an entry that this node made as the leader.
     pub(super) fn append(&mut self, entry: &EntryInfo, payload: Option<Payload>) {
         let header = entry.header;
@@ -53,23 +157,23 @@ impl<D: Disk> Executor<D> {
         entries: &[EntryHeader],
         skip_bytes: u64,
         payload: &Payload,
-    ) {
-        let Some(open) = self.touch(group) else { return };
+    ) -> bool {
+        let Some(open) = self.touch(group) else { return false };
         if open.refused || entries.is_empty() {
-            return;
+            return false;
         }
         let skip = usize::try_from(skip_bytes).expect("within a message");
         let entry_bytes: u64 = entries.iter().map(EntryHeader::entry_bytes).sum();
         let up_to = skip + usize::try_from(entry_bytes).expect("within a message");
         open.log.append_encoded(entries, payload.bytes().slice(skip..up_to));
         self.bytes_appended += entry_bytes;
-        self.discard_staged(group);
         self.stage(group);
+        true
     }
 
     /// Writes the buffered entries, then drops the group's further appends of this turn.
-    pub(super) fn refuse_appends(&mut self, group: GroupId) {
-        self.write(group);
+    pub(super) fn refuse_appends(&mut self, group: GroupId, shortages: &mut Shortages<D>) {
+        self.write(group, shortages);
         if self.groups.get_mut(&group).is_some_and(|open| !std::mem::replace(&mut open.refused, true)) {
             self.refused.push(group);
         }
@@ -85,14 +189,14 @@ impl<D: Disk> Executor<D> {
     }
 
     /// Writes what all groups have buffered.
-    pub(super) fn write_all(&mut self) {
+    pub(super) fn write_all(&mut self, shortages: &mut Shortages<D>) {
         for group in std::mem::take(&mut self.unwritten) {
-            self.write(group);
+            self.write(group, shortages);
         }
     }
 
     /// Writes what one group has buffered, in one write.
-    pub(super) fn write(&mut self, group: GroupId) {
+    pub(super) fn write(&mut self, group: GroupId, shortages: &mut Shortages<D>) {
         let Some(open) = self.groups.get_mut(&group).filter(|open| open.unwritten) else { return };
         open.unwritten = false;
         // What came before a refusal in the same write may have been written.
@@ -104,8 +208,8 @@ impl<D: Disk> Executor<D> {
                 }
             }
             Err(AppendError { last, source }) => {
-                self.lacks.descriptors |= is_shortage(&source);
-                self.lacks.room |=
+                shortages.lacks.descriptors |= is_shortage(&source);
+                shortages.lacks.room |=
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
                 // Once, not for every retry: a leader tries again several times a second.
                 if !std::mem::replace(&mut open.full, true) {
@@ -130,6 +234,40 @@ impl<D: Disk> Executor<D> {
         }
     }
 
+    /// Has cut logs go on, where there is room now.
+    pub(super) fn pay(&mut self) {
+        for group in std::mem::take(&mut self.owing) {
+            let Some(open) = self.touch(group) else { continue };
+            match open.log.pay() {
+                Ok(()) => {
+                    self.dirty.insert(group);
+                }
+                Err(_) => {
+                    self.owing.insert(group);
+                }
+            }
+        }
+    }
+
+    /// Says how much of a log is compacted.
+    pub(super) fn survey(&self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
+        let Some(open) = self.groups.get(&group) else { return };
+        let facts = open.log.compaction_facts();
+        let facts = CompactionFacts {
+            clean_bytes: facts.clean_bytes,
+            dirty_bytes: facts.dirty_bytes,
+            dirty_since: facts.dirty_since,
+        };
+        answers.push(Event::Surveyed { group, facts });
+    }
+
+    pub(super) fn touched(&mut self, group: GroupId) -> Result<&mut Group<D>, FetchError> {
+        self.touch(group)
+            .ok_or_else(|| FetchError::Storage(format!("the replica of group {group} is not open")))
+    }
+}
+
+impl<D: Disk> Executor<D> {
     /// Truncates or resets. Done even after a refused append of the same turn: the shard believes that it was, and
     /// the `AppendFailed` at the end of the turn names the log's end as it is then.
     pub(super) fn change(
@@ -139,30 +277,31 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
         change: impl Fn(&mut Log<D>) -> Result<(), AppendError>,
     ) {
-        self.write(group);
-        self.touch(group);
-        let Some(open) = self.groups.get_mut(&group) else { return };
+        self.logs.write(group, &mut self.shortages);
+        self.logs.touch(group);
+        let Some(open) = self.logs.groups.get_mut(&group) else { return };
         let mut changed = change(&mut open.log);
         if changed.as_ref().is_err_and(|refused| is_shortage(&refused.source)) {
             // The log is as it was. Somebody else may take what is given first, so all is given that there is.
-            self.spare.give();
-            self.close_files();
-            let Some(open) = self.groups.get_mut(&group) else { return };
+            self.shortages.give_spare();
+            self.journal.end_lap();
+            self.logs.close_files();
+            let Some(open) = self.logs.groups.get_mut(&group) else { return };
             changed = change(&mut open.log);
         }
-        let Some(open) = self.groups.get_mut(&group) else { return };
+        let Some(open) = self.logs.groups.get_mut(&group) else { return };
         match changed {
             Ok(()) => {
                 if open.log.owes_segment() {
                     let last = open.log.last();
                     tracing::warn!(
-                        partition = (self.names)(group),
+                        partition = self.logs.name_of(group),
                         %last,
                         "the log was truncated and needs free disk space to continue"
                     );
-                    self.owing.insert(group);
+                    self.logs.owing.insert(group);
                 }
-                self.dirty.insert(group);
+                self.logs.dirty.insert(group);
             }
             // The log holds what raft has given up, so the two disagree: the replica has to stay closed.
             Err(AppendError { last, source }) => {
@@ -186,8 +325,8 @@ impl<D: Disk> Executor<D> {
         up_to: Index,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        self.write(group);
-        let Some(open) = self.groups.get(&group) else { return };
+        self.logs.write(group, &mut self.shortages);
+        let Some(open) = self.logs.groups.get(&group) else { return };
         let outlived = open.log.outlived(older_than, bytes_max, up_to);
         let outlived = outlived.map(|outlived| Outlived { below: outlived.below, reason: outlived.reason });
         answers.push(Event::Appraised { group, outlived });
@@ -195,23 +334,23 @@ impl<D: Disk> Executor<D> {
 
     /// Has the oldest segments go with the next sync.
     pub(super) fn trim(&mut self, group: GroupId, trim: Trim, answers: &mut Vec<Event<Payload>>) {
-        self.write(group);
+        self.logs.write(group, &mut self.shortages);
         if self.compactions.holds(group, trim) {
             return;
         }
         let Trim { below, reason, up_to: commit_limit, kept_from } = trim;
-        self.touch(group);
-        let Some(open) = self.groups.get_mut(&group) else { return };
+        self.logs.touch(group);
+        let Some(open) = self.logs.groups.get_mut(&group) else { return };
         let up_to = kept_from.map_or(commit_limit, |kept_from| kept_from.min(commit_limit));
         match open.log.trim(below, up_to) {
             Ok(false) => {}
             Ok(true) => {
                 open.trim_reason = reason;
-                self.dirty.insert(group);
+                self.logs.dirty.insert(group);
             }
             // What is left stays; the next round of retention tries again.
             Err(error) => {
-                tracing::warn!(partition = (self.names)(group), %error, "old segments could not be removed")
+                tracing::warn!(partition = (self.logs.names)(group), %error, "old segments could not be removed")
             }
         }
         // What is below the limit and stayed nevertheless was not kept for it: a file could not be written.

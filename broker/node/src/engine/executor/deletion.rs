@@ -1,0 +1,137 @@
+//! Deletion of replicas. A group is first removed from the state file, and its directory is renamed to trash only when
+//! that removal is durable.
+
+use std::collections::BTreeMap;
+
+use raftline_proto::ids::{GroupId, Index};
+use raftline_shard::types::{Event, LogConfig};
+use raftline_storage::Disk;
+
+use super::{Executor, Outside};
+use crate::engine::payload::Payload;
+
+/// The deleted groups of a shard, by stage of their deletion.
+#[derive(Default)]
+pub(super) struct Deletions {
+    /// Deleted groups. The state file does not say so yet.
+    doomed: Vec<GroupId>,
+    /// Deleted groups; the round in flight makes the state file say so.
+    forgetting: Vec<GroupId>,
+    /// Deleted groups whose directories may go now.
+    forgotten: Vec<GroupId>,
+    /// All of these, and those whose directories are being renamed.
+    departures: BTreeMap<GroupId, Departure>,
+}
+
+/// A deleted group, until nothing of it is left but files under another name.
+#[derive(Clone, Copy, Debug, Default)]
+struct Departure {
+    /// Its directory has got that name.
+    is_renamed: bool,
+    /// So much is being done for it elsewhere still.
+    jobs: usize,
+    /// Its next replica on this node has come already.
+    opens_again: Option<LogConfig>,
+}
+
+impl Deletions {
+    pub(super) fn waiting(&self) -> usize {
+        self.doomed.len() + self.departures.len()
+    }
+
+    /// Returns true if the directory still belongs to the group's previous replica. The new log is then opened once
+    /// that directory is gone.
+    pub(super) fn postpones_open(&mut self, group: GroupId, config: LogConfig) -> bool {
+        let Some(departure) = self.departures.get_mut(&group) else { return false };
+        departure.opens_again = Some(config);
+        true
+    }
+
+    pub(super) fn configure(&mut self, group: GroupId, config: LogConfig) {
+        if let Some(Departure { opens_again: Some(latest), .. }) = self.departures.get_mut(&group) {
+            *latest = config;
+        }
+    }
+
+    /// Notes that the round that is starting covers every deletion so far.
+    pub(super) fn round_begun(&mut self) {
+        self.forgetting.append(&mut self.doomed);
+    }
+
+    /// Notes that the deletions covered by the last round are durable.
+    pub(super) fn round_done(&mut self) {
+        self.forgotten.append(&mut self.forgetting);
+    }
+
+    /// Lets the directories be renamed without waiting for the state file.
+    pub(super) fn skip_round(&mut self) {
+        self.forgotten.append(&mut self.doomed);
+    }
+
+    /// Takes the groups whose directories may be renamed now, except those for which `is_in_use` is true.
+    pub(super) fn take_renames(&mut self, is_in_use: impl Fn(GroupId) -> bool) -> Vec<GroupId> {
+        self.forgotten.extract_if(.., |group| !is_in_use(*group)).collect()
+    }
+
+    pub(super) fn rename_again(&mut self, group: GroupId) {
+        self.forgotten.push(group);
+    }
+
+    pub(super) fn renamed(&mut self, group: GroupId) {
+        if let Some(departure) = self.departures.get_mut(&group) {
+            departure.is_renamed = true;
+        }
+    }
+
+    /// An allocation came back. Says whether it was for a log that is gone.
+    pub(super) fn allocated_in_vain(&mut self, group: GroupId) -> bool {
+        let Some(departure) = self.departures.get_mut(&group) else { return false };
+        departure.jobs = departure.jobs.saturating_sub(1);
+        true
+    }
+
+    /// A log was opened. Says whether that is of a group that was deleted meanwhile: its directory was made only after that, perhaps.
+    pub(super) fn opened_in_vain(&mut self, group: GroupId) -> bool {
+        let Some(departure) = self.departures.get_mut(&group) else { return false };
+        departure.jobs = departure.jobs.saturating_sub(1);
+        if std::mem::take(&mut departure.is_renamed) {
+            self.forgotten.push(group);
+        }
+        true
+    }
+}
+
+impl<D: Disk> Executor<D> {
+    /// Closes a group. Its directory is put away by [`Executor::put_away`], once the state file says that it is gone: else a
+    /// start in between would look for a log that had something durable, and find none.
+    pub(super) fn delete(&mut self, group: GroupId, followed: Index) {
+        self.state.remove(group, followed);
+        self.voteless.groups.remove(&group);
+        self.openings.forget_faults(group);
+        if let Some(departure) = self.deletions.departures.get_mut(&group) {
+            // It has come back, and goes again before it was there.
+            departure.opens_again = None;
+            return;
+        }
+        let is_being_opened = self.openings.cancel(group);
+        let allocations = self.logs.close(group);
+        self.logs.owing.remove(&group);
+        self.logs.dirty.remove(&group);
+        self.arrivals.forget(group);
+        let jobs = allocations + self.repairs.forget(group) + usize::from(is_being_opened);
+        self.deletions.departures.insert(group, Departure { jobs, ..Departure::default() });
+        self.deletions.doomed.push(group);
+    }
+
+    /// Opens what has come back since it was deleted, where nothing is left of what was there before.
+    pub(super) fn open_again(&mut self, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
+        let is_over = |group: &GroupId, departure: &mut Departure| {
+            departure.is_renamed && departure.jobs == 0 && self.journal.release(*group)
+        };
+        for (group, departure) in self.deletions.departures.extract_if(.., is_over).collect::<Vec<_>>() {
+            if let Some(config) = departure.opens_again {
+                self.open(group, config, outside, answers);
+            }
+        }
+    }
+}
