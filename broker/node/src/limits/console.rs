@@ -11,24 +11,6 @@ pub const STREAMS_PER_USER_MAX: usize = 16;
 /// How often such a page is made anew. It is sent if it has changed.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Before each step of a refresh, so that one request of a client does not meet several.
-pub const STEP_PAUSE: Duration = Duration::from_millis(2);
-
-/// After that pause a step waits so long for a processor to spare.
-pub const LULL_WAIT: Duration = Duration::from_millis(3);
-
-/// How often it looks for one. The kernel's timer slack adds 50 µs.
-pub const LULL_POLL_INTERVAL: Duration = Duration::from_micros(60);
-
-/// So many looks fit into that wait.
-pub const LULL_POLLS_MAX: u32 = 25;
-
-/// If they were all in vain, no page looks for so long: on a machine without lulls that would only add load.
-pub const LULL_BACKOFF: Duration = Duration::from_millis(50);
-
-/// A refresh that was held back for so long goes on without pauses: a busy broker is to be seen, too.
-pub const PACING_MAX: Duration = Duration::from_millis(200);
-
 /// What one page has asked of other brokers serves other pages for so long: less than an interval, so none sees it twice.
 pub const SHARED_AGE_MAX: Duration = Duration::from_millis(900);
 

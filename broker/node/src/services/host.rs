@@ -1,8 +1,6 @@
 //! What the machine says of this process and its disk.
 
-use std::fs::File;
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// How much room a disk has; zeros where the system does not say.
@@ -98,63 +96,16 @@ pub(crate) fn bytes_read_from_disk() -> u64 {
     text.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
 }
 
-/// The threads of the whole machine that run, or wait for a processor, at this instant (proc_loadavg(5)).
-pub(crate) struct RunQueue {
-    loadavg: Option<File>,
-    /// Of the whole machine too, however few of them a container may use.
-    processors: usize,
-}
-
-impl Default for RunQueue {
-    fn default() -> Self {
-        let online = std::fs::read_to_string("/sys/devices/system/cpu/online").unwrap_or_default();
-        let processors = count_processors(&online).unwrap_or(usize::MAX);
-        Self { loadavg: File::open("/proc/loadavg").ok(), processors }
-    }
-}
-
-impl RunQueue {
-    /// Whether others run, and no processor is free beside theirs and the caller's. `false` where the system does not say.
-    pub(crate) fn is_crowded(&self) -> bool {
-        self.length().is_some_and(|threads| threads >= self.processors.max(2))
-    }
-
-    fn length(&self) -> Option<usize> {
-        let mut line = [0; 128];
-        let read = self.loadavg.as_ref()?.read_at(&mut line, 0).ok()?;
-        str::from_utf8(&line[..read]).ok()?.split([' ', '/']).nth(3)?.parse().ok()
-    }
-}
-
-/// In a list such as `0-3,8` (cpuset(7)).
-fn count_processors(list: &str) -> Option<usize> {
-    let ranges = list.trim().split(',').map(|range| range.split_once('-').unwrap_or((range, range)));
-    ranges.map(|(first, last)| Some((first.parse::<u16>().ok()?..=last.parse().ok()?).count())).sum()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs::File;
 
     #[test]
     fn whoever_cannot_count_them_has_none_left() {
         assert_eq!(open_descriptors(Ok(7), 100), 7);
         assert_eq!(open_descriptors(Err(io::Error::from_raw_os_error(24)), 100), 100);
         assert_eq!(open_descriptors(Err(io::ErrorKind::NotFound.into()), 100), 0, "no such system");
-    }
-
-    #[test]
-    fn a_machine_is_crowded_when_no_processor_is_left_for_a_client() {
-        let is_crowded = |threads: &str, processors| {
-            let file = tempfile::tempfile().unwrap();
-            file.write_all_at(format!("9.00 9.00 9.00 {threads}/300 4711\n").as_bytes(), 0).unwrap();
-            RunQueue { loadavg: Some(file), processors }.is_crowded()
-        };
-        assert!(is_crowded("2", 1) && is_crowded("2", 2) && is_crowded("16", 16));
-        assert!(!is_crowded("1", 1) && !is_crowded("1", 2) && !is_crowded("15", 16) && !is_crowded("?", 1));
-        assert!(!RunQueue { loadavg: None, processors: 1 }.is_crowded());
-        assert!(RunQueue::default().length().is_some());
-        assert_eq!(["0\n", "0-3,8,10-11\n", ""].map(count_processors), [Some(1), Some(7), None]);
     }
 
     #[test]

@@ -113,7 +113,7 @@ impl Broker {
         decoded(inquiry.timeout(), asked).await
     }
 
-    /// Side by side. Each question is a step of its own for a caller that is paced.
+    /// Asks several brokers concurrently.
     pub(crate) async fn inquire_all<T: DeserializeOwned + Send + 'static>(
         self: &Arc<Self>,
         nodes: impl IntoIterator<Item = NodeId>,
@@ -123,7 +123,6 @@ impl Broker {
         for node in nodes {
             let (broker, inquiry) = (Arc::clone(self), inquiry.clone());
             asked.spawn(async move { (node, broker.inquire(node, inquiry).await.map(|(answer, _)| answer)) });
-            tokio::task::yield_now().await;
         }
         while let Some(answer) = asked.join_next().await {
             answers.extend(answer);

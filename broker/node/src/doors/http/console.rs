@@ -1,12 +1,11 @@
 //! The console: a page for people at `/console`, and the JSON that it shows (docs/console.md). Its files are in `broker/node/console`.
 //!
-//! In reading order: this file (paths, and who looks), `sessions` (cookies), `live` (views as streams), `pacing` (clients first),
+//! In reading order: this file (paths, and who looks), `sessions` (cookies), `live` (views as streams),
 //! `views`, `groups`, `records`, `changes`.
 
 mod changes;
 mod groups;
 mod live;
-mod pacing;
 mod records;
 mod sessions;
 mod views;
@@ -44,7 +43,6 @@ pub(super) struct Console {
     sessions: Mutex<VecDeque<Arc<BrowserSession>>>,
     /// The principal of each page that is kept up to date, for as long as it is.
     streams: Mutex<Vec<Weak<Arc<str>>>>,
-    pacer: pacing::RefreshPacer,
     /// One batch is unpacked at a time: it may grow a thousand times.
     unpacking: Arc<tokio::sync::Mutex<()>>,
     /// That view, which stays as it is while the broker runs.
@@ -164,7 +162,7 @@ fn route(view: ConsoleView) -> MethodRouter<Arc<Broker>> {
     get(move |Extension(viewer), Params(query), headers| live::respond(view, viewer, query, headers))
 }
 
-/// Never a stream: it does not change, and it queues with the registry's clients, which a paced refresh must not.
+/// Returns a schema as one document. A schema never changes, so it needs no stream.
 async fn schema(
     Extension(viewer): Extension<Viewer>,
     Params(query): Params<ViewQuery>,

@@ -12,9 +12,7 @@ use axum::response::{IntoResponse, Response};
 use raftline_proto::access::{Operation, Resource};
 use serde_json::json;
 use std::convert::Infallible;
-use std::pin::pin;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -75,14 +73,13 @@ async fn keep_up(
     events: &EventSender,
 ) {
     let data = |view: &str| ["data: ", view, "\n\n"].concat();
-    let (mut event, mut held_back) = (data(&last), Duration::ZERO);
+    let mut event = data(&last);
     while events.send(Ok(event)).await.is_ok() {
-        tokio::time::sleep(REFRESH_INTERVAL.saturating_sub(held_back)).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
         if !viewer.is_still_let_in() {
             return;
         }
-        let next;
-        (next, held_back) = match again(view, viewer, &mut query).await {
+        let next = match again(view, viewer, &mut query).await {
             Ok(refreshed) => refreshed,
             Err(refusal) => {
                 return drop(
@@ -90,33 +87,20 @@ async fn keep_up(
                 );
             }
         };
-        event = if next == last {
-            ":\n\n".to_owned()
-        } else {
-            held_back += viewer.console.pacer.give_way(viewer.broker.clock).await;
-            data(&next)
-        };
+        event = if next == last { ":\n\n".to_owned() } else { data(&next) };
         last = next;
     }
 }
 
-/// Rights, quotas and metrics hold for each as for a request. Tells how long it has given way to clients, too.
-async fn again(
-    view: ConsoleView,
-    viewer: &Viewer,
-    query: &mut ViewQuery,
-) -> Result<(String, Duration), HttpRefusal> {
+/// Rights, quotas and metrics hold for each as for a request.
+async fn again(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> Result<String, HttpRefusal> {
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
-    let mut admitted = broker
+    let _admitted = broker
         .admit_in_time(&mut context)
         .await
         .map_err(|_| unavailable("the session is no longer authorized"))?;
     if let Right::OnCluster(operation) = viewer.right {
         broker.demand(&context, operation, Resource::CLUSTER)?;
     }
-    let work = pin!(broker.metered(&context, view(viewer, query)));
-    let (viewed, held_back) = viewer.console.pacer.run(broker.clock, work).await;
-    // Else an open page would show as slow requests.
-    admitted.arrival.at = admitted.arrival.at + held_back;
-    Ok((viewed?, held_back))
+    broker.metered(&context, view(viewer, query)).await
 }
