@@ -34,16 +34,14 @@ pub mod server;
 mod services;
 pub mod shutdown;
 
-pub use services::gate;
+pub use services::admission::gate;
 
 use config::{Config, ConfigError, Invocation};
 use sd_notify::NotifyState;
-use services::gate::OpenGate;
 use shutdown::Stop;
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
-use std::sync::Arc;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// Runs `raftlined` with this command line, its first item the program's name, until the broker is told to stop.
@@ -138,7 +136,7 @@ fn run_broker(config: Config, unread: &[String]) -> ExitCode {
             greet(ready);
             tell_systemd(&[NotifyState::Ready, NotifyState::Status(&format!("serving at {}", ready.grpc))]);
         };
-        server::serve_behind(Arc::new(OpenGate), config, asked, ready).await
+        server::serve_with(None, config, asked, ready).await
     });
     // What still runs (a connection that did not end in time) has nothing left to talk to.
     runtime.shutdown_background();

@@ -1,7 +1,7 @@
 //! What a broker is secured with: what is configured, and the certificates and keys that this names, kept up to date.
 //!
 //! In reading order: `policy` (what listeners demand), `certificates`, `peer_tls` (how brokers know each other), `token_keys`, `jwks_client`.
-//! Who may do what is for `services/access` to say.
+//! Who may do what is for `services/admission` to say.
 
 mod certificates;
 mod jwks_client;

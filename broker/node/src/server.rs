@@ -11,21 +11,13 @@ use crate::identity::{Identity, IdentityError, witness};
 use crate::limits;
 use crate::peer::Peers;
 use crate::security::Security;
-use crate::services::access::AccessState;
-use crate::services::audit::AuditLog;
-use crate::services::broker::{Broker, Budgets};
-use crate::services::cluster::{Cluster, NewTopics};
-use crate::services::connection_slots::ConnectionSlots;
-use crate::services::forward::Forwarder;
-use crate::services::gate::{GRPC, Gate, Gatehouse, HTTP, OpenGate};
-use crate::services::groups::GroupCoordinators;
-use crate::services::health::ProcessState;
-use crate::services::machines::Links;
-use crate::services::metrics::Metrics;
-use crate::services::outlook::Outlooks;
-use crate::services::partitions::Partitions;
+use crate::services::admission::gate::Gate;
+use crate::services::broker::{Broker, ServiceOptions};
+use crate::services::cluster::NewTopics;
+use crate::services::connection_slots::ListenerSlots;
+use crate::services::local_node::LocalNode;
 use crate::services::registration::{self, Addresses};
-use crate::services::schemas::SchemaRegistry;
+use crate::services::request::{GRPC, HTTP};
 use crate::shutdown::Stop;
 use raftline_proto::ids::{BootId, GroupId, Incarnation};
 use raftline_shard::config::{ShardConfig, Timings, TopicDefaults};
@@ -62,15 +54,25 @@ pub struct Ready {
 /// # Errors
 /// Why it did not start, or stopped unasked.
 pub async fn serve(config: Config, asked: Stop) -> Result<(), ServeError> {
-    serve_behind(Arc::new(OpenGate), config, asked, |_| {}).await
+    serve_with(None, config, asked, |_| {}).await
 }
 
-/// The same, with somebody who has a say in every request of clients; tells once the cluster has formed and knows this broker.
+/// Runs a broker whose requests must also pass `gate`. Calls `ready` once the cluster has formed and registered this broker.
 ///
 /// # Errors
 /// As [`serve`].
 pub async fn serve_behind(
     gate: Arc<dyn Gate>,
+    config: Config,
+    asked: Stop,
+    ready: impl FnOnce(&Ready) + Send + 'static,
+) -> Result<(), ServeError> {
+    serve_with(Some(gate), config, asked, ready).await
+}
+
+/// Runs a broker, with or without a gate, until it is asked to stop.
+pub(crate) async fn serve_with(
+    gate: Option<Arc<dyn Gate>>,
     mut config: Config,
     asked: Stop,
     ready: impl FnOnce(&Ready) + Send + 'static,
@@ -86,7 +88,7 @@ pub async fn serve_behind(
 }
 
 async fn open_and_run(
-    gate: Arc<dyn Gate>,
+    gate: Option<Arc<dyn Gate>>,
     mut config: Config,
     asked: Stop,
     ready: impl FnOnce(&Ready) + Send + 'static,
@@ -240,7 +242,7 @@ struct Own<'a> {
 
 /// Serves until asked to stop, then hands over and closes what was opened here; the engine is the caller's to stop.
 async fn run(
-    gate: Arc<dyn Gate>,
+    gate: Option<Arc<dyn Gate>>,
     config: &Config,
     asked: &Stop,
     own: Own<'_>,
@@ -281,13 +283,14 @@ async fn run(
             () = asked.in_order.cancelled() => return Ok(()),
         }
     }
-    let process = ProcessState::new(asked.in_order.clone());
-    let services = services((gate, process), config, own, peers, engine, &stop);
+    let options = service_options(config, own.security, gate);
+    let broker =
+        Arc::new(Broker::new(local_node(own, peers, engine, &stop), options, asked.in_order.clone()));
     let bound = listeners.bound;
-    let mut serving = serving::start(config, own, peers, engine, &services, listeners);
+    let mut serving = serving::start(config, own, peers, engine, &broker, listeners);
     write_address(&config.data_dir.join(ADDRESS_FILE), bound)?;
     log_start(config, own, bound, &told.grpc, engine.reserve_bytes());
-    let cluster = &services.broker.cluster;
+    let cluster = &broker.cluster;
     let (registered, wanted) = (Arc::clone(cluster), addresses.clone());
     serving.tasks.spawn(async move {
         registration::registered(&registered, &wanted).await;
@@ -335,74 +338,38 @@ async fn run(
     ended
 }
 
-/// What the doors ask.
-struct Services {
-    broker: Arc<Broker>,
-    grpc_places: Arc<ConnectionSlots>,
-    kafka_places: Arc<ConnectionSlots>,
-    http_places: Arc<ConnectionSlots>,
+fn service_options(config: &Config, security: &Arc<Security>, gate: Option<Arc<dyn Gate>>) -> ServiceOptions {
+    let connections = connection_limits(config);
+    ServiceOptions {
+        security: Arc::clone(security),
+        gate,
+        slots: ListenerSlots::new(connections.grpc, connections.kafka, connections.http),
+        new_topics: NewTopics {
+            auto_create: config.auto_create_topics,
+            replication: config.default_replication,
+            partitions: config.default_partitions,
+            segment_bytes: config.default_segment_bytes,
+            configs: config.default_topic_configs,
+        },
+        groups: config.groups.clone(),
+        broker_session: config.timings.broker_session,
+        metrics_series_max: config.metrics_series_max,
+        trace_every: config.trace_every,
+        settings: config.values.clone(),
+    }
 }
 
-fn services(
-    (gate, process): (Arc<dyn Gate>, ProcessState),
-    config: &Config,
-    Own { identity, clock, security, .. }: Own<'_>,
-    peers: &Peers,
-    engine: &Engine,
-    stop: &CancellationToken,
-) -> Services {
-    let (shards, view) = (engine.shards(), engine.view());
-    let links = Links { shards: shards.clone(), view: Arc::clone(view), clock, own: identity.node() };
-    let groups = Arc::new(GroupCoordinators::new(links, config.groups.clone(), stop.clone()));
-    let connections = connection_limits(config);
-    let metrics = Arc::new(Metrics::new(config.metrics_series_max, config.trace_every));
-    let grpc_places = Arc::new(ConnectionSlots::new(connections.grpc));
-    let kafka_places = Arc::new(ConnectionSlots::new(connections.kafka));
-    let http_places = Arc::new(ConnectionSlots::with_idle_min(connections.http, limits::HTTP_IDLE_MIN));
-    let forwarder = Arc::new(Forwarder::new(Arc::clone(identity), Arc::clone(view), peers.clone()));
-    let new_topics = NewTopics {
-        auto_create: config.auto_create_topics,
-        replication: config.default_replication,
-        partitions: config.default_partitions,
-        segment_bytes: config.default_segment_bytes,
-        configs: config.default_topic_configs,
-    };
-    let cluster = Arc::new(Cluster::new(
-        (shards.clone(), Arc::clone(view), clock),
-        Arc::clone(identity),
-        peers,
-        Arc::clone(&forwarder),
-        new_topics,
-        stop.clone(),
-    ));
-    let broker = Arc::new(Broker {
-        shards: shards.clone(),
-        view: Arc::clone(view),
-        clock,
-        identity: Arc::clone(identity),
+fn local_node(own: Own<'_>, peers: &Peers, engine: &Engine, stop: &CancellationToken) -> LocalNode {
+    LocalNode {
+        identity: Arc::clone(own.identity),
+        view: Arc::clone(engine.view()),
+        shards: engine.shards().clone(),
         peers: peers.clone(),
-        partitions: Partitions::new(identity.node(), shards.clone(), clock),
-        schemas: SchemaRegistry::new(Arc::clone(&cluster), Arc::clone(view), clock),
-        cluster,
-        forwarder,
-        reserve_bytes: engine.reserve_bytes(),
-        places: [&grpc_places, &kafka_places, &http_places].map(Arc::clone),
-        outlooks: Outlooks::new(config.timings.broker_session, clock.monotonic()),
         pulse: engine.pulse().clone(),
-        groups,
-        gatehouse: Gatehouse::new(gate, Arc::clone(&metrics), clock),
-        security: Arc::clone(security),
-        access: AccessState::default(),
-        audit: AuditLog::new(&security.config, identity.node(), clock),
-        process,
-        metrics,
-        budgets: Budgets::default(),
-        survey: <_>::default(),
-        scrubs: <_>::default(),
-        settings: config.values.clone(),
+        clock: own.clock,
+        reserve_bytes: engine.reserve_bytes(),
         stop: stop.clone(),
-    });
-    Services { broker, grpc_places, kafka_places, http_places }
+    }
 }
 
 /// Sizes the connection pools by the descriptor limit and `--max-connections`.

@@ -1,39 +1,51 @@
-//! What a broker does for clients, whatever they speak.
+//! The logic that the Kafka, gRPC and HTTP APIs share.
 //!
-//! In reading order: [`broker`] (what all doors work with), [`gate`] (what every request passes), [`access`] (logins, rights, quotas), [`audit`], [`cluster`] (has the coordinator
-//! group decide, over [`forward`], with [`producer_ids`] in stock), [`registration`] (tells it where this broker is),
-//! [`partitions`] (written, read, asked and cut; [`fetches`]: many read at once; [`batches`]: what a topic takes),
-//! [`outlook`] and [`replicas`] (who leads and is counted on, as clients are told), [`leadership`] (handed over), [`losses`] (whether a disk may be struck off),
-//! [`groups`] (consumer groups, one of the [`machines`] that ride on internal topics), [`schemas`], [`health`], [`metrics`],
-//! [`second_hand`] (the metadata, where this broker's copy is closed), [`connection_slots`], [`host`].
+//! Each service is a struct that receives its dependencies in its constructor, and [`broker`] constructs them all.
+//! A module imports only modules of its own row or the rows above it, and there are no cycles.
+//!
+//! | purpose | modules |
+//! | --- | --- |
+//! | Building blocks | [`local_node`], [`request`], [`inquiry`], [`forward`], [`host`], [`fair_budget`], [`budgets`], [`connection_slots`] |
+//! | Access control | [`audit`], [`admission`] |
+//! | Cluster metadata | [`cluster`], [`registration`], [`reporting`], [`second_hand`], [`schemas`] |
+//! | Records | [`partitions`], [`batches`], [`audit_writer`] |
+//! | Replicas and leaders | [`replicas`], [`outlook`], [`leadership`] |
+//! | Consumer groups | [`machines`], [`groups`] |
+//! | Checks before data is deleted | [`copy_checks`], [`losses`], [`recovery_checks`], [`clock_trust`] |
+//! | Monitoring | [`health`], [`inspection`], [`metrics`] |
+//!
+//! The APIs do not import the engine. A service re-exports the engine's types that appear in its methods.
 
-pub(crate) mod access;
+pub mod admission;
 pub(crate) mod audit;
-pub mod batches;
-pub mod broker;
-pub mod cluster;
-pub(crate) mod configs;
-pub mod connection_slots;
-pub(crate) mod copy_checks;
+pub(crate) mod audit_writer;
+pub(crate) mod batches;
+pub(crate) mod broker;
+pub(crate) mod budgets;
+pub(crate) mod clock_trust;
+pub(crate) mod cluster;
+pub(crate) mod connection_slots;
+mod copy_checks;
 pub(crate) mod fair_budget;
-pub(crate) mod fetches;
-pub mod forward;
-pub mod gate;
-pub mod groups;
+pub(crate) mod forward;
+pub(crate) mod groups;
 pub(crate) mod health;
 pub(crate) mod host;
+pub(crate) mod inquiry;
 pub(crate) mod inspection;
 pub(crate) mod leadership;
-mod losses;
-pub(crate) mod machines;
-pub mod metrics;
+pub(crate) mod local_node;
+pub(crate) mod losses;
+mod machines;
+pub(crate) mod metrics;
 pub(crate) mod outlook;
-pub mod partitions;
-mod producer_ids;
-pub(crate) mod receive_memory;
-mod recovery_checks;
-pub mod registration;
+pub(crate) mod partitions;
+pub(crate) mod recovery_checks;
+pub(crate) mod registration;
 pub(crate) mod replicas;
-pub(crate) mod reporting;
+mod reporting;
+pub(crate) mod request;
 pub(crate) mod schemas;
-pub(crate) mod second_hand;
+mod second_hand;
+#[cfg(test)]
+pub(crate) mod testing;

@@ -1,11 +1,10 @@
 //! What other brokers have this one do for clients that they have let in: the answering side of the service `Forwarding`.
 
-use crate::engine::view::NodeView;
 use crate::limits::ENDS_MAX;
 use crate::peer::{coordinate, forwarding, group_requests};
 use crate::services::audit::{self, changes};
 use crate::services::broker::Broker;
-use crate::services::inspection::OTHER_VERSION;
+use crate::services::inquiry::OTHER_VERSION;
 use raftline_machines::consumer_groups::types::{GroupError, ListGroups};
 use raftline_proto::ids::{GroupId, Index, NodeId};
 use raftline_proto::peer::forwarding_server::Forwarding;
@@ -17,6 +16,7 @@ use raftline_proto::peer::{
     ReadTermsReply, ReadTermsRequest, TransferLeadershipReply, TransferLeadershipRequest,
 };
 use raftline_shard::coordinator::{levels, snapshots};
+use raftline_shard::image::MetadataImage;
 use raftline_shard::limits::MOVES_LEVEL;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
 use std::sync::Arc;
@@ -44,9 +44,10 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<ConsumerGroupReply>, Status> {
         let request = request.into_inner();
         self.check(&request.cluster_name)?;
-        let asked =
-            group_requests::asked(request, |principal, address| self.0.topic_filter(principal, address))
-                .ok_or_else(|| Status::invalid_argument("a request that this version does not know"))?;
+        let asked = group_requests::asked(request, |principal, address| {
+            self.0.admission.topic_filter(principal, address)
+        })
+        .ok_or_else(|| Status::invalid_argument("a request that this version does not know"))?;
         let partition = asked.group().and_then(|group| self.0.groups.partition_of(group));
         let answer = match partition {
             Some(_) => self.0.groups.ask(asked).await,
@@ -78,7 +79,7 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<TransferLeadershipReply>, Status> {
         let TransferLeadershipRequest { cluster_name, group, to } = request.into_inner();
         self.check(&cluster_name)?;
-        let done = self.0.hand_over(GroupId(group), to.map(NodeId)).await;
+        let done = self.0.leadership.hand_over(GroupId(group), to.map(NodeId)).await;
         Ok(Response::new(forwarding::hand_over(done)))
     }
 
@@ -89,6 +90,7 @@ impl Forwarding for ForwardingService {
         let AppendAuditRequest { cluster_name, batch } = request.into_inner();
         self.check(&cluster_name)?;
         self.0
+            .audit_writer
             .append_audit(batch)
             .await
             .ok_or_else(|| Status::unavailable("the audit topic is not led here"))?;
@@ -99,7 +101,7 @@ impl Forwarding for ForwardingService {
         let InspectRequest { cluster_name, inquiry } = request.into_inner();
         self.check(&cluster_name)?;
         let inquiry = serde_json::from_str(&inquiry).map_err(|_| Status::invalid_argument(OTHER_VERSION))?;
-        let (answer, batches) = self.0.answer_inquiry(inquiry).await;
+        let (answer, batches) = self.0.inspection.answer_inquiry(inquiry).await;
         Ok(Response::new(InspectReply { answer, batches }))
     }
 
@@ -109,7 +111,7 @@ impl Forwarding for ForwardingService {
         if groups.len() > ENDS_MAX {
             return Err(Status::invalid_argument(format!("{} partitions: up to {ENDS_MAX}", groups.len())));
         }
-        let ends = self.0.ends_here(groups.into_iter().map(GroupId)).await;
+        let ends = self.0.replicas.ends_here(groups.into_iter().map(GroupId)).await;
         let ends = ends.into_iter().map(|(group, end)| End { group: group.0, high_watermark: end.0 });
         Ok(Response::new(ReadEndsReply { ends: ends.collect() }))
     }
@@ -122,6 +124,7 @@ impl Forwarding for ForwardingService {
         self.check(&cluster_name)?;
         let told = self
             .0
+            .replicas
             .terms_here(Index(applied))
             .await
             .ok_or_else(|| Status::unavailable("it lacks those metadata"))?;
@@ -199,15 +202,14 @@ impl Forwarding for ForwardingService {
         request: Request<ReadMetadataRequest>,
     ) -> Result<Response<Self::ReadMetadataStream>, Status> {
         self.check(&request.into_inner().cluster_name)?;
-        Ok(Response::new(tokio_stream::iter(metadata(&self.0.view))))
+        Ok(Response::new(tokio_stream::iter(metadata(&self.0.view.image()))))
     }
 }
 
-fn metadata(view: &NodeView) -> Vec<Result<MetadataPart, Status>> {
-    let image = view.image();
+fn metadata(image: &MetadataImage) -> Vec<Result<MetadataPart, Status>> {
     let part = |part: &raftline_proto::snapshot::SnapshotPart| {
         let encoded = part.encode().map_err(|error| Status::internal(error.to_string()))?;
         Ok(MetadataPart { applied: image.applied.0, part: encoded.into() })
     };
-    snapshots::parts(&image).iter().map(part).collect()
+    snapshots::parts(image).iter().map(part).collect()
 }

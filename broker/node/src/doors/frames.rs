@@ -5,7 +5,7 @@ use super::securing::{SecuredConnection, secure};
 use crate::peer::{PeerProof, PeerService};
 use crate::security::PeerProtocol;
 use crate::services::broker::Broker;
-use crate::services::gate::{GRPC, RequestContext, Work};
+use crate::services::request::{GRPC, RequestContext, Work};
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -54,12 +54,12 @@ async fn sort(connection: Connection, broker: Arc<Broker>, peers: PeerService) -
     let (caller, proof) = (connection.visitor.as_broker(), connection.visitor.peer);
     if proof == PeerProof::Missing {
         // Its hello is read all the same, so that it is refused by name.
-        broker.turn_away(&caller, PeerProof::MISSING);
+        broker.admission.turn_away(&caller, PeerProof::MISSING);
     }
     let address = caller.address;
     let is_allowed = |api| {
         let request = RequestContext { api, work: Work::Alter, ..caller };
-        broker.authorize(&request).is_ok()
+        broker.admission.ask_gate(&request).is_ok()
     };
     if let Err(error) = peers.serve_frames(connection, (address, proof), is_allowed).await {
         tracing::debug!(?address, %error, "a connection of frames has ended");

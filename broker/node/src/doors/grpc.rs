@@ -23,11 +23,10 @@ mod schemas;
 mod status;
 
 use crate::peer::forwarding::{CLIENT_HOST, PASSED_ON};
-use crate::services::audit::{self, Outcome, changes};
 use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
 use crate::services::metrics::exposition::ExpositionFormat;
 use crate::services::partitions::NotHere;
+use crate::services::request::RequestContext;
 use errors::{PartitionName, Refusable};
 use fetch_body::FetchBody;
 use gated::context;
@@ -44,24 +43,22 @@ use std::sync::Arc;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
-impl Broker {
-    /// The topic of this name.
-    fn topic(&self, name: &str) -> Result<Arc<TopicImage>, pb::Error> {
-        self.cluster.find(name).map_err(|why| errors::no_topic(name, why))
-    }
+/// The topic of this name.
+fn find_topic(broker: &Broker, name: &str) -> Result<Arc<TopicImage>, pb::Error> {
+    broker.cluster.find(name).map_err(|why| errors::no_topic(name, why))
+}
 
-    /// The group of a partition, if it has a replica here.
-    fn group(&self, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
-        self.topic(place.topic).and_then(|topic| self.hosted(&topic, place))
-    }
+/// The group of a partition, if it has a replica here.
+fn find_group(broker: &Broker, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
+    find_topic(broker, place.topic).and_then(|topic| hosted_group(broker, &topic, place))
+}
 
-    /// The same, of a topic that was found.
-    fn hosted(&self, topic: &TopicImage, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
-        self.partitions.find(topic, place.partition).map(|record| record.group).map_err(|why| match why {
-            NotHere::Unknown => errors::unknown_partition(place, topic.partitions.len()),
-            NotHere::Elsewhere(record) => errors::not_leader(place, record.replicas.first().copied()),
-        })
-    }
+/// The same, of a topic that was found.
+fn hosted_group(broker: &Broker, topic: &TopicImage, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
+    broker.partitions.find(topic, place.partition).map(|record| record.group).map_err(|why| match why {
+        NotHere::Unknown => errors::unknown_partition(place, topic.partitions.len()),
+        NotHere::Elsewhere(record) => errors::not_leader(place, record.replicas.first().copied()),
+    })
 }
 
 /// The service: a handle on the broker that tonic may clone for every connection.
@@ -136,6 +133,7 @@ impl pb::broker_server::Broker for BrokerService {
         // It may make several topics, and none is left out since the client does not wait for the answer.
         let asked = async move {
             broker
+                .admission
                 .serve(&context, std::pin::pin!(metadata::metadata(&broker, &context, request.into_inner())))
                 .await
         };
@@ -219,7 +217,7 @@ impl pb::broker_server::Broker for BrokerService {
         _: Request<pb::ReadMetricsRequest>,
     ) -> Result<Response<pb::ReadMetricsReply>, Status> {
         Ok(Response::new(pb::ReadMetricsReply {
-            text: self.0.metrics_text(ExpositionFormat::Prometheus).await,
+            text: self.0.metrics.text(ExpositionFormat::Prometheus).await,
         }))
     }
 
@@ -308,10 +306,7 @@ impl pb::broker_server::Broker for BrokerService {
         &self,
         _: Request<pb::TrustClockRequest>,
     ) -> Result<Response<pb::TrustClockReply>, Status> {
-        let change = || {
-            changes::one("trust-clock", format!("broker:{}", self.0.identity.node()), serde_json::json!({}))
-        };
-        let wall = audit::recorded(change, async { self.0.trust_clock() }, |_| Outcome::Done).await;
+        let wall = self.0.clock_trust.restore().await;
         Ok(Response::new(pb::TrustClockReply { wall_time_ms: wall.0 }))
     }
 

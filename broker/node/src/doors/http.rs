@@ -18,11 +18,10 @@ use super::visitor::Visitor;
 use super::wrong_door::{Caller, Signposts, go_away};
 use crate::limits;
 use crate::security::TlsMode;
-use crate::services::access::logins::LoginError;
-use crate::services::access::rights::Right;
-use crate::services::access::subjects::of_subject;
+use crate::services::admission::logins::LoginError;
+use crate::services::admission::rights::Right;
 use crate::services::broker::Broker;
-use crate::services::gate::{HTTP, RequestContext, Work};
+use crate::services::request::{HTTP, RequestContext, Work};
 use answers::HttpRefusal;
 use axum::RequestExt;
 use axum::Router;
@@ -37,7 +36,6 @@ use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use patience::Patient;
-use raftline_proto::access::Resource;
 use std::sync::Arc;
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
@@ -229,7 +227,7 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
     let session = match audience.recognize(&broker, &request) {
         Ok(session) => session.filter(|_| authorization.is_none()),
         Err(refusal) => {
-            broker.metrics.count_stranger(&context);
+            broker.admission.count_stranger(&context);
             return refusal.into_response();
         }
     };
@@ -238,7 +236,7 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
         .identify(&broker, &mut context, needed, authorization.as_ref().map(|value| value.as_bytes()))
         .await
     {
-        broker.metrics.count_stranger(&context);
+        broker.admission.count_stranger(&context);
         return not_logged_in(&visitor, error);
     }
     if let Some(session) = &session {
@@ -246,22 +244,15 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
         visitor.trusted.cancel();
     }
     let mut context = Arc::new(context);
-    let Ok(admitted) = broker.admit_in_time(&mut context).await else {
+    let Ok(admitted) = broker.admission.admit_in_time(&mut context).await else {
         let text = format!("{} is not authorized for this request ({api})", context.principal);
         return HttpRefusal::new(StatusCode::FORBIDDEN, 40301, text).into_response();
     };
     let named = request.extract_parts::<RawPathParams>().await;
     let subject = named.iter().flatten().find(|(name, _)| *name == "subject");
-    let allowed = match (right, subject) {
-        (Right::OnSubject(operation), Some((_, subject))) => {
-            broker.demand(&context, operation, of_subject(subject))
-        }
-        (Right::OnSubject(operation) | Right::OnCluster(operation), _) => {
-            broker.demand(&context, operation, Resource::CLUSTER)
-        }
-        (Right::Public | Right::ByName, _) => Ok(()),
-    };
-    if let Err(denial) = allowed {
+    if let Err(denial) =
+        broker.admission.demand_declared(&context, right, subject.map(|(_, subject)| subject))
+    {
         admitted.count_error();
         return HttpRefusal::from(denial).into_response();
     }
@@ -284,13 +275,15 @@ async fn answer(asked: Endpoint, mut request: Request, next: Next) -> Response {
     let answer = async {
         let _memory = match body_bytes_max(&request) {
             0..=limits::requests::UNCOUNTED_BYTES_MAX => None,
-            bytes => {
-                Some(broker.reserve_memory(&broker.budgets.http_bodies, &context.principal, bytes).await)
-            }
+            bytes => Some(
+                broker.admission.reserve_memory(&broker.budgets.http_bodies, &context.principal, bytes).await,
+            ),
         };
         if negotiates { answers::as_wanted(request, next).await } else { next.run(request).await }
     };
-    match timeout(limits::HTTP_REQUEST_TIMEOUT, broker.serve(&context, std::pin::pin!(answer))).await {
+    match timeout(limits::HTTP_REQUEST_TIMEOUT, broker.admission.serve(&context, std::pin::pin!(answer)))
+        .await
+    {
         Ok(response) if response.status() < StatusCode::BAD_REQUEST => response,
         Ok(refusal) => {
             admitted.count_error();

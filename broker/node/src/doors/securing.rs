@@ -6,9 +6,9 @@ use super::visitor::Visitor;
 use crate::limits::security::UNPROVEN_BYTES_MAX;
 use crate::peer::{FIRST_BYTE, PeerProof};
 use crate::security::{ClientCertificate, ListenerSecurity, PeerProtocol, TlsMode};
-use crate::services::access::connections::{ConnectionPermit, Counting};
+use crate::services::admission::connections::{ConnectionPermit, Counting};
 use crate::services::broker::Broker;
-use crate::services::gate::{GRPC, HTTP, RequestContext};
+use crate::services::request::{GRPC, HTTP, RequestContext};
 use raftline_security::certificate::Holder;
 use raftline_security::rustls::server::Acceptor;
 use raftline_security::tls::{Duplex, read_ahead, without_prefix};
@@ -104,7 +104,7 @@ impl<'a> Reception<'a> {
         if let Err(error) = &opened
             && error.kind() == io::ErrorKind::InvalidData
         {
-            broker.turn_away(&self.visitor.client, &format!("TLS: {error}"));
+            broker.admission.turn_away(&self.visitor.client, &format!("TLS: {error}"));
         }
         let stream = opened.ok()?;
         self.visitor.settle(&broker.security.config);
@@ -135,8 +135,11 @@ impl<'a> Reception<'a> {
 
     fn put_on_probation(&self, connection: &mut Connection) -> io::Result<()> {
         if connection.probation.is_none() {
-            let permit =
-                self.broker.admit_unproven(&self.visitor.client).ok_or(io::ErrorKind::QuotaExceeded)?;
+            let permit = self
+                .broker
+                .admission
+                .admit_unproven(&self.visitor.client)
+                .ok_or(io::ErrorKind::QuotaExceeded)?;
             let trusted = timeout(
                 self.broker.security.config.login_timeout,
                 self.visitor.trusted.clone().cancelled_owned(),
@@ -155,6 +158,7 @@ impl<'a> Reception<'a> {
             let counting = if needs_proof(self.visitor.policy) { Counting::Deferred } else { Counting::Now };
             self.permit = Some(
                 self.broker
+                    .admission
                     .admit_connection(&self.visitor.client, counting)
                     .await
                     .ok_or(io::ErrorKind::QuotaExceeded)?,

@@ -2,10 +2,10 @@
 
 use crate::peer::PeerProof;
 use crate::security::{AclMode, ListenerSecurity, PeerProtocol, SecurityConfig, TlsMode};
-use crate::services::access::logins::{Login, LoginError};
-use crate::services::access::rights::Right;
+use crate::services::admission::logins::{Login, LoginError};
+use crate::services::admission::rights::Right;
 use crate::services::broker::Broker;
-use crate::services::gate::{BROKERS, RequestContext};
+use crate::services::request::{BROKERS, RequestContext};
 use parking_lot::Mutex;
 use raftline_security::Secret;
 use raftline_security::sasl::Evidence;
@@ -102,7 +102,7 @@ impl Visitor {
             false => self.refusal.or(lacks_login.then_some("this listener needs a login")),
         };
         if let Some(why) = refusal {
-            broker.turn_away(request, why);
+            broker.admission.turn_away(request, why);
             return Err(LoginError::Refused(why.to_owned()));
         }
         if is_of_brokers {
@@ -131,12 +131,12 @@ impl Visitor {
         {
             // Forgotten at any other header: to compare with it is no way round the pause between guesses.
             let mut last = self.last.lock();
-            last.take_if(|(known, login)| !known.is(header) || !broker.still_holds(login));
+            last.take_if(|(known, login)| !known.is(header) || !broker.admission.still_holds(login));
             if let Some((_, login)) = &*last {
                 return Ok(login.clone());
             }
         }
-        let login = Box::pin(broker.log_in(request, Evidence::of_header(header))).await?;
+        let login = Box::pin(broker.admission.log_in(request, Evidence::of_header(header))).await?;
         *self.last.lock() = Some((Secret::new(String::from_utf8_lossy(header)), login.clone()));
         self.trusted.cancel();
         Ok(login)

@@ -38,7 +38,7 @@ pub(super) async fn check_exposure(config: &Config) -> Result<(), ServeError> {
     let http = config.http.iter().map(|bind| ("http", bind, security.http));
     let binds_strangers = security.acls == AclMode::Enforce
         && !security.allows_without_acl
-        && !security.super_users.iter().any(|user| user == crate::services::gate::ANONYMOUS);
+        && !security.super_users.iter().any(|user| user == crate::services::request::ANONYMOUS);
     let is_guarded =
         |listener: ListenerSecurity| listener.authenticates() || (listener.needs_tls() && binds_strangers);
     let (mut local, mut exposed) = (Vec::new(), Vec::new());

@@ -1,7 +1,7 @@
 //! The doors, and what else goes on until the broker stops.
 
 use super::listeners::Listeners;
-use super::{Own, ServeError, Services, io};
+use super::{Own, ServeError, io};
 use crate::ballast;
 use crate::clock::Clock;
 use crate::config::Config;
@@ -16,7 +16,6 @@ use crate::engine::leader_news;
 use crate::limits;
 use crate::peer::Peers;
 use crate::services::broker::Broker;
-use crate::services::{audit, reporting, second_hand};
 use raftline_proto::api::authentication_server::AuthenticationServer;
 use raftline_proto::api::broker_server::BrokerServer;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
@@ -100,18 +99,17 @@ pub(super) fn start(
     Own { identity, clock, .. }: Own<'_>,
     peers: &Peers,
     engine: &Engine,
-    services: &Services,
+    broker: &Arc<Broker>,
     listeners: Listeners,
 ) -> Serving {
-    let Services { broker, grpc_places, kafka_places, http_places } = services;
     let (view, node, stop) = (engine.view(), identity.node(), &broker.stop);
     let told = listeners.told();
     let signposts = Arc::new(Signposts::new(clock, told.grpc, &told.kafka, told.http));
-    let incoming = Incoming::new(listeners.grpc, Arc::clone(grpc_places), config.security.grpc)
+    let incoming = Incoming::new(listeners.grpc, Arc::clone(&broker.slots.grpc), config.security.grpc)
         .for_grpc_only(Arc::clone(&signposts));
     let grpc_server = tokio::spawn(grpc(incoming, broker, peers, engine, clock, stop));
     let kafka_server = tokio::spawn(kafka::serve(
-        (listeners.kafka, Arc::clone(kafka_places)),
+        (listeners.kafka, Arc::clone(&broker.slots.kafka)),
         Arc::clone(broker),
         Arc::clone(&broker.groups),
         Arc::clone(&signposts),
@@ -120,25 +118,14 @@ pub(super) fn start(
     let http_closes = stop.child_token();
     let http_server = match listeners.http {
         Some((socket, _)) => {
-            let incoming = Incoming::new(socket, Arc::clone(http_places), config.security.http);
+            let incoming = Incoming::new(socket, Arc::clone(&broker.slots.http), config.security.http);
             tokio::spawn(http::serve(incoming, Arc::clone(broker), signposts, http_closes.clone()))
         }
         None => tokio::spawn(http_closes.clone().cancelled_owned()),
     };
     let mut tasks = JoinSet::new();
-    tasks.spawn(broker.groups.follow_leaderships());
+    broker.spawn_tasks(&mut tasks);
     tasks.spawn(leader_news::tell(Arc::clone(view), node, peers.outbox()));
-    tasks.spawn(audit::writer::write_all(Arc::clone(broker)));
-    tasks.spawn(second_hand::keep_metadata(Arc::clone(broker)));
-    tasks.spawn(Arc::clone(broker).catch_up());
-    tasks.spawn(Arc::clone(broker).run_copy_checks());
-    tasks.spawn(Arc::clone(broker).forget_deleted_traffic());
-    tasks.spawn(reporting::deliver_all(Arc::clone(&broker.cluster)));
-    let (catching_up, stocked) = (Arc::clone(view), Arc::clone(&broker.cluster));
-    tasks.spawn(async move {
-        catching_up.catch_up(node, limits::CATCH_UP_WAIT).await;
-        stocked.stock_producer_ids().await;
-    });
     // Before others count on this node: it can be started again whatever happens to the disk.
     if let Err(error) = ballast::keep(&config.data_dir) {
         tracing::warn!(%error, "no disk space is reserved for the next start: free some, or the broker cannot restart on a full \

@@ -3,13 +3,12 @@
 //! A door runs a request [`on_behalf`](AuditLog::on_behalf) of its client, and what makes a change calls [`recorded`]. So no way
 //! to a change has to carry the client along, and none can forget to. What brokers do by themselves has no client, and no event.
 //!
-//! In reading order: this file, `changes` (what is said of a command), `refusal_limit`, `writer` (the way into the topic).
+//! In reading order: this file, `changes` (what is said of a command), `refusal_limit`.
 
 pub(crate) mod changes;
 mod refusal_limit;
-pub(crate) mod writer;
 
-use super::gate::{BROKERS, RequestContext};
+use super::request::{BROKERS, RequestContext};
 use crate::clock::Clock;
 use crate::engine::counts::Count;
 use crate::limits::security::{
@@ -26,7 +25,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 pub(crate) struct AuditLog {
     /// `None` where nothing is written to the topic: refusals are logged all the same.
     queue: Option<mpsc::Sender<QueuedEvent>>,
-    queued: Mutex<mpsc::Receiver<QueuedEvent>>,
+    pub(super) queued: Mutex<mpsc::Receiver<QueuedEvent>>,
     node: NodeId,
     clock: Clock,
     /// Whether the last append has failed. Nobody waits for the next one then.
@@ -37,8 +36,8 @@ pub(crate) struct AuditLog {
     pub(super) dropped: Count,
 }
 
-struct QueuedEvent {
-    json: String,
+pub(super) struct QueuedEvent {
+    pub(super) json: String,
     /// Dropped once the event is committed.
     _written: oneshot::Sender<()>,
 }
@@ -137,7 +136,7 @@ impl AuditLog {
     }
 
     /// What `work` changes is that client's doing. A task that it spawns needs this again.
-    pub(crate) fn on_behalf<F: Future>(
+    pub(super) fn on_behalf<F: Future>(
         self: &Arc<Self>,
         request: &Arc<RequestContext>,
         work: F,
@@ -146,7 +145,7 @@ impl AuditLog {
     }
 
     /// Anybody can cause these: each is written only now and then, and the next one says how many were not.
-    pub(crate) fn refusal(
+    pub(super) fn refusal(
         &self,
         request: &RequestContext,
         (action, resource): (&'static str, &str),
@@ -174,6 +173,19 @@ impl AuditLog {
             details.insert("left_out".into(), left_out.into());
         }
         left_out.is_some()
+    }
+
+    /// Returns whether events are written to the audit topic.
+    pub(super) const fn has_topic(&self) -> bool {
+        self.queue.is_some()
+    }
+
+    pub(super) fn is_stalled(&self) -> bool {
+        self.is_stalled.load(Relaxed)
+    }
+
+    pub(super) fn set_stalled(&self, is_stalled: bool) {
+        self.is_stalled.store(is_stalled, Relaxed);
     }
 
     /// Events that are not on their way into the topic yet.

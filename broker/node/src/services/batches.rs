@@ -1,20 +1,23 @@
-//! Validation and timestamping of the batches that producers send, for every API.
+//! Validation of produced batches: the step of every API between admission and the append to a partition.
 
 mod culprits;
 pub(crate) mod scanning;
+mod schema_ids;
 
-use super::broker::Broker;
+use super::admission::Admission;
+use super::local_node::LocalNode;
 use super::partitions::Writable;
+use super::schemas::SchemaRegistry;
 use crate::clock::Clock;
+use crate::engine::view::NodeView;
 use bytes::Bytes;
-use raftline_proto::batch::{self, BatchError, Record, RecordError, RecordPart, append_time_stamped};
+use raftline_proto::batch::{self, BatchError, Record, RecordError, RecordPart};
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::time::Timestamp;
-use raftline_shard::coordinator::configs::{
-    Cleanup, TimestampType, schemas_wanted, timestamp_type, timestamps_taken, validates_compressed,
-};
-use scanning::{RecordVisitor, ScanBudget};
+use raftline_shard::coordinator::configs::{Cleanup, schemas_wanted, timestamps_taken, validates_compressed};
+use scanning::{RecordVisitor, ScanBudget, ValidationPool};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// The reason why a batch is not appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,7 +37,26 @@ pub(crate) const SCHEMAS_UNDECIDED: &str = "nothing was appended: the topic requ
 pub(crate) const OVER_BUDGET: &str =
     "nothing was appended: the request has used up its budget for decompression; send this batch again";
 
-impl Broker {
+/// The service that validates produced batches before they are appended.
+pub(crate) struct BatchValidator {
+    view: Arc<NodeView>,
+    clock: Clock,
+    admission: Arc<Admission>,
+    schemas: Arc<SchemaRegistry>,
+    pool: ValidationPool,
+}
+
+impl BatchValidator {
+    pub(super) fn new(node: &LocalNode, admission: &Arc<Admission>, schemas: &Arc<SchemaRegistry>) -> Self {
+        Self {
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            admission: Arc::clone(admission),
+            schemas: Arc::clone(schemas),
+            pool: ValidationPool::default(),
+        }
+    }
+
     /// Validates a batch for a topic.
     ///
     /// # Errors
@@ -100,29 +122,10 @@ impl RecordVisitor for RecordRules {
 }
 
 /// A record's key or value, if it has one.
-pub(super) const fn part_of<'a>(record: &Record<'a>, part: RecordPart) -> Option<&'a [u8]> {
+const fn part_of<'a>(record: &Record<'a>, part: RecordPart) -> Option<&'a [u8]> {
     match part {
         RecordPart::Key => record.key,
         RecordPart::Value => record.value,
-    }
-}
-
-/// A validated batch for a topic with these configs, as it goes to the shard, and the facts of it.
-///
-/// The time is that of the way in, not of the place in the log: batches that two connections bring at once may stand
-/// there the other way round, by as much as the shard's inbox takes to empty.
-pub(crate) fn stamp(
-    configs: &BTreeMap<String, String>,
-    clock: &Clock,
-    batch: Bytes,
-    info: BatchInfo,
-) -> (Bytes, BatchInfo) {
-    match timestamp_type(configs) {
-        TimestampType::CreateTime => (batch, info),
-        TimestampType::LogAppendTime => {
-            let max_timestamp = clock.now().wall;
-            (append_time_stamped(batch, max_timestamp), BatchInfo { max_timestamp, ..info })
-        }
     }
 }
 

@@ -1,156 +1,178 @@
-//! What all doors work with.
+//! Constructs all services and bundles them for the APIs. No service depends on this module.
 
-use super::access::AccessState;
+use super::admission::Admission;
+use super::admission::gate::Gate;
 use super::audit::AuditLog;
-use super::batches::scanning::ValidationPool;
-use super::cluster::Cluster;
-use super::connection_slots::ConnectionSlots;
-use super::fair_budget::FairBudget;
+use super::audit_writer::AuditWriter;
+use super::batches::BatchValidator;
+use super::budgets::Budgets;
+use super::clock_trust::ClockTrust;
+use super::cluster::{Cluster, NewTopics};
+use super::connection_slots::ListenerSlots;
+use super::copy_checks::CopyChecks;
 use super::forward::Forwarder;
-use super::gate::Gatehouse;
 use super::groups::GroupCoordinators;
-use super::health::ProcessState;
-use super::metrics::Metrics;
-use super::outlook::Outlooks;
+use super::groups::routing::GroupRouter;
+use super::health::Health;
+use super::inspection::Inspection;
+use super::leadership::LeaderTransfers;
+use super::local_node::LocalNode;
+use super::losses::DiskLossCheck;
+use super::machines::Links;
+use super::metrics::{MetricSources, Metrics};
+use super::outlook::BrokerLiveness;
 use super::partitions::Partitions;
+use super::recovery_checks::RecoveryCheck;
+use super::replicas::ReplicaQueries;
 use super::schemas::SchemaRegistry;
+use super::{reporting, second_hand};
 use crate::clock::Clock;
 use crate::config::Values;
-use crate::engine::handle::Shards;
-use crate::engine::pulse::PulseLine;
 use crate::engine::view::NodeView;
 use crate::identity::Identity;
-use crate::limits::{self, requests};
+use crate::limits;
 use crate::peer::Peers;
 use crate::security::Security;
-use raftline_proto::time::Timestamp;
+use raftline_machines::consumer_groups::limits::GroupsConfig;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::Semaphore;
+use std::time::Duration;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-/// A broker, as its doors see it.
+/// The services of one broker, and the read-only state that the APIs report from.
 pub struct Broker {
-    /// The way to the shards.
-    pub shards: Shards,
-    /// What the shards publish.
-    pub view: Arc<NodeView>,
-    /// The process's clock.
-    pub clock: Clock,
-    /// This node.
-    pub identity: Arc<Identity>,
-    /// The connections to the peers.
-    pub peers: Peers,
-    /// The partitions with a replica here.
-    pub(crate) partitions: Partitions,
-    /// Who asks the coordinator.
-    pub cluster: Arc<Cluster>,
-    /// The way to the other brokers' doors.
-    pub forwarder: Arc<Forwarder>,
-    /// The coordinators of consumer groups on this node.
-    pub groups: Arc<GroupCoordinators>,
-    /// The schemas that the coordinator group holds.
-    pub(crate) schemas: SchemaRegistry,
-    /// Kept free on the disk, in bytes.
-    pub reserve_bytes: u64,
-    /// How the brokers look from here.
-    pub(crate) outlooks: Outlooks,
-    /// The way to the pulse.
-    pub pulse: PulseLine,
-    /// The places for connections: of gRPC, of Kafka's protocol and of HTTP.
-    pub places: [Arc<ConnectionSlots>; 3],
-    /// Who has a say in every request.
-    pub gatehouse: Arc<Gatehouse>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) audit_writer: Arc<AuditWriter>,
+    pub(crate) batches: BatchValidator,
+    pub(crate) budgets: Arc<Budgets>,
+    pub(crate) clock_trust: ClockTrust,
+    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) disk_loss: DiskLossCheck,
+    pub(crate) group_router: GroupRouter,
+    pub(crate) groups: Arc<GroupCoordinators>,
+    pub(crate) health: Arc<Health>,
+    pub(crate) inspection: Arc<Inspection>,
+    pub(crate) leadership: LeaderTransfers,
+    pub(crate) liveness: Arc<BrokerLiveness>,
+    pub(crate) metrics: Metrics,
+    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) recovery: Arc<RecoveryCheck>,
+    pub(crate) replicas: Arc<ReplicaQueries>,
+    pub(crate) schemas: Arc<SchemaRegistry>,
+    pub(crate) slots: ListenerSlots,
+    copy_checks: Arc<CopyChecks>,
+    forwarder: Arc<Forwarder>,
+
+    pub(crate) identity: Arc<Identity>,
+    /// The state that the shards publish.
+    pub(crate) view: Arc<NodeView>,
+    pub(crate) peers: Peers,
+    pub(crate) clock: Clock,
     pub(crate) security: Arc<Security>,
-    pub(crate) access: AccessState,
-    pub(crate) audit: Arc<AuditLog>,
-    /// What the process itself knows of how it is.
-    pub process: ProcessState,
-    /// What requests count on their way.
-    pub metrics: Arc<Metrics>,
-    /// What may be on its way, all connections together.
-    pub budgets: Budgets,
-    /// What all who watch the console share.
-    pub(crate) survey: super::inspection::survey::SurveyCache,
-    /// The scrubs that leaders have requested before they delete other copies.
-    pub(crate) scrubs: super::copy_checks::RequestedScrubs,
-    /// Its configuration as it was given.
+    /// The broker's configuration as the operator gave it.
     pub(crate) settings: Values,
+    /// The disk space that is kept free.
+    pub(crate) reserve_bytes: u64,
     /// Cancelled when the process stops.
-    pub stop: CancellationToken,
+    pub(crate) stop: CancellationToken,
+}
+
+/// The parts of a broker's configuration that the services need.
+pub(crate) struct ServiceOptions {
+    pub(crate) security: Arc<Security>,
+    /// The hook of an embedding program, if there is one.
+    pub(crate) gate: Option<Arc<dyn Gate>>,
+    pub(crate) slots: ListenerSlots,
+    pub(crate) new_topics: NewTopics,
+    pub(crate) groups: GroupsConfig,
+    /// How long a broker that is down stays in the metadata that clients receive.
+    pub(crate) broker_session: Duration,
+    /// The number of topics, and of groups, that get their own metric series.
+    pub(crate) metrics_series_max: usize,
+    /// One request in this many is traced; 0 disables tracing.
+    pub(crate) trace_every: u32,
+    /// Every configured value, for display.
+    pub(crate) settings: Values,
 }
 
 impl Broker {
-    /// Trusts the machine's wall clock again, which was doubted. Returns what it says.
-    pub(crate) fn trust_clock(&self) -> Timestamp {
-        tracing::info!("this broker's wall clock is trusted again at an operator's request");
-        let now = self.clock.of_the_machine();
-        self.pulse.trust_clock(now);
-        now.wall
-    }
-}
-
-/// The memory and threads that all clients share.
-pub struct Budgets {
-    /// KiB of batches that wait for a quorum.
-    pub produce: Arc<Semaphore>,
-    /// Bytes of large Kafka requests that are arriving or being served.
-    pub(crate) kafka_frames: FairBudget,
-    /// The same for gRPC messages.
-    pub(crate) grpc_messages: FairBudget,
-    /// The same for HTTP bodies.
-    pub(crate) http_bodies: FairBudget,
-    /// Data that gRPC connections buffer for their handlers, in steps of [`requests::READ_AHEAD_STEP_BYTES`].
-    pub(crate) read_ahead: Arc<Semaphore>,
-    /// The threads that decompress batches.
-    pub(super) validation: ValidationPool,
-    /// How many subscriptions there are.
-    subscriptions: AtomicU64,
-}
-
-impl Default for Budgets {
-    fn default() -> Self {
+    /// Constructs the services, each after its dependencies. `stopping` is cancelled when a graceful shutdown begins.
+    pub(crate) fn new(node: LocalNode, options: ServiceOptions, stopping: CancellationToken) -> Self {
+        let ServiceOptions { security, slots, .. } = options;
+        let audit = AuditLog::new(&security.config, node.identity.node(), node.clock);
+        let admission = Arc::new(Admission::new(&node, &security, &audit, options.gate, options.trace_every));
+        let budgets = Arc::new(Budgets::default());
+        let forwarder = Arc::new(Forwarder::new(&node));
+        let cluster = Arc::new(Cluster::new(&node, &forwarder, options.new_topics));
+        let schemas = Arc::new(SchemaRegistry::new(Arc::clone(&cluster), Arc::clone(&node.view), node.clock));
+        let partitions = Arc::new(Partitions::new(&node));
+        let groups = Arc::new(GroupCoordinators::new(Links::of(&node), options.groups, node.stop.clone()));
+        let replicas = Arc::new(ReplicaQueries::new(&node, &forwarder));
+        let liveness = Arc::new(BrokerLiveness::new(&node, options.broker_session));
+        let health =
+            Arc::new(Health::new(&node, &security, &audit, &liveness, &replicas, slots.clone(), stopping));
+        let copy_checks = Arc::new(CopyChecks::new(&node, &forwarder));
+        let recovery = Arc::new(RecoveryCheck::new(&node, &forwarder, &cluster, &replicas));
+        let inspection =
+            Inspection::new(&node, &forwarder, &partitions, &liveness, &health, &copy_checks, &recovery);
+        let sources = MetricSources {
+            admission: Arc::clone(&admission),
+            audit: Arc::clone(&audit),
+            budgets: Arc::clone(&budgets),
+            groups: Arc::clone(&groups),
+            health: Arc::clone(&health),
+            liveness: Arc::clone(&liveness),
+            partitions: Arc::clone(&partitions),
+            replicas: Arc::clone(&replicas),
+            security: Arc::clone(&security),
+            slots: slots.clone(),
+        };
         Self {
-            produce: Arc::new(Semaphore::new(limits::PRODUCE_KIBIBYTES_MAX)),
-            kafka_frames: FairBudget::new(
-                limits::KAFKA_FRAME_KIBIBYTES_MAX << 10,
-                requests::KAFKA_FRAMES_SHARE_BYTES,
-            ),
-            grpc_messages: FairBudget::new(
-                requests::GRPC_MESSAGES_BYTES,
-                requests::GRPC_MESSAGES_SHARE_BYTES,
-            ),
-            http_bodies: FairBudget::new(requests::HTTP_BODIES_BYTES, requests::HTTP_BODIES_SHARE_BYTES),
-            read_ahead: Arc::new(Semaphore::new(
-                requests::READ_AHEAD_BYTES / requests::READ_AHEAD_STEP_BYTES,
-            )),
-            validation: ValidationPool::default(),
-            subscriptions: AtomicU64::new(0),
+            audit_writer: Arc::new(AuditWriter::new(&node, &audit, &forwarder, &cluster, &partitions)),
+            batches: BatchValidator::new(&node, &admission, &schemas),
+            clock_trust: ClockTrust::new(&node),
+            disk_loss: DiskLossCheck::new(&node, &forwarder, &cluster, &replicas),
+            group_router: GroupRouter::new(&node, &forwarder, &cluster, &groups),
+            inspection: Arc::new(inspection),
+            leadership: LeaderTransfers::new(&node, &forwarder),
+            metrics: Metrics::new(&node, sources, options.metrics_series_max),
+            admission,
+            budgets,
+            cluster,
+            groups,
+            health,
+            liveness,
+            partitions,
+            recovery,
+            replicas,
+            schemas,
+            slots,
+            copy_checks,
+            forwarder,
+            identity: node.identity,
+            view: node.view,
+            peers: node.peers,
+            clock: node.clock,
+            security,
+            settings: options.settings,
+            reserve_bytes: node.reserve_bytes,
+            stop: node.stop,
         }
     }
-}
 
-impl Budgets {
-    /// Counts a subscription until the result is dropped.
-    pub(crate) fn subscribe(&self) -> SubscriptionShare<'_> {
-        self.subscriptions.fetch_add(1, Ordering::Relaxed);
-        SubscriptionShare(&self.subscriptions)
-    }
-}
-
-/// One subscription's part of [`limits::SUBSCRIBED_BYTES`]. A reply stays with its stream until the client reads it, and with permits one
-/// client that does not would stop all. So replies are the smaller, the more streams there are.
-pub(crate) struct SubscriptionShare<'a>(&'a AtomicU64);
-
-impl SubscriptionShare<'_> {
-    /// What its next reply may hold.
-    pub(crate) fn bytes(&self) -> u64 {
-        (limits::SUBSCRIBED_BYTES / self.0.load(Ordering::Relaxed)).max(limits::SUBSCRIPTION_BYTES_MIN)
-    }
-}
-
-impl Drop for SubscriptionShare<'_> {
-    fn drop(&mut self) {
-        self.0.fetch_sub(1, Ordering::Relaxed);
+    /// Starts the background tasks of the services.
+    pub(crate) fn spawn_tasks(&self, tasks: &mut JoinSet<()>) {
+        tasks.spawn(self.groups.follow_leaderships());
+        tasks.spawn(Arc::clone(&self.audit_writer).run());
+        tasks.spawn(second_hand::keep_metadata(Arc::clone(&self.view), Arc::clone(&self.forwarder)));
+        tasks.spawn(Arc::clone(&self.health).catch_up());
+        tasks.spawn(Arc::clone(&self.copy_checks).run());
+        tasks.spawn(Arc::clone(&self.partitions).forget_deleted_traffic());
+        tasks.spawn(reporting::deliver_all(Arc::clone(&self.cluster)));
+        let (node, view, cluster) = (self.identity.node(), Arc::clone(&self.view), Arc::clone(&self.cluster));
+        tasks.spawn(async move {
+            view.catch_up(node, limits::CATCH_UP_WAIT).await;
+            cluster.stock_producer_ids().await;
+        });
     }
 }

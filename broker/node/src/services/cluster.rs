@@ -1,19 +1,24 @@
 //! What the cluster decides: topics made, changed, grown and deleted, and ids for producers. Any broker answers: it asks its
 //! own replica if that leads the coordinator group, and else the broker that does.
 
+pub(crate) mod access;
+pub(crate) mod configs;
+mod producer_ids;
+
+pub(crate) use crate::engine::coordinator::{Reason, Refused};
+
+use super::admission::{Admission, Denied};
 use super::audit::{self, changes};
-use super::broker::Broker;
 use super::forward::{Forwarder, LeaderRoute};
-use super::gate::{Denied, RequestContext, Work};
-use super::producer_ids::ProducerIds;
+use super::local_node::LocalNode;
+use super::request::RequestContext;
 use crate::clock::Clock;
-use crate::engine::coordinator::{Coordinator, Reason, Refused};
-use crate::engine::handle::Shards;
+use crate::engine::coordinator::Coordinator;
 use crate::engine::view::NodeView;
 use crate::identity::Identity;
 use crate::limits;
 use crate::log_limit::LogLimit;
-use crate::peer::Peers;
+use producer_ids::ProducerIds;
 use raftline_proto::ids::{GroupId, NodeId, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::config::TopicDefaults;
@@ -57,30 +62,6 @@ pub(crate) enum NoTopic {
     Refused(Refused),
 }
 
-impl Broker {
-    /// The topic of this name. If there is none, makes it with the defaults, where the client wants that and may, and this broker's
-    /// configuration (`auto-create-topics`) allows it.
-    ///
-    /// # Errors
-    /// [`NoTopic`] says why there is none to tell of.
-    pub(crate) async fn find_or_create(
-        &self,
-        request: &RequestContext,
-        name: &str,
-        is_wanted: bool,
-    ) -> Result<Arc<TopicImage>, NoTopic> {
-        let found = self.cluster.find(name);
-        if found.is_ok() || !(is_wanted && self.cluster.new_topics.auto_create) {
-            return found;
-        }
-        // What was let in so far only asks.
-        let creation = RequestContext { work: Work::Alter, ..request.clone() };
-        self.authorize(&creation).map_err(|Denied| NoTopic::Denied)?;
-        self.demand_creation(request, name).map_err(|_| NoTopic::Denied)?;
-        self.cluster.make_default_topic(name).await
-    }
-}
-
 /// The cluster, as this broker's clients ask it.
 pub struct Cluster {
     pub(super) identity: Arc<Identity>,
@@ -96,25 +77,18 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Asks through these.
-    pub(crate) fn new(
-        (shards, view, clock): (Shards, Arc<NodeView>, Clock),
-        identity: Arc<Identity>,
-        peers: &Peers,
-        forwarder: Arc<Forwarder>,
-        new_topics: NewTopics,
-        stop: CancellationToken,
-    ) -> Self {
+    pub(super) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>, new_topics: NewTopics) -> Self {
+        let brokers = node.peers.states().len() + 1;
         Self {
-            identity,
-            own: Coordinator::new(shards, Arc::clone(&view), clock, peers.states().len() + 1),
-            view,
-            clock,
-            forwarder,
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            own: Coordinator::new(node.shards.clone(), Arc::clone(&node.view), node.clock, brokers),
+            forwarder: Arc::clone(forwarder),
             new_topics,
             producer_ids: ProducerIds::default(),
             internal_topic_lines: LogLimit::once_in(limits::REPEATED_LINE_EVERY),
-            stop,
+            stop: node.stop.clone(),
         }
     }
 
@@ -312,6 +286,26 @@ impl Cluster {
         self.topic(name).ok_or(if may_be_there { NoTopic::PerhapsThere } else { NoTopic::Unknown })
     }
 
+    /// The topic of this name. If there is none, makes it with the defaults, where the client wants that and may, and this broker's
+    /// configuration (`auto-create-topics`) allows it.
+    ///
+    /// # Errors
+    /// [`NoTopic`] says why there is none to tell of.
+    pub(crate) async fn find_or_create(
+        &self,
+        admission: &Admission,
+        request: &RequestContext,
+        name: &str,
+        is_wanted: bool,
+    ) -> Result<Arc<TopicImage>, NoTopic> {
+        let found = self.find(name);
+        if found.is_ok() || !(is_wanted && self.new_topics.auto_create) {
+            return found;
+        }
+        admission.demand_auto_creation(request, name).map_err(|Denied| NoTopic::Denied)?;
+        self.make_default_topic(name).await
+    }
+
     /// Makes a topic with the defaults, unless somebody else does.
     async fn make_default_topic(&self, name: &str) -> Result<Arc<TopicImage>, NoTopic> {
         if let Some(topic) = InternalTopic::named(name) {
@@ -429,11 +423,12 @@ const SEGMENT_BYTES: &str = "segment.bytes";
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
+    use crate::engine::handle::Shards;
     use crate::engine::inbox::{InboxBounds, inbox};
     use crate::engine::payload::OutReply;
     use crate::engine::view::GroupLeader;
-    use raftline_proto::ids::Index;
-    use raftline_proto::ids::{BootId, Incarnation, Term};
+    use crate::services::testing;
+    use raftline_proto::ids::{Index, Term};
     use raftline_raft::types::Role;
     use raftline_shard::types::{Event, Reply};
     use tokio::io::AsyncReadExt;
@@ -446,7 +441,6 @@ pub(super) mod tests {
         peer: String,
         answers: Vec<Result<CoordinatorReply, CoordinatorError>>,
     ) -> Cluster {
-        let identity = Arc::new(Identity::claim(directory, NodeId(1), "test", Incarnation(1)).unwrap());
         let (sender, mut receiver) = inbox(InboxBounds::default());
         let shards = Shards::new(vec![sender]);
         let here = shards.clone();
@@ -467,21 +461,11 @@ pub(super) mod tests {
             }
         };
         std::thread::Builder::new().name("test-coordinator".to_owned()).spawn(decide).unwrap();
-        let view = Arc::new(NodeView::default());
-        let role = if leader == NodeId(1) { Role::Leader } else { Role::Follower };
-        view.set_leader(GroupId::COORDINATOR, GroupLeader { term: Term(1), leader: Some(leader), role });
         let peers = BTreeMap::from([(NodeId(1), String::new()), (NodeId(2), peer)]);
-        let peers = Peers::new(Arc::clone(&identity), BootId(1), &peers);
-        let forwarder = Arc::new(Forwarder::new(Arc::clone(&identity), Arc::clone(&view), peers.clone()));
-        let new_topics = NewTopics {
-            auto_create: false,
-            replication: Some(1),
-            partitions: 1,
-            segment_bytes: None,
-            configs: <_>::default(),
-        };
-        let stop = CancellationToken::new();
-        Cluster::new((shards, view, Clock::start()), identity, &peers, forwarder, new_topics, stop)
+        let node = testing::node(directory, shards, &peers);
+        let role = if leader == NodeId(1) { Role::Leader } else { Role::Follower };
+        node.view.set_leader(GroupId::COORDINATOR, GroupLeader { term: Term(1), leader: Some(leader), role });
+        Cluster::new(&node, &Arc::new(Forwarder::new(&node)), testing::new_topics())
     }
 
     fn change() -> CoordinatorCommand {

@@ -14,6 +14,30 @@ use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+/// The connection slots of all three APIs.
+#[derive(Clone, Debug)]
+pub(crate) struct ListenerSlots {
+    pub(crate) grpc: Arc<ConnectionSlots>,
+    pub(crate) kafka: Arc<ConnectionSlots>,
+    pub(crate) http: Arc<ConnectionSlots>,
+}
+
+impl ListenerSlots {
+    /// Creates pools with these limits on established connections.
+    pub(crate) fn new(grpc: usize, kafka: usize, http: usize) -> Self {
+        Self {
+            grpc: Arc::new(ConnectionSlots::new(grpc)),
+            kafka: Arc::new(ConnectionSlots::new(kafka)),
+            http: Arc::new(ConnectionSlots::with_idle_min(http, limits::HTTP_IDLE_MIN)),
+        }
+    }
+
+    /// Returns each API's slots with its metric label.
+    pub(super) fn by_api(&self) -> [(&'static str, &ConnectionSlots); 3] {
+        [("grpc", &self.grpc), ("kafka", &self.kafka), ("http", &self.http)]
+    }
+}
+
 /// The slots of the listeners of one API.
 #[derive(Debug)]
 pub(crate) struct ConnectionSlots {

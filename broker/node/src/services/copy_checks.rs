@@ -3,8 +3,12 @@
 //! The partition's leader asks each remaining broker to scrub its log. A corrupt replica closes and repairs itself from the copies that are
 //! about to be deleted, and is then scrubbed again. The move continues once every remaining broker that is up reports an intact log.
 
-use super::broker::Broker;
-use super::inspection::{Inquiry, OTHER_VERSION};
+use super::forward::Forwarder;
+use super::inquiry::{Inquiry, OTHER_VERSION};
+use super::local_node::LocalNode;
+use crate::engine::handle::Shards;
+use crate::engine::view::NodeView;
+use crate::identity::Identity;
 use parking_lot::Mutex;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
@@ -19,6 +23,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
 
 /// The state of one requested scrub. The names are part of the protocol between brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,23 +34,34 @@ pub(crate) enum ScrubState {
     Failed,
 }
 
-/// The scrubs that leaders have requested from this broker.
-pub(crate) struct RequestedScrubs {
-    /// By group and assignment epoch.
+/// The service that requests scrubs for the partitions led here, and runs those that leaders request.
+pub(crate) struct CopyChecks {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    shards: Shards,
+    stop: CancellationToken,
+    forwarder: Arc<Forwarder>,
+    /// The requested scrubs, by Raft group and assignment epoch.
     states: Mutex<BTreeMap<(GroupId, u64), watch::Receiver<ScrubState>>>,
     /// Allows one scrub at a time.
     disk: Semaphore,
 }
 
-impl Default for RequestedScrubs {
-    fn default() -> Self {
-        Self { states: Mutex::default(), disk: Semaphore::new(1) }
+impl CopyChecks {
+    pub(super) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            stop: node.stop.clone(),
+            forwarder: Arc::clone(forwarder),
+            states: Mutex::default(),
+            disk: Semaphore::new(1),
+        }
     }
-}
 
-impl Broker {
     /// Runs the verifications that the partitions led here request.
-    pub(crate) async fn run_copy_checks(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let (mut running, requests) = (JoinSet::new(), Arc::new(Semaphore::new(REQUESTS_MAX)));
         loop {
             for check in self.view.copy_checks.take().await {
@@ -61,8 +77,8 @@ impl Broker {
         while self.is_awaited(&check) {
             let permit = requests.acquire().await;
             for node in std::mem::take(&mut unverified) {
-                match self.inquire(node, Inquiry::Scrub { group: group.0, assignment }).await {
-                    Ok((ScrubState::Intact, _)) => {}
+                match self.scrub_state_on(node, group, assignment).await {
+                    Ok(ScrubState::Intact) => {}
                     // Moves have to keep working during a rolling upgrade.
                     Err(why) if why == OTHER_VERSION => {
                         tracing::warn!(%node, partition = self.view.place_of(group), "the broker is too old to verify its copy");
@@ -79,6 +95,20 @@ impl Broker {
             sleep(pause).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    /// Requests a scrub from any broker, including this one.
+    async fn scrub_state_on(
+        self: &Arc<Self>,
+        node: NodeId,
+        group: GroupId,
+        assignment: u64,
+    ) -> Result<ScrubState, String> {
+        if node == self.identity.node() {
+            return Ok(self.scrub_state(group, assignment).await);
+        }
+        let inquiry = Inquiry::Scrub { group: group.0, assignment };
+        self.forwarder.inquire(node, &inquiry).await.map(|(state, _)| state)
     }
 
     /// Returns true while this broker leads the partition in the same term, and the same move is unfinished.
@@ -104,30 +134,30 @@ impl Broker {
             return ScrubState::Failed;
         }
         let key = (group, assignment);
-        let mut state = self.scrubs.states.lock().entry(key).or_insert_with(|| self.start_scrub(key)).clone();
+        let mut state = self.states.lock().entry(key).or_insert_with(|| self.start_scrub(key)).clone();
         let finished = timeout(RESULT_WAIT, state.wait_for(|state| *state != ScrubState::Running)).await;
         finished.map_or(ScrubState::Running, |state| state.map_or(ScrubState::Failed, |state| *state))
     }
 
     fn start_scrub(self: &Arc<Self>, key @ (group, _): (GroupId, u64)) -> watch::Receiver<ScrubState> {
-        let ((sender, state), broker) = (watch::channel(ScrubState::Running), Arc::clone(self));
+        let ((sender, state), checks) = (watch::channel(ScrubState::Running), Arc::clone(self));
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(async move {
-            match broker.scrub(group).await {
+            match checks.scrub(group).await {
                 Ok(true) => {
                     sender.send_replace(ScrubState::Intact);
                     sleep(RESULT_KEPT).await;
                 }
                 Ok(false) => {}
-                Err(error) => tracing::warn!(partition = broker.view.place_of(group), %error, "failed to scrub the replica"),
+                Err(error) => tracing::warn!(partition = checks.view.place_of(group), %error, "failed to scrub the replica"),
             }
-            broker.scrubs.states.lock().remove(&key);
+            checks.states.lock().remove(&key);
         }));
         state
     }
 
     /// Reads the whole log. Returns false if it is corrupt or not open.
     async fn scrub(&self, group: GroupId) -> io::Result<bool> {
-        let _turn = self.scrubs.disk.acquire().await;
+        let _turn = self.disk.acquire().await;
         let directory = self.identity.directory().to_owned();
         let open =
             move || RealDisk::new(&directory).map(|disk| Scrub::of_group(disk, logs_dir(&directory), group));

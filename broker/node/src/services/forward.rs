@@ -1,14 +1,18 @@
 //! Finding whoever has to answer in our place, and keeping a connection to each other broker.
 
+use super::inquiry::{Inquiry, decoded, json_text};
+use super::local_node::LocalNode;
 use crate::engine::coordinator::{Reason, Refused};
 use crate::engine::view::NodeView;
 use crate::identity::Identity;
 use crate::limits;
 use crate::peer::Peers;
 use crate::peer::forwarding::OtherBroker;
+use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_shard::types::CoordinatorError;
+use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,8 +35,13 @@ pub(crate) enum LeaderRoute {
 }
 
 impl Forwarder {
-    pub(crate) fn new(identity: Arc<Identity>, view: Arc<NodeView>, peers: Peers) -> Self {
-        Self { identity, view, peers, connected: Mutex::default() }
+    pub(super) fn new(node: &LocalNode) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            peers: node.peers.clone(),
+            connected: Mutex::default(),
+        }
     }
 
     /// Who leads the group; waits a while for somebody to, but not longer than `at_most`.
@@ -99,6 +108,23 @@ impl Forwarder {
             answer = call => Some(answer),
             () = down => None,
         }
+    }
+
+    /// Sends an inquiry to another broker. Returns the answer with any record batches, or a message for operators.
+    pub(super) async fn inquire<T: DeserializeOwned>(
+        &self,
+        node: NodeId,
+        inquiry: &Inquiry,
+    ) -> Result<(T, Vec<Bytes>), String> {
+        let asked = async {
+            if !self.view.is_alive(node) {
+                return Err("it is down".to_owned());
+            }
+            let other = self.connection(node).await.map_err(|_| "it cannot be reached")?;
+            let answer = self.unless_down(node, other.inspect(json_text(inquiry))).await;
+            answer.ok_or("it is down")?.map_err(|status| status.message().to_owned())
+        };
+        decoded(inquiry.timeout(), asked).await
     }
 
     /// The connection failed: the next call makes a new one.

@@ -3,13 +3,14 @@
 //!
 //! In reading order: this file (the coordinators on this node), `routing` (any).
 
+mod commit_counts;
 pub(crate) mod routing;
 #[cfg(test)]
 mod tests;
 
 use super::machines::{Links, MachineKind, Machines, Unanswered};
-use super::metrics::groups::Commits;
 use crate::peer::forwarding::CoordinatedGroups;
+use commit_counts::Commits;
 use raftline_machines::consumer_groups::limits::GroupsConfig;
 use raftline_machines::consumer_groups::types::{
     Answer, GroupError, GroupRequest, GroupResponse, ListGroups,

@@ -1,11 +1,22 @@
 //! Whether this broker's process turns, serves clients, and can be stopped without harm: one judgement, which the HTTP door,
 //! gRPC's health service and `raftline cluster health` tell.
 
-use super::broker::Broker;
-use super::replicas::ReplicaReport;
+pub(crate) use crate::engine::view::TROUBLE_KEPT;
+
+use super::audit::AuditLog;
+use super::connection_slots::ListenerSlots;
+use super::local_node::LocalNode;
+use super::outlook::BrokerLiveness;
+use super::replicas::{ReplicaQueries, ReplicaReport};
+use crate::clock::Clock;
+use crate::engine::view::NodeView;
+use crate::identity::Identity;
+use crate::security::Security;
 use parking_lot::Mutex;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::metadata::PartitionRecord;
+use raftline_shard::coordinator::internal::AUDIT;
+use raftline_shard::limits::ACCESS_LEVEL;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,28 +24,52 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-/// What only the process itself knows of how it is.
-#[derive(Debug)]
-pub struct ProcessState {
-    /// Cancelled when the broker is asked to stop. It goes on for as long as it hands leaderships over.
-    pub(crate) stopping: CancellationToken,
-    /// The replicas that have not caught up since the start, with their names; `None` until they were looked at.
-    behind: Mutex<Option<BTreeMap<GroupId, String>>>,
-}
-
-impl ProcessState {
-    pub(crate) fn new(stopping: CancellationToken) -> Self {
-        Self { stopping, behind: Mutex::default() }
-    }
-}
-
 /// So many partitions are named of many.
 const PLACES_NAMED: usize = 3;
 
 /// The replicas that were behind are looked at as often.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
-impl Broker {
+/// The service that reports whether this broker is live, ready and safe to stop.
+pub(crate) struct Health {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    clock: Clock,
+    security: Arc<Security>,
+    audit: Arc<AuditLog>,
+    liveness: Arc<BrokerLiveness>,
+    replicas: Arc<ReplicaQueries>,
+    slots: ListenerSlots,
+    /// Cancelled when the broker is asked to stop. It goes on for as long as it hands leaderships over.
+    pub(crate) stopping: CancellationToken,
+    /// The replicas that have not caught up since the start, with their names; `None` until they were looked at.
+    behind: Mutex<Option<BTreeMap<GroupId, String>>>,
+}
+
+impl Health {
+    pub(super) fn new(
+        node: &LocalNode,
+        security: &Arc<Security>,
+        audit: &Arc<AuditLog>,
+        liveness: &Arc<BrokerLiveness>,
+        replicas: &Arc<ReplicaQueries>,
+        slots: ListenerSlots,
+        stopping: CancellationToken,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            security: Arc::clone(security),
+            audit: Arc::clone(audit),
+            liveness: Arc::clone(liveness),
+            replicas: Arc::clone(replicas),
+            slots,
+            stopping,
+            behind: Mutex::default(),
+        }
+    }
+
     /// What is against that the process goes on as it is; empty if nothing is. Otherwise it has to be started again.
     pub(crate) fn not_live(&self) -> Vec<String> {
         let stuck = self.view.condition(self.identity.node()).stuck;
@@ -45,7 +80,7 @@ impl Broker {
     /// What is against that clients are sent here; empty if nothing is.
     pub(crate) fn not_ready(&self) -> Vec<String> {
         let mut reasons = self.not_live();
-        if self.process.stopping.is_cancelled() {
+        if self.stopping.is_cancelled() {
             reasons.push("the broker is stopping: its leaderships move to other brokers".into());
         }
         let image = self.view.image();
@@ -59,12 +94,12 @@ impl Broker {
             );
         }
         let leader = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
-        if image.cluster.is_some() && !leader.is_some_and(|leader| self.outlook().hears(leader)) {
+        if image.cluster.is_some() && !leader.is_some_and(|leader| self.liveness.outlook().hears(leader)) {
             reasons.push(
                 "this broker has no contact with a controller: a majority of the brokers must be up".into(),
             );
         }
-        match &*self.process.behind.lock() {
+        match &*self.behind.lock() {
             None => reasons.push("the broker has just started and has not checked its partitions yet".into()),
             Some(behind) if !behind.is_empty() => {
                 let places: Vec<&String> = behind.values().collect();
@@ -75,10 +110,35 @@ impl Broker {
         reasons
     }
 
+    /// What needs an operator though the broker serves.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.security.warnings(self.clock.now().wall);
+        if self.audit.is_stalled() {
+            warnings.push(format!(
+                "audit events are queued in memory: {} needs a majority of its replicas, and feature level \
+             {ACCESS_LEVEL}",
+                AUDIT.name
+            ));
+        }
+        warnings.extend(self.view.alarms().repaired_tail.map(|group| {
+            format!(
+                "a damaged log tail of {} was replicated again from the leader: check the disk, and that it honours fsync",
+                self.view.place_of(group)
+            )
+        }));
+        warnings
+    }
+
+    /// Returns whether a listener has recently lacked a slot or a file descriptor for a connection.
+    pub(crate) fn has_refused_connections(&self) -> bool {
+        self.slots.by_api().iter().any(|(_, slots)| slots.were_short(TROUBLE_KEPT))
+    }
+
     /// What is against stopping the broker now: partitions that too few other replicas would serve on. Empty if there are none.
     pub(crate) async fn not_safe_to_stop(&self) -> Vec<String> {
-        let (votes, coordinator) = (self.votes_elsewhere().await, self.replica(GroupId::COORDINATOR).await);
-        let (own, outlook, image) = (self.identity.node(), self.outlook(), self.view.image());
+        let (votes, coordinator) =
+            (self.votes_elsewhere().await, self.replicas.report(GroupId::COORDINATOR).await);
+        let (own, outlook, image) = (self.identity.node(), self.liveness.outlook(), self.view.image());
         let (mut last, mut majority, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
             // One that is closed here serves nobody.
@@ -134,7 +194,7 @@ impl Broker {
     /// What leaders have told is not enough: a replica that has lost its votes holds all records, and of the coordinator's none tells.
     async fn votes_elsewhere(&self) -> BTreeMap<NodeId, Votes> {
         let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
-        let told = self.terms_on(self.view.alive().into_iter().filter(goes_on)).await;
+        let told = self.replicas.terms_on(self.view.alive().into_iter().filter(goes_on)).await;
         let votes = told.into_iter().filter_map(|(node, told)| match told {
             Ok(told) => Some((node, Votes::In(told.voting()))),
             Err(status) => (status.code() == Code::Unimplemented).then_some((node, Votes::NeverLost)),
@@ -174,7 +234,7 @@ impl Broker {
             behind = left;
             // Who has no leader gets one only with news of other brokers.
             let waits_for_others = names.is_empty();
-            *self.process.behind.lock() = Some(names);
+            *self.behind.lock() = Some(names);
             if behind.is_empty() || (waits_for_others && changes.changed().await.is_err()) {
                 return;
             }
@@ -187,8 +247,8 @@ impl Broker {
         if self.view.failure(group).is_some() {
             return Progress::CaughtUp;
         }
-        let ReplicaReport::Open(replica) = self.replica(group).await else { return Progress::Behind };
-        let outlook = self.outlook();
+        let ReplicaReport::Open(replica) = self.replicas.report(group).await else { return Progress::Behind };
+        let outlook = self.liveness.outlook();
         let leader = self.view.leader(group).and_then(|known| known.leader);
         let is_open = |node: &NodeId| outlook.hears(*node) && !self.view.is_closed_on(*node, group);
         match leader.filter(|leader| outlook.hears(*leader)) {

@@ -6,49 +6,28 @@ pub(crate) mod excerpts;
 pub(crate) mod recent;
 pub(crate) mod survey;
 
-use super::broker::Broker;
+use super::copy_checks::CopyChecks;
+use super::forward::Forwarder;
+use super::health::Health;
+use super::inquiry::{Inquiry, decoded, json_text};
+use super::local_node::LocalNode;
+use super::outlook::BrokerLiveness;
+use super::partitions::Partitions;
+use super::recovery_checks::RecoveryCheck;
+use crate::clock::Clock;
+use crate::engine::handle::Shards;
 use crate::engine::payload::OutReply;
-use crate::limits::console::{INQUIRY_WAIT, ROWS_MAX};
+use crate::engine::view::NodeView;
+use crate::identity::Identity;
+use crate::limits::console::ROWS_MAX;
 use bytes::Bytes;
-use excerpts::BrowseFrom;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_shard::types::Event;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::task::JoinSet;
-
-/// Its names are part of the protocol between brokers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Inquiry {
-    Broker,
-    /// By group. The answer has an item for each, null where there is no replica.
-    Replicas(Vec<u64>),
-    /// Of groups that the broker leads, each up to so many records. The answer has an item for the first few: an
-    /// [`excerpts::Excerpt`], or why there is none.
-    Excerpts {
-        places: Vec<(u64, BrowseFrom)>,
-        records_max: u64,
-    },
-    /// Answered with a [`super::copy_checks::ScrubState`].
-    Scrub {
-        group: u64,
-        assignment: u64,
-    },
-    /// By group. Answered with a [`super::recovery_checks::CopyState`].
-    Copy(u64),
-    /// For the controller. Answered with its reason to refuse this recovery, or null.
-    Recovery {
-        topic: String,
-        partition: u32,
-        survivor: u32,
-    },
-}
-
-/// The error for a broker that does not know an inquiry, or whose answer is not understood.
-pub(crate) const OTHER_VERSION: &str = "it is of another version";
 
 /// What a replica says of its log. `last`, `commit` and `durable` are indexes of entries, `start` and `end` offsets.
 #[derive(Debug, Serialize, Deserialize)]
@@ -58,32 +37,48 @@ pub(crate) enum ToldLog {
     Closed { closed: String },
 }
 
-/// As JSON text. Long lists are to come as types of their own: a tree of `Value`s allocates for each field, and `json!` copies it for each
-/// level, all on a thread that clients wait for.
-pub(crate) fn json_text(value: &impl Serialize) -> String {
-    serde_json::to_string(value).expect("it has no map whose keys are not strings")
+/// The service that answers inquiries about this broker, and sends them to any broker.
+pub(crate) struct Inspection {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    shards: Shards,
+    clock: Clock,
+    reserve_bytes: u64,
+    forwarder: Arc<Forwarder>,
+    partitions: Arc<Partitions>,
+    liveness: Arc<BrokerLiveness>,
+    health: Arc<Health>,
+    copy_checks: Arc<CopyChecks>,
+    recovery: Arc<RecoveryCheck>,
+    survey: survey::SurveyCache,
 }
 
-impl Inquiry {
-    const fn timeout(&self) -> Duration {
-        match self {
-            // These wait for the disk, or for further brokers.
-            Self::Excerpts { .. } | Self::Recovery { .. } => crate::limits::FORWARD_TIMEOUT,
-            Self::Broker | Self::Replicas(_) | Self::Scrub { .. } | Self::Copy(_) => INQUIRY_WAIT,
+impl Inspection {
+    pub(super) fn new(
+        node: &LocalNode,
+        forwarder: &Arc<Forwarder>,
+        partitions: &Arc<Partitions>,
+        liveness: &Arc<BrokerLiveness>,
+        health: &Arc<Health>,
+        copy_checks: &Arc<CopyChecks>,
+        recovery: &Arc<RecoveryCheck>,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            clock: node.clock,
+            reserve_bytes: node.reserve_bytes,
+            forwarder: Arc::clone(forwarder),
+            partitions: Arc::clone(partitions),
+            liveness: Arc::clone(liveness),
+            health: Arc::clone(health),
+            copy_checks: Arc::clone(copy_checks),
+            recovery: Arc::clone(recovery),
+            survey: <_>::default(),
         }
     }
-}
 
-async fn decoded<T: DeserializeOwned>(
-    timeout: Duration,
-    asked: impl Future<Output = Result<(String, Vec<Bytes>), String>>,
-) -> Result<(T, Vec<Bytes>), String> {
-    let (answer, batches) =
-        tokio::time::timeout(timeout, Box::pin(asked)).await.map_err(|_| "no answer came in time")??;
-    Ok((serde_json::from_str(&answer).map_err(|_| OTHER_VERSION)?, batches))
-}
-
-impl Broker {
     /// Asks a broker, which may be this one. Gives its answer with the batches that were read; or why there is none, for people.
     pub(crate) async fn inquire<T: DeserializeOwned>(
         self: &Arc<Self>,
@@ -91,26 +86,9 @@ impl Broker {
         inquiry: Inquiry,
     ) -> Result<(T, Vec<Bytes>), String> {
         if node != self.identity.node() {
-            return self.inquire_remote(node, &inquiry).await;
+            return self.forwarder.inquire(node, &inquiry).await;
         }
         decoded(inquiry.timeout(), async { Ok(self.answer_inquiry(inquiry).await) }).await
-    }
-
-    /// Like [`Broker::inquire`], for another broker.
-    pub(super) async fn inquire_remote<T: DeserializeOwned>(
-        &self,
-        node: NodeId,
-        inquiry: &Inquiry,
-    ) -> Result<(T, Vec<Bytes>), String> {
-        let asked = async {
-            if !self.view.is_alive(node) {
-                return Err("it is down".to_owned());
-            }
-            let other = self.forwarder.connection(node).await.map_err(|_| "it cannot be reached")?;
-            let answer = self.forwarder.unless_down(node, other.inspect(json_text(inquiry))).await;
-            answer.ok_or("it is down")?.map_err(|status| status.message().to_owned())
-        };
-        decoded(inquiry.timeout(), asked).await
     }
 
     /// Asks several brokers concurrently.
@@ -121,8 +99,10 @@ impl Broker {
     ) -> BTreeMap<NodeId, Result<T, String>> {
         let (mut asked, mut answers) = (JoinSet::new(), BTreeMap::new());
         for node in nodes {
-            let (broker, inquiry) = (Arc::clone(self), inquiry.clone());
-            asked.spawn(async move { (node, broker.inquire(node, inquiry).await.map(|(answer, _)| answer)) });
+            let (inspection, inquiry) = (Arc::clone(self), inquiry.clone());
+            asked.spawn(
+                async move { (node, inspection.inquire(node, inquiry).await.map(|(answer, _)| answer)) },
+            );
         }
         while let Some(answer) = asked.join_next().await {
             answers.extend(answer);
@@ -140,12 +120,16 @@ impl Broker {
                 (json_text(&excerpts), batches)
             }
             Inquiry::Scrub { group, assignment } => {
-                (json_text(&self.scrub_state(GroupId(group), assignment).await), Vec::new())
+                (json_text(&self.copy_checks.scrub_state(GroupId(group), assignment).await), Vec::new())
             }
-            Inquiry::Copy(group) => (json_text(&self.own_copy_state(GroupId(group)).await), Vec::new()),
+            Inquiry::Copy(group) => {
+                (json_text(&self.recovery.own_copy_state(GroupId(group)).await), Vec::new())
+            }
             Inquiry::Recovery { topic, partition, survivor } => {
-                let objection =
-                    self.objection_to_recovery(&topic, PartitionIndex(partition), NodeId(survivor)).await;
+                let objection = self
+                    .recovery
+                    .objection_to_recovery(&topic, PartitionIndex(partition), NodeId(survivor))
+                    .await;
                 (json_text(&objection), Vec::new())
             }
         }

@@ -1,14 +1,18 @@
 //! Handing the leadership of a partition over.
 
 use super::audit::{self, changes};
-use super::broker::Broker;
-use super::forward::LeaderRoute;
+use super::forward::{Forwarder, LeaderRoute};
+use super::local_node::LocalNode;
+use crate::engine::handle::Shards;
 use crate::engine::payload::OutReply;
+use crate::engine::view::NodeView;
+use crate::identity::Identity;
 use crate::limits;
 use crate::peer::forwarding::HandOver;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_shard::types::{Event, Reply};
 use serde_json::json;
+use std::sync::Arc;
 use tokio::time::timeout;
 
 /// Why a leadership stays where it is.
@@ -28,7 +32,24 @@ pub(crate) enum NotHandedOver {
     Busy,
 }
 
-impl Broker {
+/// The service that transfers the leadership of partitions on request.
+pub(crate) struct LeaderTransfers {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    shards: Shards,
+    forwarder: Arc<Forwarder>,
+}
+
+impl LeaderTransfers {
+    pub(super) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            forwarder: Arc::clone(forwarder),
+        }
+    }
+
     /// Begins to hand the leadership over, on whichever broker it is: to this node, or to whoever is furthest. Tells who hands over.
     ///
     /// # Errors

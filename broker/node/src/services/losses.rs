@@ -1,19 +1,52 @@
 //! Whether a broker's disk may be struck off. The coordinator only counts replicas; whether the others hold all that was acknowledged,
 //! their leaders know (docs/decisions/0020).
 
-use super::broker::Broker;
+use super::cluster::Cluster;
+use super::forward::Forwarder;
+use super::local_node::LocalNode;
+use super::replicas::ReplicaQueries;
+use crate::clock::Clock;
 use crate::engine::coordinator::Refused;
 use crate::engine::readmission::Survey;
+use crate::engine::view::NodeView;
+use crate::identity::Identity;
 use raftline_proto::ids::{Incarnation, Index, NodeId};
 use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::losses::why_irreplaceable;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Removal};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long elections that are under way are waited for.
 const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
-impl Broker {
+/// The service that checks whether a broker can be removed without losing acknowledged records.
+pub(crate) struct DiskLossCheck {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    clock: Clock,
+    forwarder: Arc<Forwarder>,
+    cluster: Arc<Cluster>,
+    replicas: Arc<ReplicaQueries>,
+}
+
+impl DiskLossCheck {
+    pub(super) fn new(
+        node: &LocalNode,
+        forwarder: &Arc<Forwarder>,
+        cluster: &Arc<Cluster>,
+        replicas: &Arc<ReplicaQueries>,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            forwarder: Arc::clone(forwarder),
+            cluster: Arc::clone(cluster),
+            replicas: Arc::clone(replicas),
+        }
+    }
+
     /// Whether others lead all partitions of a disk that is lost: a leader holds all that is committed.
     ///
     /// # Errors
@@ -49,9 +82,10 @@ impl Broker {
         let image = self.view.image();
         image.brokers.get(&node).filter(|broker| broker.incarnation == incarnation)?;
         let mut survey = Survey::default();
-        let others = self.terms_on(self.view.alive().into_iter().filter(|other| *other != node)).await;
+        let others =
+            self.replicas.terms_on(self.view.alive().into_iter().filter(|other| *other != node)).await;
         let others = others.into_iter().filter_map(|(other, told)| Some((other, told.ok()?)));
-        let own = self.terms_here(Index::ZERO).await.map(|told| (self.identity.node(), told));
+        let own = self.replicas.terms_here(Index::ZERO).await.map(|told| (self.identity.node(), told));
         others.chain(own).for_each(|(from, told)| survey.add(from, told));
         why_irreplaceable(&image, node, |partition| survey.is_led_without(partition.group, node))
     }

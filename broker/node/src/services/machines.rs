@@ -5,6 +5,7 @@
 
 pub(super) mod pump;
 
+use super::local_node::LocalNode;
 use crate::clock::Clock;
 use crate::engine::handle::Shards;
 use crate::engine::view::NodeView;
@@ -49,6 +50,17 @@ pub(crate) struct Links {
     pub(crate) clock: Clock,
     /// This node.
     pub(crate) own: NodeId,
+}
+
+impl Links {
+    pub(super) fn of(node: &LocalNode) -> Self {
+        Self {
+            shards: node.shards.clone(),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            own: node.identity.node(),
+        }
+    }
 }
 
 /// One partition's machine.

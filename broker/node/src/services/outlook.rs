@@ -10,13 +10,18 @@
 //! replicas between them. Clients may reach them although this broker does not. A broker whose host says that no such process
 //! runs leads nothing.
 
-use super::broker::Broker;
+use super::local_node::LocalNode;
+use super::partitions::fetches::ReadRoute;
 use super::replicas::{Replicas, replicas};
+use crate::clock::Clock;
 use crate::engine::view::NodeView;
+use crate::identity::Identity;
+use crate::peer::Peers;
 use parking_lot::Mutex;
 use raftline_proto::ids::{NodeId, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
+use raftline_shard::types::ServedBy;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -40,9 +45,12 @@ pub(crate) enum OtherTerm {
     Later,
 }
 
-/// What outlooks are made by, and the last one.
-#[derive(Debug)]
-pub(crate) struct Outlooks {
+/// The service that tracks which brokers are up, and so which leaders and replicas clients are sent to.
+pub(crate) struct BrokerLiveness {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    peers: Peers,
+    clock: Clock,
     /// How long clients are still told of a broker that is down.
     session_timeout: Duration,
     /// When the doors were opened, just before the peers were first called: who was not heard of is silent since then.
@@ -51,17 +59,23 @@ pub(crate) struct Outlooks {
     last: Mutex<Option<(u64, Monotonic, Arc<Outlook>)>>,
 }
 
-impl Outlooks {
-    pub(crate) fn new(session_timeout: Duration, opened: Monotonic) -> Self {
-        Self { session_timeout, opened, last: Mutex::default() }
+impl BrokerLiveness {
+    pub(super) fn new(node: &LocalNode, session_timeout: Duration) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            peers: node.peers.clone(),
+            clock: node.clock,
+            session_timeout,
+            opened: node.clock.monotonic(),
+            last: Mutex::default(),
+        }
     }
-}
 
-impl Broker {
     /// How things look at present.
     pub(crate) fn outlook(&self) -> Arc<Outlook> {
         let (change, now) = (self.view.change_count(), self.clock.monotonic());
-        let mut last = self.outlooks.last.lock();
+        let mut last = self.last.lock();
         if let Some((known, made, outlook)) = &*last
             && *known == change
             && now.since(*made) < OUTLOOK_AGE_MAX
@@ -76,8 +90,8 @@ impl Broker {
     fn look(&self, now: Monotonic) -> Outlook {
         let (own, view, image) = (self.identity.node(), &self.view, self.view.image());
         let brokers: BTreeSet<NodeId> = image.brokers.keys().copied().collect();
-        let fenced = lapsed(&brokers, self.outlooks.session_timeout, |node| {
-            if node == own { Duration::ZERO } else { view.silence(node, self.outlooks.opened, now) }
+        let fenced = lapsed(&brokers, self.session_timeout, |node| {
+            if node == own { Duration::ZERO } else { view.silence(node, self.opened, now) }
         });
         let mut outlook = Outlook { own, heard: view.alive(), gone: self.peers.gone(), fenced };
         if !outlook.fenced.is_empty() {
@@ -118,10 +132,38 @@ impl Broker {
         (leader, epoch)
     }
 
-    /// Like [`Broker::leader_told`], but never guesses a leader among the unreachable brokers.
+    /// Like [`Self::leader_told`], but never guesses a leader among the unreachable brokers.
     pub(crate) fn known_leader(&self, outlook: &Outlook, record: &PartitionRecord) -> (Option<NodeId>, Term) {
         let (leader, epoch) = self.view.leader_and_epoch(record.group).unwrap_or_default();
         (leader.filter(|node| outlook.tells(*node) && !outlook.is_gone(*node)), epoch)
+    }
+
+    /// Its leader, if that is heard here, and who is in sync.
+    pub(crate) fn standing(
+        &self,
+        outlook: &Outlook,
+        record: &PartitionRecord,
+    ) -> (Option<NodeId>, Vec<NodeId>) {
+        let leader =
+            self.view.leader(record.group).and_then(|known| known.leader).filter(|it| outlook.hears(*it));
+        (leader, outlook.replicas(&self.view, record, leader).in_sync)
+    }
+
+    /// For a consumer in this rack; empty if it names none. Only replicas that are in sync are read from.
+    pub(crate) fn read_route(&self, record: &PartitionRecord, rack: &str) -> ReadRoute {
+        let from_leader = ReadRoute::Here(ServedBy::Leader);
+        if rack.is_empty() {
+            return from_leader;
+        }
+        let (own, image) = (self.identity.node(), self.view.image());
+        let leader = self.view.leader(record.group).and_then(|known| known.leader);
+        let mut near = self.outlook().replicas(&self.view, record, leader).in_sync;
+        near.retain(|node| image.rack(*node) == Some(rack) && !record.witnesses().contains(node));
+        match near.first() {
+            _ if near.contains(&own) => ReadRoute::Here(ServedBy::AnyReplica),
+            Some(follower) if leader == Some(own) => ReadRoute::Follower(*follower),
+            _ => from_leader,
+        }
     }
 }
 
@@ -188,6 +230,9 @@ fn lapsed(
         brokers.iter().copied().filter(|node| silence(*node) >= session_timeout).collect();
     if lapsed.len() * 2 < brokers.len() { lapsed } else { BTreeSet::new() }
 }
+
+/// After so many the thread does what else waits for it: clients would notice milliseconds.
+pub(super) const PARTITIONS_AT_ONCE: usize = 256;
 
 /// An outlook is not made anew more often than this, unless the node's view has changed.
 const OUTLOOK_AGE_MAX: Duration = Duration::from_millis(100);

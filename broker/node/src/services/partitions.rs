@@ -1,20 +1,30 @@
 //! The partitions that have a replica here: written, read, asked and cut, whatever the client speaks.
 
+pub(crate) mod fetches;
+pub(super) mod traffic;
+
+pub(crate) use crate::engine::handle::{Busy, Permits, ReplySink};
+pub(crate) use crate::engine::payload::{FetchedBatches, OutReply};
+pub(crate) use crate::engine::seat::calling_once;
+pub(crate) use crate::engine::window::ProduceFlow;
+
 use super::audit::{self, Outcome, changes};
-use super::batches::stamp;
-use super::gate::Arrival;
-use super::metrics::traffic::Traffic;
+use super::local_node::LocalNode;
+use super::request::Arrival;
 use crate::clock::Clock;
-use crate::engine::handle::{Busy, ReplySink, Shards};
+use crate::engine::handle::Shards;
 use crate::engine::latency::BatchTimer;
-use crate::engine::payload::{FetchedBatches, OutReply, Payload};
+use crate::engine::payload::Payload;
+use crate::engine::view::NodeView;
 use crate::engine::{trace, tracer};
 use crate::limits;
 use bytes::Bytes;
+use raftline_proto::batch::append_time_stamped;
 use raftline_proto::entry::BatchInfo;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::{Monotonic, Timestamp};
+use raftline_shard::coordinator::configs::{TimestampType, timestamp_type};
 use raftline_shard::coordinator::internal::is_internal;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{
@@ -22,12 +32,16 @@ use raftline_shard::types::{
     ProduceError, ProduceRequest, Produced, Reply, RequestId, ServedBy,
 };
 use serde_json::json;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use traffic::Traffic;
 
 /// The way to the partitions.
 pub(crate) struct Partitions {
     node: NodeId,
+    view: Arc<NodeView>,
     shards: Shards,
-    pub(super) clock: Clock,
+    clock: Clock,
     pub(super) traffic: Traffic,
 }
 
@@ -64,7 +78,7 @@ pub(crate) enum NotHere<'a> {
 pub(crate) struct Append {
     pub(crate) group: GroupId,
     pub(crate) bytes: Bytes,
-    /// What [`Broker::check`](super::broker::Broker::check) found.
+    /// What `BatchValidator::check` found.
     pub(crate) info: BatchInfo,
     pub(crate) durability: Durability,
     pub(crate) arrival: Arrival,
@@ -108,8 +122,31 @@ pub(crate) enum TermEnd {
 }
 
 impl Partitions {
-    pub(crate) fn new(node: NodeId, shards: Shards, clock: Clock) -> Self {
-        Self { node, shards, clock, traffic: Traffic::default() }
+    pub(super) fn new(node: &LocalNode) -> Self {
+        Self {
+            node: node.identity.node(),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            clock: node.clock,
+            traffic: Traffic::default(),
+        }
+    }
+
+    /// Returns one connection's handle on the produce window, which bounds the bytes that wait for a majority.
+    pub(crate) fn produce_flow(&self) -> ProduceFlow {
+        self.view.window.flow()
+    }
+
+    /// Frees the counters and histograms of deleted topics, whether or not the metrics are ever scraped.
+    pub(super) async fn forget_deleted_traffic(self: Arc<Self>) {
+        let (mut changes, mut known) = (self.view.changes(), self.view.image());
+        while changes.changed().await.is_ok() {
+            let image = self.view.image();
+            if image.applied != known.applied && image.deleted_groups != known.deleted_groups {
+                self.traffic.forget_deleted(&image);
+            }
+            known = image;
+        }
     }
 
     /// The partition of this number, if this broker has a replica of it and may be asked.
@@ -320,6 +357,25 @@ impl Partitions {
 
     async fn ask(&self, group: GroupId, query: OffsetQuery) -> Result<OutReply, Busy> {
         self.shards.ask(|request| Event::ListOffset { request, group, query }).await
+    }
+}
+
+/// A validated batch for a topic with these configs, as it goes to the shard, and the facts of it.
+///
+/// The time is that of the way in, not of the place in the log: batches that two connections bring at once may stand
+/// there the other way round, by as much as the shard's inbox takes to empty.
+fn stamp(
+    configs: &BTreeMap<String, String>,
+    clock: &Clock,
+    batch: Bytes,
+    info: BatchInfo,
+) -> (Bytes, BatchInfo) {
+    match timestamp_type(configs) {
+        TimestampType::CreateTime => (batch, info),
+        TimestampType::LogAppendTime => {
+            let max_timestamp = clock.now().wall;
+            (append_time_stamped(batch, max_timestamp), BatchInfo { max_timestamp, ..info })
+        }
     }
 }
 

@@ -4,10 +4,14 @@
 //! that would delete a live partition or a more complete copy.
 
 use super::audit::{self, changes};
-use super::broker::Broker;
-use super::inspection::{Inquiry, OTHER_VERSION};
-use super::replicas::ReplicaReport;
+use super::cluster::Cluster;
+use super::forward::Forwarder;
+use super::inquiry::{Inquiry, OTHER_VERSION};
+use super::local_node::LocalNode;
+use super::replicas::{ReplicaQueries, ReplicaReport};
 use crate::engine::coordinator::Refused;
+use crate::engine::view::NodeView;
+use crate::identity::Identity;
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_raft::types::Role;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
@@ -31,15 +35,36 @@ pub(crate) enum CopyState {
     },
 }
 
-impl Broker {
+/// The service that checks an unsafe recovery against the copies that are still reachable.
+pub(crate) struct RecoveryCheck {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    forwarder: Arc<Forwarder>,
+    cluster: Arc<Cluster>,
+    replicas: Arc<ReplicaQueries>,
+}
+
+impl RecoveryCheck {
+    pub(super) fn new(
+        node: &LocalNode,
+        forwarder: &Arc<Forwarder>,
+        cluster: &Arc<Cluster>,
+        replicas: &Arc<ReplicaQueries>,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            forwarder: Arc::clone(forwarder),
+            cluster: Arc::clone(cluster),
+            replicas: Arc::clone(replicas),
+        }
+    }
+
     /// Has the controller check a recovery, and writes a refusal to the audit log. Other commands pass.
     ///
     /// # Errors
     /// The controller objects, or cannot be asked.
-    pub(crate) async fn check_recovery(
-        self: &Arc<Self>,
-        command: &CoordinatorCommand,
-    ) -> Result<(), Refused> {
+    pub(crate) async fn check_recovery(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
         let CoordinatorCommand::RecoverPartition { name, index, survivor, .. } = command else {
             return Ok(());
         };
@@ -48,7 +73,7 @@ impl Broker {
     }
 
     async fn ask_controller(
-        self: &Arc<Self>,
+        &self,
         topic: &str,
         index: PartitionIndex,
         survivor: NodeId,
@@ -58,17 +83,22 @@ impl Broker {
         let controller = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
         let controller = controller.ok_or(CoordinatorError::NotLeader { leader: None })?;
         let inquiry = Inquiry::Recovery { topic: topic.to_owned(), partition: index.0, survivor: survivor.0 };
-        let objection = match self.inquire::<Option<String>>(controller, inquiry).await {
-            Ok((objection, _)) => objection,
-            Err(why) if why == OTHER_VERSION => self.objection_to_recovery(topic, index, survivor).await,
-            Err(_) => return Err(CoordinatorError::Busy.into()),
+        let check_here = || Box::pin(self.objection_to_recovery(topic, index, survivor));
+        let objection = if controller == self.identity.node() {
+            tokio::time::timeout(inquiry.timeout(), check_here()).await.map_err(|_| CoordinatorError::Busy)?
+        } else {
+            match self.forwarder.inquire::<Option<String>>(controller, &inquiry).await {
+                Ok((objection, _)) => objection,
+                Err(why) if why == OTHER_VERSION => check_here().await,
+                Err(_) => return Err(CoordinatorError::Busy.into()),
+            }
         };
         objection.map_or(Ok(()), |why| Err(CoordinatorError::InvalidRecovery { why }.into()))
     }
 
     /// Asks every replica's broker that this one hears. Returns the reason to refuse, if there is one.
     pub(super) async fn objection_to_recovery(
-        self: &Arc<Self>,
+        &self,
         topic: &str,
         index: PartitionIndex,
         survivor: NodeId,
@@ -79,7 +109,7 @@ impl Broker {
             if node == self.identity.node() {
                 copies.insert(node, self.own_copy_state(record.group).await);
             } else if self.view.is_alive(node) {
-                let answer = self.inquire_remote(node, &Inquiry::Copy(record.group.0)).await;
+                let answer = self.forwarder.inquire(node, &Inquiry::Copy(record.group.0)).await;
                 copies.insert(
                     node,
                     match answer {
@@ -110,7 +140,7 @@ impl Broker {
         }
         // Asked first: while its log is replayed, a replica describes only the part that was read.
         let is_open = self.view.leaderships().has_own(group);
-        match self.replica(group).await {
+        match self.replicas.report(group).await {
             _ if self.view.failure(group).is_some() => CopyState::Unusable,
             ReplicaReport::Open(replica) if is_open => CopyState::Readable {
                 last: (replica.last.term.0, replica.last.index.0),

@@ -1,14 +1,20 @@
 //! Which replicas of a partition can be counted on, as far as this broker knows: the same for every door.
 
-use super::broker::Broker;
+pub(crate) use crate::engine::readmission::WaitingLog;
+
+use super::forward::Forwarder;
+use super::local_node::LocalNode;
 use crate::engine::handle::Busy;
+use crate::engine::handle::Shards;
 use crate::engine::payload::OutReply;
 use crate::engine::readmission::ReplicaTerms;
 use crate::engine::view::NodeView;
+use crate::identity::Identity;
+use crate::limits;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 use raftline_shard::types::{Event, ReplicaDescription};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
@@ -42,24 +48,48 @@ pub(crate) enum ReplicaReport {
     Busy,
 }
 
-impl Broker {
+/// The service that asks replicas, here or on other brokers, about their state.
+pub(crate) struct ReplicaQueries {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    shards: Shards,
+    forwarder: Arc<Forwarder>,
+}
+
+impl ReplicaQueries {
+    pub(super) fn new(node: &LocalNode, forwarder: &Arc<Forwarder>) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            shards: node.shards.clone(),
+            forwarder: Arc::clone(forwarder),
+        }
+    }
+
     /// Asks this node's replica of a group.
-    pub(crate) async fn replica(&self, group: GroupId) -> ReplicaReport {
-        self.report(self.shards.ask(|request| Event::Describe { request, group }).await)
+    pub(crate) async fn report(&self, group: GroupId) -> ReplicaReport {
+        self.report_of(self.shards.ask(|request| Event::Describe { request, group }).await)
     }
 
     /// The same of many groups, in their order. One by one, each would wait for a turn of a busy shard.
-    pub(crate) async fn replicas(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
+    pub(crate) async fn reports(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
         let mut reports = Vec::with_capacity(groups.len());
         for some in groups.chunks(ASKED_AT_ONCE) {
             let replies =
                 self.shards.ask_each(some, |request, group| Event::Describe { request, group }).await;
-            reports.extend(replies.into_iter().map(|reply| self.report(reply)));
+            reports.extend(replies.into_iter().map(|reply| self.report_of(reply)));
         }
         reports
     }
 
-    fn report(&self, reply: Result<OutReply, Busy>) -> ReplicaReport {
+    /// Returns the state of this broker's replica and the size of its log in bytes, or `None` if it is not open.
+    pub(crate) async fn describe_with_size(&self, group: GroupId) -> Option<(Box<ReplicaDescription>, u64)> {
+        let reply = self.shards.ask(|request| Event::Describe { request, group }).await.ok()?;
+        let OutReply::Described { description, log_bytes } = reply else { return None };
+        Some((description, log_bytes))
+    }
+
+    fn report_of(&self, reply: Result<OutReply, Busy>) -> ReplicaReport {
         match reply {
             Ok(OutReply::Described { description, .. }) => ReplicaReport::Open(description),
             // Whoever waits for a shard that does not go on is answered as if the group were not there.
@@ -79,10 +109,10 @@ impl Broker {
             .flat_map(|topic| &topic.partitions)
             .filter(|partition| partition.replicas.contains(&own));
         let groups: Vec<GroupId> = here.map(|partition| partition.group).collect();
-        let ReplicaReport::Open(metadata) = self.replica(GroupId::COORDINATOR).await else { return None };
+        let ReplicaReport::Open(metadata) = self.report(GroupId::COORDINATOR).await else { return None };
         let mut told = ReplicaTerms::default();
         told.add(own, GroupId::COORDINATOR, &metadata);
-        for (group, report) in groups.iter().zip(self.replicas(&groups).await) {
+        for (group, report) in groups.iter().zip(self.reports(&groups).await) {
             if let ReplicaReport::Open(found) = report {
                 told.add(own, *group, &found);
             }
@@ -112,9 +142,30 @@ impl Broker {
         partitions: impl Iterator<Item = GroupId>,
     ) -> Vec<(GroupId, Offset)> {
         let (partitions, mut ends): (Vec<GroupId>, _) = (partitions.collect(), Vec::new());
-        for report in self.replicas(&partitions).await {
+        for report in self.reports(&partitions).await {
             if let ReplicaReport::Open(found) = report {
                 ends.push((found.group, found.high_watermark));
+            }
+        }
+        ends
+    }
+
+    /// How far partitions are committed, wherever they are; without those that nobody could tell of at once.
+    pub(crate) async fn ends(&self, partitions: HashSet<GroupId>) -> HashMap<GroupId, Offset> {
+        let mut ends: HashMap<GroupId, Offset> =
+            self.ends_here(partitions.iter().copied()).await.into_iter().collect();
+        let mut elsewhere: BTreeMap<NodeId, Vec<GroupId>> = BTreeMap::new();
+        for partition in partitions.into_iter().filter(|partition| !ends.contains_key(partition)) {
+            let leader = self.view.leader(partition).and_then(|known| known.leader);
+            if let Some(leader) = leader.filter(|leader| self.view.is_alive(*leader)) {
+                elsewhere.entry(leader).or_default().push(partition);
+            }
+        }
+        for (node, partitions) in elsewhere {
+            let asked =
+                async { self.forwarder.connection(node).await.ok()?.read_ends(&partitions).await.ok() };
+            if let Ok(Some(told)) = tokio::time::timeout(limits::ENDS_WAIT, asked).await {
+                ends.extend(told);
             }
         }
         ends

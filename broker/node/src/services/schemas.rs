@@ -9,16 +9,17 @@ mod draft;
 mod guid;
 mod matching;
 mod names;
+mod record_subjects;
 mod refusal;
 mod registering;
 pub(crate) mod settings;
-mod validation;
 
 pub(crate) use contexts::{context_of_id, find_anywhere};
 pub(crate) use deleting::Deletion;
 pub(crate) use draft::{Details, SchemaDraft};
 pub(crate) use guid::Guid;
 pub(crate) use names::{has_prefix, normal_name, subject_name};
+pub(super) use record_subjects::WrittenBy;
 pub(crate) use refusal::SchemaRefusal;
 pub(crate) use settings::{Compatibility, Mode, Settings};
 
@@ -48,7 +49,7 @@ pub(crate) struct SchemaRegistry {
     /// So many schemas are read or compared at once: a hostile one may take long.
     readers: Arc<Semaphore>,
     /// What types are called, by which records are looked up.
-    names: validation::RecordNames,
+    names: record_subjects::RecordNames,
     forms: Arc<matching::CanonicalForms>,
 }
 
@@ -93,7 +94,7 @@ impl SchemaRegistry {
             view,
             clock,
             readers: Arc::new(Semaphore::new(limits::SCHEMA_READERS)),
-            names: validation::RecordNames::default(),
+            names: record_subjects::RecordNames::default(),
             forms: Arc::default(),
         }
     }

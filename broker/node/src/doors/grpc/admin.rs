@@ -84,7 +84,7 @@ pub(super) async fn remove_broker(
     let command = async {
         let incarnation = disk(&incarnation)?;
         if removal != Removal::Drained {
-            broker.check_loss((node, incarnation), deadline).await?;
+            broker.disk_loss.check_loss((node, incarnation), deadline).await?;
         }
         Ok(CoordinatorCommand::RemoveBroker { node, incarnation, removal })
     };
@@ -139,7 +139,7 @@ pub(super) async fn recover_partition(
         term: Term(request.term),
         wish: request.change,
     };
-    let checked = broker.check_recovery(&command).await.map_err(Error::from);
+    let checked = broker.recovery.check_recovery(&command).await.map_err(Error::from);
     execute(broker, checked.map(|()| command), deadline).await
 }
 

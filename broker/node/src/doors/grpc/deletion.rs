@@ -1,7 +1,7 @@
 //! DeleteRecords: the oldest records of a partition go, on every replica.
 
-use super::Broker;
 use super::errors::{self, PartitionName};
+use super::{Broker, find_topic, hosted_group};
 use crate::limits;
 use crate::services::partitions::Writable;
 use raftline_proto::api::{DeleteRecordsReply, DeleteRecordsRequest, Error, ErrorCode};
@@ -15,10 +15,10 @@ pub(super) async fn delete_records(
     deadline: Option<Monotonic>,
 ) -> Result<DeleteRecordsReply, Error> {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
-    let topic = broker.topic(place.topic)?;
+    let topic = find_topic(broker, place.topic)?;
     let writable = Writable::of(&topic)
         .ok_or_else(|| errors::internal_topic(place.topic, "only brokers can write to it"))?;
-    let (group, up_to) = (broker.hosted(&topic, place)?, DeleteUpTo::Offset(Offset(request.up_to)));
+    let (group, up_to) = (hosted_group(broker, &topic, place)?, DeleteUpTo::Offset(Offset(request.up_to)));
     let deadline = broker.clock.no_later_than(deadline, limits::PRODUCE_TIMEOUT);
     let deleted = broker.partitions.delete_records(writable, group, up_to, deadline).await;
     let start = deleted.unwrap_or(Err(DeleteError::Busy)).map_err(|why| refusal(place, &why))?;

@@ -1,11 +1,10 @@
 //! From the shards' typed refusals to what a client gets: a code for programs, and for people a sentence that names
 //! what was asked, what was found and what to do next.
 
-use crate::engine::coordinator::{Reason, Refused};
-use crate::services::access::logins::LoginError;
-use crate::services::access::rights::Denial;
-use crate::services::cluster::NoTopic;
-use crate::services::gate::RequestContext;
+use crate::services::admission::logins::LoginError;
+use crate::services::admission::rights::Denial;
+use crate::services::cluster::{NoTopic, Reason, Refused};
+use crate::services::request::RequestContext;
 use raftline_proto::api::{self, Error, ErrorCode};
 use raftline_proto::batch::BatchError;
 use raftline_proto::ids::NodeId;

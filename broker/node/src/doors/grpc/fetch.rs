@@ -1,13 +1,13 @@
 //! Fetch, subscribe and offset queries.
 
-use super::Broker;
 use super::consistency::reach;
 use super::errors::{self, PartitionName};
 use super::fetch_body::ReplyPieces;
-use crate::engine::payload::FetchedBatches;
+use super::{Broker, find_group};
 use crate::limits;
-use crate::services::gate::{Admitted, Denied, RequestContext};
-use crate::services::partitions::{Fetch, FoundOffset};
+use crate::services::admission::{Admitted, Denied};
+use crate::services::partitions::{Fetch, FetchedBatches, FoundOffset};
+use crate::services::request::RequestContext;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::fetch_request::From as FetchFrom;
 use raftline_proto::api::list_offset_request::At;
@@ -43,13 +43,15 @@ impl ResolvedFetch {
 pub(super) async fn fetch(broker: &Broker, context: &RequestContext, request: FetchRequest) -> ReplyPieces {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     match resolve(broker, place, &request).await {
-        Ok(resolved) => match read(broker, place, resolved.within(broker.fetch_bytes_max(context))).await {
-            Ok(batches) => {
-                pay(broker, context, &batches).await;
-                reply(resolved, batches)
+        Ok(resolved) => {
+            match read(broker, place, resolved.within(broker.admission.fetch_bytes_max(context))).await {
+                Ok(batches) => {
+                    pay(broker, context, &batches).await;
+                    reply(resolved, batches)
+                }
+                Err(error) => failed(broker, context, error),
             }
-            Err(error) => failed(broker, context, error),
-        },
+        }
         Err(error) => failed(broker, context, error),
     }
 }
@@ -75,7 +77,7 @@ pub(super) async fn subscribe(
     };
     // The channel holds one reply: a slow client stops the reading here.
     while let Ok(room) = replies.reserve().await {
-        let shared = resolved.within(share.bytes().min(broker.fetch_bytes_max(&context)));
+        let shared = resolved.within(share.bytes().min(broker.admission.fetch_bytes_max(&context)));
         let found = tokio::select! {
             found = read(&broker, place, shared) => found,
             () = replies.closed() => return,
@@ -83,7 +85,7 @@ pub(super) async fn subscribe(
         let batches = match found {
             Ok(batches) => batches,
             Err(error) => {
-                broker.metrics.count_error(&context);
+                broker.admission.count_error(&context);
                 // An offset may be out of range because it is one of an earlier topic.
                 let fields =
                     FetchReply { error: Some(error), raft_group: resolved.group.0, ..FetchReply::default() };
@@ -127,15 +129,15 @@ async fn admit(
     if context.has_expired(&broker.clock) {
         return Err(errors::login_expired());
     }
-    broker.demand(context, Operation::Read, Resource::topic(place.topic))?;
-    broker.admit_in_time(context).await.map_err(|Denied| errors::denied(context))
+    broker.admission.demand(context, Operation::Read, Resource::topic(place.topic))?;
+    broker.admission.admit_in_time(context).await.map_err(|Denied| errors::denied(context))
 }
 
 /// Holds records back until the client's quota allows them.
 async fn pay(broker: &Broker, context: &RequestContext, found: &FetchedBatches) {
     let bytes = found.batches.iter().map(|batch| batch.len()).sum();
     if bytes > 0 {
-        broker.hold_up(broker.charge(context, QuotaKind::Fetch, bytes)).await;
+        broker.admission.hold_up(broker.admission.charge(context, QuotaKind::Fetch, bytes)).await;
     }
 }
 
@@ -143,7 +145,7 @@ async fn pay(broker: &Broker, context: &RequestContext, found: &FetchedBatches) 
 pub(super) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> ListOffsetReply {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     let found = async {
-        let group = broker.group(place)?;
+        let group = find_group(broker, place)?;
         let freshness =
             reach(broker, group, request.consistency).await.map_err(|why| errors::fetch(place, &why))?;
         let query = match request.at {
@@ -167,7 +169,7 @@ async fn resolve(
     place: PartitionName<'_>,
     request: &FetchRequest,
 ) -> Result<ResolvedFetch, Error> {
-    let group = broker.group(place)?;
+    let group = find_group(broker, place)?;
     let freshness =
         reach(broker, group, request.consistency).await.map_err(|why| errors::fetch(place, &why))?;
     let from = match request.from {
@@ -252,7 +254,7 @@ fn reply(resolved: ResolvedFetch, found: FetchedBatches) -> ReplyPieces {
 }
 
 fn failed(broker: &Broker, context: &RequestContext, error: Error) -> ReplyPieces {
-    broker.metrics.count_error(context);
+    broker.admission.count_error(context);
     ReplyPieces::new(&FetchReply { error: Some(error), ..FetchReply::default() }, Vec::new())
 }
 

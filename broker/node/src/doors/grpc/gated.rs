@@ -8,14 +8,14 @@ use crate::doors::securing::ConnectionInfo;
 use crate::doors::visitor::Visitor;
 use crate::limits::security::NAMING_REQUEST_BYTES_MAX;
 use crate::security::AclMode;
-use crate::services::access::rights::Right::{self, ByName, OnCluster, Public};
+use crate::services::admission::receive_memory::ReceiveMemory;
+use crate::services::admission::rights::Right::{self, ByName, OnCluster, Public};
+use crate::services::admission::{Admitted, Denied};
 use crate::services::broker::Broker;
-use crate::services::gate::{Admitted, Denied, GRPC, RequestContext, Work};
-use crate::services::receive_memory::ReceiveMemory;
+use crate::services::request::{GRPC, RequestContext, Work};
 use http_body_util::Full;
 use raftline_proto::CLIENT_ID_HEADER;
 use raftline_proto::access::Operation::{Alter, AlterConfigs, Describe, DescribeConfigs};
-use raftline_proto::access::Resource;
 use raftline_proto::limits::MESSAGE_BYTES_MAX;
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -90,7 +90,7 @@ where
             return Box::pin(std::future::ready(Ok(unknown.into_http())));
         };
         if !is_grpc(&request) {
-            self.broker.metrics.count_stranger(&context);
+            self.broker.admission.count_stranger(&context);
             let mut refusal =
                 Status::invalid_argument("send it with content-type: application/grpc").into_http();
             *refusal.status_mut() = http::StatusCode::UNSUPPORTED_MEDIA_TYPE;
@@ -117,17 +117,17 @@ where
             let _memory = match budgeted {
                 Ok(memory) => memory,
                 Err(refusal) => {
-                    broker.metrics.count_error(&context);
+                    broker.admission.count_error(&context);
                     return Ok(refusal.into_http());
                 }
             };
             request.extensions_mut().insert(Arc::clone(&context));
             request.extensions_mut().insert((context.address, visitor.peer));
-            let response = broker.serve(&context, std::pin::pin!(service.call(request))).await?;
+            let response = broker.admission.serve(&context, std::pin::pin!(service.call(request))).await?;
             if response.headers().contains_key(Status::GRPC_STATUS)
                 || response.extensions().get::<errors::HasError>().is_some()
             {
-                broker.metrics.count_error(&context);
+                broker.admission.count_error(&context);
             }
             Ok(with_own_body(response))
         })
@@ -176,18 +176,17 @@ async fn admit(
     visitor
         .identify(broker, &mut context, right, authorization.as_ref().map(http::HeaderValue::as_bytes))
         .await
-        .inspect_err(|_| broker.metrics.count_stranger(&context))?;
+        .inspect_err(|_| broker.admission.count_stranger(&context))?;
     let mut context = Arc::new(context);
     let admitted = match STREAMS.contains(&context.api) {
-        true => broker.authorize(&context).map(|()| None),
-        false => broker.admit_in_time(&mut context).await.map(Some),
+        true => broker.admission.ask_gate(&context).map(|()| None),
+        false => broker.admission.admit_in_time(&mut context).await.map(Some),
     };
     let admitted = admitted.map_err(|Denied| Status::permission_denied(errors::denied(&context).message))?;
-    if let OnCluster(operation) = right {
-        broker
-            .demand(&context, operation, Resource::CLUSTER)
-            .inspect_err(|_| broker.metrics.count_error(&context))?;
-    }
+    broker
+        .admission
+        .demand_declared(&context, right, None)
+        .inspect_err(|_| broker.admission.count_error(&context))?;
     Ok((context, admitted))
 }
 

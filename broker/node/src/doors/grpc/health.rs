@@ -69,7 +69,7 @@ fn is_known(service: &str) -> bool {
 }
 
 fn status(broker: &Broker) -> ServingStatus {
-    if broker.not_ready().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing }
+    if broker.health.not_ready().is_empty() { ServingStatus::Serving } else { ServingStatus::NotServing }
 }
 
 fn told(status: ServingStatus) -> HealthCheckResponse {

@@ -2,8 +2,8 @@
 
 use super::gated::context;
 use super::{Broker, ReplyStream};
-use crate::services::access::logins::{LoginError, SaslExchange};
-use crate::services::gate::RequestContext;
+use crate::services::admission::logins::{LoginError, SaslExchange};
+use crate::services::request::RequestContext;
 use raftline_proto::api::authentication_server::Authentication;
 use raftline_proto::api::{AuthenticateReply, AuthenticateRequest};
 use raftline_security::sasl::Mechanism;
@@ -61,13 +61,13 @@ async fn exchange(
     let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
         Status::unauthenticated("that is no mechanism of SCRAM among this broker's sasl-mechanisms")
     })?);
-    let (challenge, _) = broker.sasl_step(context, &mut exchange, &first.message).await?;
+    let (challenge, _) = broker.admission.sasl_step(context, &mut exchange, &first.message).await?;
     drop(
         replies.try_send(Ok(AuthenticateReply { message: challenge.into(), ..AuthenticateReply::default() })),
     );
     let second = requests.message().await?.ok_or_else(early)?;
-    let (proof, login) = broker.sasl_step(context, &mut exchange, &second.message).await?;
-    let (ticket, lifetime) = login.and_then(|login| broker.ticket(&login)).ok_or_else(early)?;
+    let (proof, login) = broker.admission.sasl_step(context, &mut exchange, &second.message).await?;
+    let (ticket, lifetime) = login.and_then(|login| broker.admission.ticket(&login)).ok_or_else(early)?;
     Ok(AuthenticateReply {
         message: proof.into(),
         ticket: ticket.expose().to_owned(),

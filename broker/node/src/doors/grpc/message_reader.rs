@@ -4,8 +4,8 @@
 
 use crate::limits::KAFKA_FRAME_TIMEOUT;
 use crate::limits::requests::{GRPC_MEMORY_WAIT, UNCOUNTED_BYTES_MAX};
+use crate::services::admission::receive_memory::ReceiveMemory;
 use crate::services::broker::Broker;
-use crate::services::receive_memory::ReceiveMemory;
 use bytes::{Buf, Bytes};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
@@ -121,7 +121,8 @@ impl MessageReader {
         if size <= UNCOUNTED_BYTES_MAX {
             return Ok(None);
         }
-        let reserving = self.broker.reserve_memory(&self.broker.budgets.grpc_messages, &self.principal, size);
+        let reserving =
+            self.broker.admission.reserve_memory(&self.broker.budgets.grpc_messages, &self.principal, size);
         timeout(GRPC_MEMORY_WAIT, reserving).await.map(Some).map_err(|_| {
             Status::resource_exhausted(format!(
                 "a message of {size} bytes was not read: other requests are using the memory for incoming messages; \

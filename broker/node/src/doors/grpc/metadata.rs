@@ -1,10 +1,10 @@
 //! Metadata: the image as this broker has it, and who leads as far as it knows.
 
 use super::consistency::reach;
-use super::{Broker, errors};
+use super::{Broker, errors, find_topic};
 use crate::limits;
-use crate::services::gate::RequestContext;
 use crate::services::replicas::replicas;
+use crate::services::request::RequestContext;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::api::{
     BrokerInfo, ConfigEntry, DescribeTopicReply, DescribeTopicRequest, Error, ErrorCode, MetadataReply,
@@ -37,7 +37,7 @@ Status::unavailable("a majority could not confirm that this broker's metadata is
                 .image()
                 .topics
                 .iter()
-                .filter(|topic| broker.shows_topic(context, &topic.name))
+                .filter(|topic| broker.admission.shows_topic(context, &topic.name))
                 .map(|topic| topic_info(broker, context, topic)),
         );
         topics.sort_by(|left, right| left.name.cmp(&right.name));
@@ -47,11 +47,12 @@ Status::unavailable("a majority could not confirm that this broker's metadata is
         let found = if too_many {
             Err(too_many_topics())
         } else if check_topic_name(&name).is_ok()
-            && let Err(denial) = broker.demand(context, Operation::Describe, Resource::topic(&name))
+            && let Err(denial) = broker.admission.demand(context, Operation::Describe, Resource::topic(&name))
         {
             Err(denial.into())
         } else {
-            let found = broker.find_or_create(context, &name, request.auto_create).await;
+            let found =
+                broker.cluster.find_or_create(&broker.admission, context, &name, request.auto_create).await;
             found.map(|topic| topic_info(broker, context, &topic)).map_err(|why| errors::no_topic(&name, why))
         };
         topics.push(found.unwrap_or_else(|error| TopicInfo {
@@ -102,7 +103,7 @@ pub(super) fn describe_topic(
     context: &RequestContext,
     request: &DescribeTopicRequest,
 ) -> DescribeTopicReply {
-    let topic = match broker.topic(&request.name) {
+    let topic = match find_topic(broker, &request.name) {
         Ok(topic) => topic,
         Err(error) => return DescribeTopicReply { error: Some(error), ..DescribeTopicReply::default() },
     };
@@ -158,7 +159,7 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
 
 /// Without the right to describe configs only the one that every producer goes by.
 fn shown_configs(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> impl Fn(&str) -> bool {
-    let shows_all = broker.may(context, Operation::DescribeConfigs, Resource::topic(&topic.name));
+    let shows_all = broker.admission.may(context, Operation::DescribeConfigs, Resource::topic(&topic.name));
     move |name| shows_all || name == "max.message.bytes"
 }
 

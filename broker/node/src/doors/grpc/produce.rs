@@ -1,19 +1,18 @@
 //! The produce stream. Requests are validated and submitted in order, and answered as the shards decide them.
 
-use super::Broker;
 use super::errors::{self, PartitionName};
 use super::message_reader::MessageReader;
-use crate::engine::handle::ReplySink;
-use crate::engine::payload::OutReply;
-use crate::engine::seat::calling_once;
-use crate::engine::trace::{Trace, TraceStage};
-use crate::engine::window::ProduceFlow;
+use super::{Broker, find_topic, hosted_group};
 use crate::limits;
+use crate::services::admission::receive_memory::ReceiveMemory;
+use crate::services::admission::trace::{Trace, TraceStage};
+use crate::services::admission::{Admitted, Denied};
 use crate::services::batches::scanning::ScanBudget;
 use crate::services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
-use crate::services::gate::{Admitted, Denied, RequestContext};
-use crate::services::partitions::{Append, Writable, produced};
-use crate::services::receive_memory::ReceiveMemory;
+use crate::services::partitions::{
+    Append, OutReply, ProduceFlow, ReplySink, Writable, calling_once, produced,
+};
+use crate::services::request::RequestContext;
 use parking_lot::Mutex;
 use raftline_proto::access::{Operation, QuotaKind, Resource};
 use raftline_proto::api::produce_reply::Result as ReplyResult;
@@ -74,7 +73,7 @@ fn halves(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceReader, 
     let flight = Arc::new(Mutex::new(HashMap::new()));
     let places = Arc::new(Semaphore::new(limits::PRODUCE_IN_FLIGHT_MAX));
     let reader = ProduceReader {
-        flow: broker.view.window.flow(),
+        flow: broker.partitions.produce_flow(),
         broker,
         context,
         decided,
@@ -182,6 +181,7 @@ impl ProduceReader {
     async fn take(&mut self, request: ProduceRequest, place: OwnedSemaphorePermit) -> Result<(), api::Error> {
         let mut admitted = self
             .broker
+            .admission
             .admit_in_time(&mut self.context)
             .await
             .map_err(|Denied| errors::denied(&self.context))?;
@@ -189,10 +189,11 @@ impl ProduceReader {
             admitted.arrival.trace = self.trace.take();
         }
         let (broker, context) = (Arc::clone(&self.broker), Arc::clone(&self.context));
-        let for_bytes = broker.charge(&context, QuotaKind::Produce, request.batch.len());
-        broker.hold_up(for_bytes).await;
-        broker.demand(&context, Operation::Write, Resource::topic(&request.topic))?;
+        let for_bytes = broker.admission.charge(&context, QuotaKind::Produce, request.batch.len());
+        broker.admission.hold_up(for_bytes).await;
+        broker.admission.demand(&context, Operation::Write, Resource::topic(&request.topic))?;
         broker
+            .admission
             .metered(
                 &context,
                 std::pin::pin!(self.submit(request, (place, admitted), context.throttled + for_bytes)),
@@ -202,7 +203,7 @@ impl ProduceReader {
 
     /// Waits while refusals pile up that the client does not read.
     async fn refuse(&self, correlation_id: u64, error: api::Error) {
-        self.broker.metrics.count_error(&self.context);
+        self.broker.admission.count_error(&self.context);
         drop(
             self.refused
                 .send(Ok(ProduceReply { correlation_id, result: Some(ReplyResult::Error(error)) }))
@@ -221,16 +222,17 @@ impl ProduceReader {
         let named = PartitionName { topic: &topic, partition };
         let internal = || errors::internal_topic(named.topic, "only brokers can write to it");
         let missing = |missing| if is_internal(named.topic) { internal() } else { missing };
-        let image = self.broker.topic(named.topic).map_err(missing)?;
+        let image = find_topic(&self.broker, named.topic).map_err(missing)?;
         let writable = Writable::of(&image).ok_or_else(internal)?;
-        let group = self.broker.hosted(&image, named)?;
+        let group = hosted_group(&self.broker, &image, named)?;
         let partitions = &self.broker.partitions;
         let mut budget = ScanBudget::new(&self.context);
-        let info = self.broker.check(writable, &bytes, &mut budget).await.map_err(|why| match why {
-            BatchRefusal::Invalid(found) => errors::batch(named, &found),
-            BatchRefusal::Undecided => errors::error(ErrorCode::Busy, SCHEMAS_UNDECIDED),
-            BatchRefusal::OverBudget => errors::error(ErrorCode::Busy, OVER_BUDGET),
-        })?;
+        let info =
+            self.broker.batches.check(writable, &bytes, &mut budget).await.map_err(|why| match why {
+                BatchRefusal::Invalid(found) => errors::batch(named, &found),
+                BatchRefusal::Undecided => errors::error(ErrorCode::Busy, SCHEMAS_UNDECIDED),
+                BatchRefusal::OverBudget => errors::error(ErrorCode::Busy, OVER_BUDGET),
+            })?;
         let share = self.flow.take(self.broker.clock.monotonic(), bytes.len() as u64).await;
         let kilobytes = u32::try_from(bytes.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
         let permit = Arc::clone(&self.broker.budgets.produce).acquire_many_owned(kilobytes).await;
@@ -319,29 +321,8 @@ impl Stream for Replies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Clock;
-    use crate::engine::handle::Shards;
-    use crate::engine::inbox::{InboxBounds, inbox};
-    use crate::engine::view::NodeView;
-    use crate::identity::Identity;
-    use crate::peer::Peers;
-    use crate::services::broker::Budgets;
-    use crate::services::cluster::{Cluster, NewTopics};
-    use crate::services::connection_slots::ConnectionSlots;
-    use crate::services::forward::Forwarder;
-    use crate::services::gate::{GRPC, Gatehouse, OpenGate, Work};
-    use crate::services::groups::GroupCoordinators;
-    use crate::services::health::ProcessState;
-    use crate::services::machines::Links;
-    use crate::services::metrics::Metrics;
-    use crate::services::outlook::Outlooks;
-    use crate::services::partitions::Partitions;
-    use crate::services::schemas::SchemaRegistry;
-    use raftline_machines::consumer_groups::limits::GroupsConfig;
-    use raftline_proto::ids::{BootId, Incarnation, NodeId};
-    use raftline_proto::time::Monotonic;
-    use std::collections::BTreeMap;
-    use tokio_util::sync::CancellationToken;
+    use crate::services::request::{GRPC, Work};
+    use crate::services::testing::broker;
 
     #[test]
     fn who_says_nothing_waits_for_a_majority() {
@@ -349,61 +330,6 @@ mod tests {
         assert_eq!(durability(unsaid), Ok(Durability::Quorum));
         assert_eq!(durability(api::Durability::Leader.into()), Ok(Durability::Leader));
         assert!(durability(9).is_err());
-    }
-
-    /// A broker whose shard never answers.
-    fn broker(data_dir: &std::path::Path) -> Arc<Broker> {
-        let identity = Arc::new(Identity::claim(data_dir, NodeId(1), "test", Incarnation(1)).unwrap());
-        let (sender, _) = inbox(InboxBounds::default());
-        let (shards, view) = (Shards::new(vec![sender]), Arc::new(NodeView::default()));
-        let peers = Peers::new(Arc::clone(&identity), BootId(1), &BTreeMap::new());
-        let forwarder = Arc::new(Forwarder::new(Arc::clone(&identity), Arc::clone(&view), peers.clone()));
-        let cluster = Arc::new(Cluster::new(
-            (shards.clone(), Arc::clone(&view), Clock::start()),
-            Arc::clone(&identity),
-            &peers,
-            Arc::clone(&forwarder),
-            NewTopics {
-                auto_create: false,
-                replication: Some(1),
-                partitions: 1,
-                segment_bytes: None,
-                configs: <_>::default(),
-            },
-            CancellationToken::new(),
-        ));
-        let metrics = Arc::new(Metrics::new(0, 0));
-        Arc::new(Broker {
-            shards: shards.clone(),
-            view: Arc::clone(&view),
-            clock: Clock::start(),
-            peers,
-            identity,
-            partitions: Partitions::new(NodeId(1), shards.clone(), Clock::start()),
-            schemas: SchemaRegistry::new(Arc::clone(&cluster), Arc::clone(&view), Clock::start()),
-            cluster,
-            forwarder,
-            reserve_bytes: 0,
-            outlooks: Outlooks::new(Duration::ZERO, Monotonic::ZERO),
-            places: std::array::from_fn(|_| Arc::new(ConnectionSlots::new(1))),
-            pulse: crate::engine::pulse::line().0,
-            groups: Arc::new(GroupCoordinators::new(
-                Links { shards, view, clock: Clock::start(), own: NodeId(1) },
-                GroupsConfig::default(),
-                CancellationToken::new(),
-            )),
-            gatehouse: Gatehouse::new(Arc::new(OpenGate), Arc::clone(&metrics), Clock::start()),
-            security: Arc::default(),
-            access: <_>::default(),
-            audit: crate::services::audit::AuditLog::new(&<_>::default(), NodeId(1), Clock::start()),
-            process: ProcessState::new(CancellationToken::new()),
-            metrics,
-            budgets: Budgets::default(),
-            survey: <_>::default(),
-            scrubs: <_>::default(),
-            settings: <_>::default(),
-            stop: CancellationToken::new(),
-        })
     }
 
     fn context() -> RequestContext {
@@ -419,7 +345,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let broker = broker(directory.path());
         let mut context = Arc::new(context());
-        let admitted = broker.admit(&mut context, broker.clock.monotonic()).unwrap();
+        let admitted = broker.admission.admit(&mut context, broker.clock.monotonic()).unwrap();
         let (decided, decided_here) = mpsc::unbounded_channel();
         let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
         // One request has the stream's only place, and is never answered.
@@ -434,7 +360,7 @@ mod tests {
         let flight: InFlightRequests = Arc::new(Mutex::new(HashMap::from([(0, in_flight)])));
         let requests = MessageReader::new(Arc::clone(&broker), "User:a".into(), 0, <_>::default());
         let reader = ProduceReader {
-            flow: broker.view.window.flow(),
+            flow: broker.partitions.produce_flow(),
             broker,
             context,
             decided,

@@ -2,9 +2,9 @@
 //! the table of `gated`. A request is refused as a whole, but for Metadata, Produce and Subscribe, which ask as they go.
 
 use super::Broker;
-use crate::services::access::rights::Denial;
-use crate::services::access::subjects::of_subject;
-use crate::services::gate::RequestContext;
+use crate::services::admission::rights::Denial;
+use crate::services::admission::subjects::of_subject;
+use crate::services::request::RequestContext;
 use raftline_proto::access::Operation::{
     Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
 };
@@ -21,7 +21,7 @@ macro_rules! needs {
         $(impl NeedsRights for pb::$type {
             fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
                 let $request = self;
-                $($resources.into_iter().try_for_each(|resource| broker.demand(context, $operation, resource))?;)+
+                $($resources.into_iter().try_for_each(|resource| broker.admission.demand(context, $operation, resource))?;)+
                 Ok(())
             }
         })+
@@ -55,19 +55,19 @@ needs! {
 
 impl NeedsRights for pb::CreateTopicRequest {
     fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
-        broker.demand_creation(context, &self.name)
+        broker.admission.demand_creation(context, &self.name)
     }
 }
 
 impl NeedsRights for pb::DeleteTopicRequest {
     fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
-        broker.demand_deletion(context, &self.name)
+        broker.admission.demand_deletion(context, &self.name)
     }
 }
 
 impl NeedsRights for pb::InitProducerRequest {
     fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial> {
-        broker.demand_producer_id(context)
+        broker.admission.demand_producer_id(context)
     }
 }
 

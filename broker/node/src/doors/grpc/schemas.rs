@@ -1,7 +1,7 @@
 //! Schemas, in the words of the native API.
 
 use super::{Broker, errors};
-use crate::services::gate::RequestContext;
+use crate::services::request::RequestContext;
 use crate::services::schemas::{
     Compatibility, Deleted, Deletion, Details, Mode, RegisteredSchema, SchemaDraft, SchemaRefusal, Settings,
     WhichVersion, find, has_prefix, normal_name, settings, subject_name, versions,
@@ -102,7 +102,7 @@ pub(super) async fn get_schema(
         }
         id => {
             let (schema, within) = broker.schemas.by_id(None, SchemaId(id), deadline).await?;
-            broker.demand_schema(context, [(&*within, SchemaId(id))])?;
+            broker.admission.demand_schema(context, [(&*within, SchemaId(id))])?;
             pb::RegisteredSchema { id, schema: Some(text(&schema)), ..pb::RegisteredSchema::default() }
         }
     };
@@ -115,10 +115,9 @@ pub(super) async fn list_subjects(
     request: pb::ListSubjectsRequest,
 ) -> Result<pb::ListSubjectsReply, Error> {
     let image = broker.schemas.current(context.deadline).await?;
-    let subjects = image
-        .schemas
-        .subjects("")
-        .filter(|(name, _)| has_prefix(name, &request.prefix) && broker.shows_subject(context, name));
+    let subjects = image.schemas.subjects("").filter(|(name, _)| {
+        has_prefix(name, &request.prefix) && broker.admission.shows_subject(context, name)
+    });
     let subjects = subjects.filter_map(|(name, _)| {
         let versions = versions(&image.schemas, name, deleted(request.deleted)).ok()?;
         Some(pb::SubjectInfo { name: name.to_string(), versions: versions.into_keys().collect() })

@@ -1,13 +1,12 @@
 //! This broker's replicas in detail, and handing a leadership over.
 
-use super::Broker;
 use super::errors::{self, PartitionName};
-use crate::engine::readmission::WaitingLog;
-use crate::engine::view::TROUBLE_KEPT;
+use super::{Broker, find_group};
 use crate::limits;
+use crate::services::health::TROUBLE_KEPT;
 use crate::services::host;
 use crate::services::leadership::NotHandedOver;
-use crate::services::replicas::ReplicaReport;
+use crate::services::replicas::{ReplicaReport, WaitingLog};
 use raftline_proto::api::{
     AdminReply, AlarmStatus, Condition, Dropped, Error, ErrorCode, FollowerStatus, NodeHealth,
     NodeStatusReply, NodeStatusRequest, PeerStatus, ReplicaStatus, Spent, TransferRequest,
@@ -31,13 +30,13 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         request.groups.into_iter().map(GroupId).filter(|group| names.contains_key(group)).collect()
     };
     groups.truncate(limits::STATUS_GROUPS_MAX);
-    let reports = groups.iter().zip(broker.replicas(&groups).await);
+    let reports = groups.iter().zip(broker.replicas.reports(&groups).await);
     let replicas = reports
         .filter_map(|(group, report)| Some(replica(broker, *group, names.get(group)?, report)))
         .collect();
     let not_safe_to_stop = match request.without_safe_to_stop {
         true => vec!["that was not asked".to_owned()],
-        false => broker.not_safe_to_stop().await,
+        false => broker.health.not_safe_to_stop().await,
     };
     let alive = broker.view.alive();
     let peers = broker.peers.states().into_iter().map(|(node, (address, state))| PeerStatus {
@@ -80,9 +79,9 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             damaged: broker.view.drops.damaged(),
         }),
         health: Some(NodeHealth {
-            not_live: broker.not_live(),
-            not_ready: broker.not_ready(),
-            warnings: broker.warnings(),
+            not_live: broker.health.not_live(),
+            not_ready: broker.health.not_ready(),
+            warnings: broker.health.warnings(),
             not_safe_to_stop,
         }),
         spent: Some(Spent {
@@ -92,7 +91,7 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
             synced_files: broker.view.counts.synced_files.get(),
             appended_bytes: broker.view.counts.appended_bytes.get(),
         }),
-        connections_refused: broker.places.iter().any(|places| places.were_short(TROUBLE_KEPT)),
+        connections_refused: broker.health.has_refused_connections(),
     }
 }
 
@@ -199,11 +198,11 @@ pub(super) async fn transfer(broker: &Broker, request: TransferRequest) -> Admin
 
 async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), Error> {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
-    let group = broker.group(place)?;
+    let group = find_group(broker, place)?;
     let to = request.to_node.map(NodeId);
     let invalid = |text| errors::error(ErrorCode::InvalidRequest, text);
     let wanted = to.map_or_else(String::new, |node| node.to_string());
-    broker.transfer_leadership(group, to).await.map(drop).map_err(|why| match why {
+    broker.leadership.transfer_leadership(group, to).await.map(drop).map_err(|why| match why {
         NotHandedOver::NoReplica(replicas) => {
             let replicas: Vec<String> = replicas.iter().map(NodeId::to_string).collect();
             invalid(format!("node {wanted} has no replica of {place}: choose one of {}", replicas.join(", ")))

@@ -1,8 +1,8 @@
 //! JSON, in and out, and refusals as Confluent's registry writes them: a number for programs, a sentence for people.
 
-use crate::engine::coordinator::Reason;
 use crate::limits;
-use crate::services::access::rights::Denial;
+use crate::services::admission::rights::Denial;
+use crate::services::cluster::Reason;
 use crate::services::schemas::SchemaRefusal;
 use axum::body::Body;
 use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};

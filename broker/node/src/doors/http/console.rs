@@ -14,14 +14,15 @@ use super::Paths;
 use super::answers::{HttpRefusal, Params};
 use crate::doors::visitor::Visitor;
 use crate::limits::console::ROWS_MAX;
-use crate::services::access::logins::Login;
-use crate::services::access::rights::Right::{self, ByName, OnCluster, Public};
+use crate::services::admission::logins::Login;
+use crate::services::admission::rights::Right::{self, ByName, OnCluster, Public};
 use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
-use crate::services::gate::Work::{Alter, Describe, Fetch};
 use crate::services::groups::routing::AllGroups;
+use crate::services::inquiry::json_text;
+use crate::services::inspection::ToldLog;
 use crate::services::inspection::recent::RecentAnswers;
-use crate::services::inspection::{ToldLog, json_text};
+use crate::services::request::RequestContext;
+use crate::services::request::Work::{Alter, Describe, Fetch};
 use axum::Extension;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
@@ -214,12 +215,12 @@ pub(super) fn harden(headers: &mut HeaderMap) {
 impl Viewer {
     /// Judged before it is looked up: a refusal does not tell whether there is one.
     fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, HttpRefusal> {
-        self.broker.demand(&self.context, operation, Resource::topic(name))?;
+        self.broker.admission.demand(&self.context, operation, Resource::topic(name))?;
         self.broker.cluster.topic(name).ok_or_else(|| not_found(format!("there is no topic `{name:.255}`")))
     }
 
     fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
-        self.broker.may(&self.context, operation, resource)
+        self.broker.admission.may(&self.context, operation, resource)
     }
 }
 

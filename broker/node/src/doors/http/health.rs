@@ -1,10 +1,11 @@
 //! Health, for whoever starts and stops the process: 200, or 503 and the reasons.
 
 use super::Paths;
-use crate::services::access::rights::Right;
+use crate::services::admission::rights::Right;
 use crate::services::broker::Broker;
-use crate::services::gate::Work::Describe;
-use crate::services::gate::{ANONYMOUS, RequestContext};
+use crate::services::health::Health;
+use crate::services::request::Work::Describe;
+use crate::services::request::{ANONYMOUS, RequestContext};
 use axum::Extension;
 use axum::Json;
 use axum::extract::State;
@@ -16,17 +17,17 @@ use serde::Serialize;
 use std::sync::Arc;
 
 pub(super) fn paths(paths: Paths) -> Paths {
-    let at = |judge: fn(&Broker) -> Vec<String>| {
+    let at = |judge: fn(&Health) -> Vec<String>| {
         get(async move |State(broker): State<Arc<Broker>>, client: HealthClient| {
-            told(&broker, &client, judge(&broker))
+            told(&broker, &client, judge(&broker.health))
         })
     };
     let safe_to_stop = get(async |State(broker): State<Arc<Broker>>, client: HealthClient| {
-        told(&broker, &client, broker.not_safe_to_stop().await)
+        told(&broker, &client, broker.health.not_safe_to_stop().await)
     });
     paths
-        .serve("/health/live", ("DescribeHealth", Describe, Right::Public), at(Broker::not_live))
-        .serve("/health/ready", ("DescribeHealth", Describe, Right::Public), at(Broker::not_ready))
+        .serve("/health/live", ("DescribeHealth", Describe, Right::Public), at(Health::not_live))
+        .serve("/health/ready", ("DescribeHealth", Describe, Right::Public), at(Health::not_ready))
         .serve(
             "/health/safe-to-stop",
             ("DescribeHealth", Describe, Right::OnCluster(Operation::Describe)),
@@ -48,7 +49,7 @@ fn told(broker: &Broker, client: &RequestContext, reasons: Vec<String>) -> impl 
     let ok = reasons.is_empty();
     let status = if ok { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let is_stranger = broker.security.config.http.authenticates() && &*client.principal == ANONYMOUS;
-    let is_told = !is_stranger && broker.may(client, Operation::Describe, Resource::CLUSTER);
-    let (reasons, warnings) = if is_told { (reasons, broker.warnings()) } else { Default::default() };
+    let is_told = !is_stranger && broker.admission.may(client, Operation::Describe, Resource::CLUSTER);
+    let (reasons, warnings) = if is_told { (reasons, broker.health.warnings()) } else { Default::default() };
     (status, Json(HealthBody { ok, reasons, warnings }))
 }

@@ -1,10 +1,10 @@
 //! `/metrics`: in OpenMetrics for who asks for that, else in Prometheus' own text format.
 
 use super::Paths;
-use crate::services::access::rights::Right;
+use crate::services::admission::rights::Right;
 use crate::services::broker::Broker;
-use crate::services::gate::Work::Describe;
 use crate::services::metrics::exposition::ExpositionFormat;
+use crate::services::request::Work::Describe;
 use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse;
@@ -27,5 +27,5 @@ async fn metrics(State(broker): State<Arc<Broker>>, headers: HeaderMap) -> impl 
         true => (ExpositionFormat::OpenMetrics, "application/openmetrics-text; version=1.0.0; charset=utf-8"),
         false => (ExpositionFormat::Prometheus, "text/plain; version=0.0.4; charset=utf-8"),
     };
-    ([(header::CONTENT_TYPE, media_type)], broker.metrics_text(format).await)
+    ([(header::CONTENT_TYPE, media_type)], broker.metrics.text(format).await)
 }

@@ -9,10 +9,10 @@ mod subjects;
 
 use super::Paths;
 use super::answers::{Answer, HttpRefusal};
-use crate::services::access::rights::Right::{self, ByName};
+use crate::services::admission::rights::Right::{self, ByName};
 use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
-use crate::services::gate::Work::{Alter, Describe};
+use crate::services::request::RequestContext;
+use crate::services::request::Work::{Alter, Describe};
 use crate::services::schemas::WhichVersion;
 use axum::Extension;
 use axum::extract::State;

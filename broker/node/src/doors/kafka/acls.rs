@@ -75,7 +75,7 @@ pub(super) async fn create(
     });
     let asked: Vec<_> = asked.collect();
     let changes: Vec<_> = asked.iter().flatten().cloned().map(AccessRecord::AclCreated).collect();
-    let done = listener.broker.change_access(&call.context, &changes).await.map_err(errors::refused);
+    let done = listener.broker.cluster.change_access(&call.context, &changes).await.map_err(errors::refused);
     let results = asked.into_iter().map(|acl| {
         let (error, why) = outcome(acl.and(done.clone()));
         AclCreationResult::default().with_error_code(error).with_error_message(why)
@@ -103,8 +103,13 @@ pub(super) async fn delete(
             [filter.resource_name_filter, filter.principal_filter, filter.host_filter],
         );
         let changes: Vec<_> = found.iter().flatten().cloned().map(AccessRecord::AclDeleted).collect();
-        let found =
-            listener.broker.change_access(&call.context, &changes).await.map_err(errors::refused).and(found);
+        let found = listener
+            .broker
+            .cluster
+            .change_access(&call.context, &changes)
+            .await
+            .map_err(errors::refused)
+            .and(found);
         let result = DeleteAclsFilterResult::default()
             .with_matching_acls(found.iter().flatten().map(deleted).collect());
         let (error, why) = outcome(found.map(drop));
@@ -138,7 +143,7 @@ fn check_mode(listener: &ListenerState) -> Result<(), Refusal> {
 
 async fn current(listener: &ListenerState, call: &Call) -> Result<Access, Refusal> {
     check_mode(listener)?;
-    listener.broker.confirmed_access(&call.context).await.map_err(errors::refused)
+    listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused)
 }
 
 /// The parts of the filter are in the order of [`Acl::from_parts`].

@@ -2,10 +2,10 @@
 
 use super::gaps::OwnGaps;
 use super::sessions::ConnectionId;
-use crate::engine::handle::Permits;
-use crate::engine::trace::Trace;
-use crate::services::gate::RequestContext;
-use crate::services::metrics::Metrics;
+use crate::services::admission::Admission;
+use crate::services::admission::trace::Trace;
+use crate::services::partitions::Permits;
+use crate::services::request::RequestContext;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_kafka::messages;
@@ -61,13 +61,13 @@ pub(super) type Later = Pin<Box<dyn Future<Output = Result<ResponseFrames, Close
 /// What a handler gives back.
 pub(super) trait Decision {
     /// As it goes out.
-    fn later(self, call: &Call, metrics: &Metrics) -> Result<Later, Close>;
+    fn later(self, call: &Call, admission: &Admission) -> Result<Later, Close>;
 }
 
 impl<A: messages::Response> Decision for A {
-    fn later(mut self, call: &Call, metrics: &Metrics) -> Result<Later, Close> {
+    fn later(mut self, call: &Call, admission: &Admission) -> Result<Later, Close> {
         if self.has_error() {
-            metrics.count_error(&call.context);
+            admission.count_error(&call.context);
         }
         self.tell_throttle(call.throttle_ms());
         let frame = messages::encode(call.version(), call.correlation_id, &self).map_err(Close::refused)?;
@@ -85,7 +85,7 @@ impl Written {
 }
 
 impl Decision for Written {
-    fn later(self, _: &Call, _: &Metrics) -> Result<Later, Close> {
+    fn later(self, _: &Call, _: &Admission) -> Result<Later, Close> {
         Ok(self.0)
     }
 }

@@ -242,7 +242,7 @@ async fn found(
     let judge = |found: FetchedOffset| {
         let topic = &found.topic_partition.topic;
         if is_of_all {
-            return listener.broker.shows_topic(&call.context, topic).then_some((found, OK));
+            return listener.broker.admission.shows_topic(&call.context, topic).then_some((found, OK));
         }
         Some(match listener.demand_topic(call, Operation::Describe, topic) {
             Ok(()) => (found, OK),
@@ -252,7 +252,7 @@ async fn found(
         })
     };
     let deadline = call.arrived + crate::limits::OFFSET_FETCH_FORWARD_WAIT;
-    match listener.broker.fetch_offsets_anywhere(asked, deadline).await {
+    match listener.broker.group_router.fetch_offsets_anywhere(asked, deadline).await {
         Ok(GroupResponse::Offsets(offsets)) => Ok(offsets.into_iter().filter_map(judge).collect()),
         Ok(other) => Err(unexpected(&other)),
         Err(error) => Err(error.code()),

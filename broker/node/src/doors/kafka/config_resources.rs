@@ -25,8 +25,10 @@ pub(super) async fn list(
         |kind, name: &str| ConfigResource::default().with_resource_type(kind).with_resource_name(text(name));
     let (image, mut resources) = (listener.broker.view.image(), Vec::new());
     if is_wanted(TOPIC) {
-        let shown =
-            image.topics.iter().filter(|topic| listener.broker.shows_topic(&call.context, &topic.name));
+        let shown = image
+            .topics
+            .iter()
+            .filter(|topic| listener.broker.admission.shows_topic(&call.context, &topic.name));
         resources.extend(shown.map(|topic| resource(TOPIC, &topic.name)));
     }
     if is_wanted(BROKER) {

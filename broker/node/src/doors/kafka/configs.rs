@@ -5,7 +5,7 @@ use super::call::Call;
 use super::errors::{self, OK, Refusal, outcome};
 use super::listener::{ListenerState, text};
 use super::metadata;
-use crate::services::configs::{ConfigChange, ConfigOwner};
+use crate::services::cluster::configs::{ConfigChange, ConfigOwner};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use raftline_kafka::kafka_protocol::messages::describe_configs_response::{

@@ -16,21 +16,20 @@ use crate::doors::incoming::Connection;
 use crate::doors::securing::{SecuredConnection, secure};
 use crate::doors::wrong_door::{Caller, go_away};
 use crate::eager::eagerly;
-use crate::engine::seat::calling_once;
-use crate::engine::window::ProduceFlow;
 use crate::limits;
-use crate::services::gate::{Admitted, Denied, RequestContext};
-use crate::services::receive_memory::ReceiveMemory;
+use crate::services::admission::receive_memory::ReceiveMemory;
+use crate::services::admission::{Admitted, Denied};
+use crate::services::partitions::{ProduceFlow, calling_once};
+use crate::services::request::RequestContext;
 use bytes::{Bytes, BytesMut};
 use parking_lot::Mutex;
 use raftline_kafka::api::Api;
-use raftline_kafka::api_versions;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::frame::Splitter;
 use raftline_kafka::limits::FRAME_RESERVE_BYTES_MIN;
 use raftline_kafka::messages::Body;
-use raftline_kafka::refusals;
 use raftline_kafka::request::{self, Header, HeaderError};
+use raftline_kafka::{api_versions, refusals};
 use raftline_proto::access::QuotaKind;
 use raftline_storage::pages_lost;
 use std::future::{pending, ready};
@@ -55,7 +54,7 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
     };
     let visitor = Arc::clone(&connection.visitor);
     if let Some(why) = visitor.refusal {
-        return listener.broker.turn_away(&visitor.client, why);
+        return listener.broker.admission.turn_away(&visitor.client, why);
     }
     let (reader, writer) = tokio::io::split(connection);
     let (answers, queue) = mpsc::channel(limits::KAFKA_PIPELINE_MAX);
@@ -70,7 +69,7 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
         received: BytesMut::new(),
         answers,
         undecided: Arc::new(Semaphore::new(limits::KAFKA_PIPELINE_MAX)),
-        flow: listener.broker.view.window.flow(),
+        flow: listener.broker.partitions.produce_flow(),
         muted: Duration::ZERO,
         gaps: Arc::default(),
     };
@@ -169,7 +168,9 @@ impl ConnectionReader {
                 // Before more is read than a small buffer: large requests wait for each other, not for memory. Not
                 // earlier: who only announces one, and sends nothing, is to hold up nobody.
                 let (broker, principal) = (&self.listener.broker, &self.session.client.principal);
-                permit = Some(broker.reserve_memory(&broker.budgets.kafka_frames, principal, expected).await);
+                permit = Some(
+                    broker.admission.reserve_memory(&broker.budgets.kafka_frames, principal, expected).await,
+                );
                 // Its memory is counted now. To grow step by step would copy it once more.
                 self.received.reserve((size_of::<i32>() + expected).saturating_sub(arrived));
             }
@@ -255,7 +256,7 @@ impl ConnectionReader {
         let admitted = match self.admit(&mut call, &body, frame.len()) {
             Ok(admitted) => admitted,
             Err(Denied) => {
-                self.listener.broker.metrics.count_error(&call.context);
+                self.listener.broker.admission.count_error(&call.context);
                 let refusal = refusals::refuse(body, call.version(), call.correlation_id, dispatch::SERVED);
                 let refusal = refusal.map_err(Close::refused)?;
                 if refusal.is_empty() {
@@ -276,6 +277,7 @@ impl ConnectionReader {
             let decided = self
                 .listener
                 .broker
+                .admission
                 .metered(&call.context, pin!(dispatch::handle(&self.listener, &call, body)))
                 .await?;
             drop(call);
@@ -293,7 +295,7 @@ impl ConnectionReader {
         let later = self.serve(needs.overlap, call, body).await?;
         if request.header.api == Api::Fetch {
             // Its handler has counted the answer, and told the client.
-            self.muted = self.muted.max(self.listener.broker.charge(&context, QuotaKind::Fetch, 0));
+            self.muted = self.muted.max(self.listener.broker.admission.charge(&context, QuotaKind::Fetch, 0));
         }
         drop((memory, admitted));
         self.queue(QueuedAnswer { later, lost_before }).await
@@ -310,7 +312,8 @@ impl ConnectionReader {
         for kind in kinds {
             if !self.settled.contains(kind) {
                 self.settled.push(*kind);
-                Box::pin(mute(&self.listener, self.listener.broker.charge(client, *kind, 0))).await?;
+                Box::pin(mute(&self.listener, self.listener.broker.admission.charge(client, *kind, 0)))
+                    .await?;
             }
         }
         Ok(())
@@ -319,14 +322,14 @@ impl ConnectionReader {
     /// Passes the gate, pays for a produce, and needs what the request needs as a whole.
     fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
-        let admitted = broker.admit(&mut call.context, call.arrived)?;
+        let admitted = broker.admission.admit(&mut call.context, call.arrived)?;
         call.trace.clone_from(&admitted.arrival.trace);
         if let Body::Produce(_) = body {
-            call.throttle(broker.charge(&call.context, QuotaKind::Produce, frame_bytes));
+            call.throttle(broker.admission.charge(&call.context, QuotaKind::Produce, frame_bytes));
         }
         self.muted = call.context.throttled;
         if let Some((operation, resource)) = rights::of_whole(body) {
-            broker.demand(&call.context, operation, resource).or(Err(Denied))?;
+            broker.admission.demand(&call.context, operation, resource).or(Err(Denied))?;
         }
         Ok(admitted)
     }
@@ -368,7 +371,7 @@ impl ConnectionReader {
     /// Decides a request that has the connection for itself.
     async fn serve(&mut self, overlap: Overlap, call: Call, body: Body) -> Result<Later, Close> {
         let handled = pin!(dispatch::handle(&self.listener, &call, body));
-        let deciding = self.listener.broker.serve(&call.context, handled);
+        let deciding = self.listener.broker.admission.serve(&call.context, handled);
         if overlap == Overlap::RunsOut {
             return deciding.await;
         }
@@ -391,7 +394,7 @@ impl ConnectionReader {
 
 /// Nobody sees meanwhile whether the client is still there, so the connection is kept only for so long.
 async fn mute(listener: &ListenerState, time: Duration) -> Result<(), Close> {
-    listener.broker.hold_up(time.min(limits::security::MUTE_MAX)).await;
+    listener.broker.admission.hold_up(time.min(limits::security::MUTE_MAX)).await;
     if time > limits::security::MUTE_MAX { Err(Close::refused("it is far over a quota")) } else { Ok(()) }
 }
 

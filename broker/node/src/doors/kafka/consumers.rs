@@ -44,7 +44,7 @@ pub(super) async fn heartbeat(
         rebalance_timeout_ms: request.rebalance_timeout_ms,
         subscribed_topics: request.subscribed_topic_names.map(names),
         subscribed_regex: owned(request.subscribed_topic_regex.as_ref()),
-        topic_filter: listener.broker.topic_filter(&call.context.principal, call.context.ip()),
+        topic_filter: listener.broker.admission.topic_filter(&call.context.principal, call.context.ip()),
         server_assignor: owned(request.server_assignor.as_ref()),
         owned: request.topic_partitions.map(|topics| by_name(listener, topics)),
         client_id: call.context.client_id.to_string(),
@@ -66,7 +66,7 @@ fn accepted(
 ) -> ConsumerGroupHeartbeatResponse {
     let assignment = answer.assignment.map(|mut assignment| {
         // A coordinator of an older version may have assigned topics that the client may not describe.
-        assignment.retain(|topic, _| listener.broker.shows_topic(&call.context, topic));
+        assignment.retain(|topic, _| listener.broker.admission.shows_topic(&call.context, topic));
         let topics = by_id(listener, &assignment).map(|(_, id, partitions)| {
             told::TopicPartitions::default().with_topic_id(metadata::uuid(id)).with_partitions(partitions)
         });
@@ -119,11 +119,11 @@ pub(super) async fn describe(
         }
         if request.include_authorized_operations {
             response.authorized_operations =
-                listener.broker.operations(&call.context, Resource::group(&group));
+                listener.broker.admission.operations(&call.context, Resource::group(&group));
         }
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::ConsumerDescribed(mut found)) => {
-                let is_shown = |topic: &String| listener.broker.shows_topic(&call.context, topic);
+                let is_shown = |topic: &String| listener.broker.admission.shows_topic(&call.context, topic);
                 for member in &mut found.members {
                     member.subscribed_topics.retain(is_shown);
                     member.assignment.retain(|topic, _| is_shown(topic));

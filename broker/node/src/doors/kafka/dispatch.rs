@@ -7,7 +7,7 @@ use super::{
     metadata, offsets, produce, quorum, quotas, reassignments, registrations, sasl, topic_pages, topics,
     users,
 };
-use crate::services::gate::Work;
+use crate::services::request::Work;
 use raftline_kafka::api::{Api, Served};
 use raftline_kafka::api_versions::ApiVersionsRequest;
 use raftline_kafka::messages::Body;
@@ -63,7 +63,7 @@ macro_rules! apis {
         /// Decides a request.
         pub(super) async fn handle(listener: &Arc<ListenerState>, call: &Call, body: Body) -> Result<Later, Close> {
             match body {
-                $(Body::$api(body) => placed!($api, $handler(listener, call, body)).await.later(call, &listener.broker.metrics),)+
+                $(Body::$api(body) => placed!($api, $handler(listener, call, body)).await.later(call, &listener.broker.admission),)+
             }
         }
     };
@@ -123,7 +123,7 @@ async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsReq
     let error =
         request.check(&metadata::cluster_id(listener), metadata::node_id(listener.broker.identity.node()));
     if error != raftline_kafka::error::ErrorCode::None {
-        listener.broker.metrics.count_error(&call.context);
+        listener.broker.admission.count_error(&call.context);
     }
     Written::now(Ok(vec![request.answer(call.correlation_id, error, call.throttle_ms(), SERVED)]))
 }

@@ -62,8 +62,8 @@ pub(super) async fn elect(
         {
             note(done);
         }
-        let (audit, listener) = (&listener.broker.audit, Arc::clone(listener));
-        under_way.spawn(audit.on_behalf(&call.context, async move {
+        let (admission, listener) = (&listener.broker.admission, Arc::clone(listener));
+        under_way.spawn(admission.on_behalf(&call.context, async move {
             let elected = elect_one(&listener, &topic, index, is_unclean).await;
             (topic, index, elected)
         }));
@@ -119,7 +119,7 @@ async fn elect_one(
     if leader == Some(preferred) {
         return refused(ErrorCode::ElectionNotNeeded, "the preferred replica leads");
     }
-    match listener.broker.have_lead(partition.group, Some(preferred)).await {
+    match listener.broker.leadership.have_lead(partition.group, Some(preferred)).await {
         Ok(Some(_)) => Ok(()),
         Ok(None) => {
             let late = format!("leadership transfer to broker {preferred} has started but not finished");

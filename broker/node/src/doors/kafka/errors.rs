@@ -1,8 +1,7 @@
 //! What the shards and the coordinator refuse, in Kafka's codes.
 
-use crate::engine::coordinator::{Reason, Refused};
-use crate::engine::handle::Busy;
-use crate::services::cluster::NoTopic;
+use crate::services::cluster::{NoTopic, Reason, Refused};
+use crate::services::partitions::Busy;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_shard::types::{DeleteError, FetchError, ProduceError};

@@ -4,10 +4,10 @@ use super::call::{Call, Close, ResponseFrames, Written};
 use super::listener::ListenerState;
 use super::sessions::{self, FetchedPartition, SessionAnswer, TopicKey};
 use super::{errors, metadata};
-use crate::engine::trace;
 use crate::limits;
-use crate::services::fetches::{Enough, PartitionFetch, ReadRoute};
+use crate::services::admission::trace;
 use crate::services::partitions::NotHere;
+use crate::services::partitions::fetches::{Enough, PartitionFetch, ReadRoute};
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::fetch::{
     FetchAnswer, FetchPartition, FetchPartitionAnswer, FetchRequest, FetchTopicAnswer, Isolation,
@@ -46,7 +46,7 @@ async fn decide(
     let wait = Duration::from_millis(bytes(wait_ms_max)).min(limits::FETCH_WAIT_MAX);
     let bytes_max = bytes(bytes_max)
         .min(limits::KAFKA_FETCH_BYTES_MAX)
-        .min(listener.broker.fetch_bytes_max(&call.context));
+        .min(listener.broker.admission.fetch_bytes_max(&call.context));
     let (topics, mut reads) = reads(listener, call, partitions, bytes_max, &rack_id);
     // Whoever is refused a partition is to hear of it at once.
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
@@ -122,10 +122,10 @@ fn readable<'a>(
 fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> ResponseFrames {
     let SessionAnswer { error, session_id, partitions } = told;
     if error != ErrorCode::None || partitions.iter().any(|found| found.answer.error != ErrorCode::None) {
-        listener.broker.metrics.count_error(&call.context);
+        listener.broker.admission.count_error(&call.context);
     }
     let (mut call, records) = (call.clone(), partitions.iter().flat_map(|found| &found.answer.records));
-    call.throttle(listener.broker.charge(
+    call.throttle(listener.broker.admission.charge(
         &call.context,
         QuotaKind::Fetch,
         records.map(|batch| batch.len()).sum(),
@@ -192,7 +192,7 @@ impl PartitionRead {
             group: record.group,
             from: wanted.fetch_offset.ok_or(ErrorCode::OffsetOutOfRange)?,
             bytes_max: u64::try_from(wanted.bytes_max).unwrap_or(0).min(bytes_max).max(1),
-            route: listener.broker.read_route(record, rack),
+            route: listener.broker.liveness.read_route(record, rack),
             known_term: wanted.current_leader_epoch.and_then(|epoch| u64::try_from(epoch).ok()).map(Term),
             found: None,
         })

@@ -273,7 +273,7 @@ pub(super) async fn describe(
         }
         if request.include_authorized_operations {
             described.authorized_operations =
-                listener.broker.operations(&call.context, Resource::group(&group));
+                listener.broker.admission.operations(&call.context, Resource::group(&group));
         }
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
@@ -323,8 +323,10 @@ pub(super) async fn list(
     if let Some(error) = refused {
         return ListGroupsResponse::default().with_error_code(error.code());
     }
-    let shown =
-        found.groups.into_iter().filter(|found| listener.broker.shows_group(&call.context, &found.group));
+    let shown = found
+        .groups
+        .into_iter()
+        .filter(|found| listener.broker.admission.shows_group(&call.context, &found.group));
     let groups = shown.map(|found| {
         let listed = ListedGroup::default()
             .with_group_id(GroupId(text(found.group)))

@@ -4,7 +4,6 @@ use super::call::Call;
 use super::errors::OK;
 use super::listener::{ListenerState, text};
 use super::metadata;
-use crate::engine::payload::OutReply;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
@@ -12,7 +11,6 @@ use raftline_kafka::kafka_protocol::messages::describe_log_dirs_response::{
 use raftline_kafka::kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse, TopicName};
 use raftline_proto::ids::GroupId;
 use raftline_shard::image::TopicImage;
-use raftline_shard::types::Event;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -82,8 +80,7 @@ async fn describe_partition(
     group: GroupId,
     index: i32,
 ) -> Option<DescribeLogDirsPartition> {
-    let reply = listener.broker.shards.ask(|request| Event::Describe { request, group }).await.ok()?;
-    let OutReply::Described { description, log_bytes } = reply else { return None };
+    let (description, log_bytes) = listener.broker.replicas.describe_with_size(group).await?;
     // As in Kafka: how far the replica is behind what it knows to be committed.
     let lag = description.high_watermark.0.saturating_sub(description.end_offset.0);
     let partition = DescribeLogDirsPartition::default()

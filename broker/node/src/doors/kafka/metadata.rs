@@ -66,7 +66,7 @@ pub(super) async fn metadata(
         }
         _ => {
             let mut all: Vec<_> = broker.view.image().topics.iter().cloned().collect();
-            all.retain(|topic| broker.shows_topic(&call.context, &topic.name));
+            all.retain(|topic| broker.admission.shows_topic(&call.context, &topic.name));
             all.sort_by(|left, right| left.name.cmp(&right.name));
             broker.view.first_leaders(&all).await;
             all.iter().map(|topic| describe(listener, version, topic)).collect()
@@ -83,7 +83,8 @@ pub(super) async fn metadata(
         // Of missing ones, too, as Kafka does: kafka-python 2 cannot read "not known" there.
         for topic in &mut topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
-            topic.topic_authorized_operations = broker.operations(&call.context, Resource::topic(name));
+            topic.topic_authorized_operations =
+                broker.admission.operations(&call.context, Resource::topic(name));
         }
     }
     let mut answer = MetadataResponse::default();
@@ -110,7 +111,7 @@ pub(super) async fn describe_cluster(
             text("every broker is also a controller: request broker endpoints instead"),
         ));
     }
-    let outlook = listener.broker.outlook();
+    let outlook = listener.broker.liveness.outlook();
     let brokers = registered_endpoints(listener).filter_map(|(node, endpoint)| {
         let is_fenced = !outlook.tells(node);
         let broker = DescribeClusterBroker::default()
@@ -134,8 +135,8 @@ pub(super) async fn describe_cluster(
 /// None is told to who may not describe the cluster, as by Kafka.
 fn cluster_operations(listener: &ListenerState, call: &Call) -> i32 {
     let (broker, client) = (&listener.broker, &call.context);
-    if broker.may(client, Operation::Describe, Resource::CLUSTER) {
-        broker.operations(client, Resource::CLUSTER)
+    if broker.admission.may(client, Operation::Describe, Resource::CLUSTER) {
+        broker.admission.operations(client, Resource::CLUSTER)
     } else {
         0
     }
@@ -169,7 +170,12 @@ async fn one(
     if let Err(error) = listener.demand_topic(call, Operation::Describe, &name) {
         return refused(Some(name), error);
     }
-    match listener.broker.find_or_create(&call.context, &name, is_creation_wanted).await {
+    match listener
+        .broker
+        .cluster
+        .find_or_create(&listener.broker.admission, &call.context, &name, is_creation_wanted)
+        .await
+    {
         Ok(topic) => describe(listener, version, &topic),
         Err(why) => refused(Some(name), errors::no_topic(why).0),
     }
@@ -191,7 +197,7 @@ fn refused(name: Option<TopicName>, error: ErrorCode) -> MetadataResponseTopic {
 }
 
 fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> MetadataResponseTopic {
-    let (partitions, outlook) = (topic.partitions.iter().zip(0..), listener.broker.outlook());
+    let (partitions, outlook) = (topic.partitions.iter().zip(0..), listener.broker.liveness.outlook());
     let found: Vec<i32> = registered_endpoints(listener).map(|(_, endpoint)| endpoint.id).collect();
     let partitions = partitions.map(|(record, index)| {
         let told = partition(listener, &outlook, record, index);
@@ -266,7 +272,7 @@ pub(super) fn check_epoch(
     known: Option<i32>,
 ) -> Result<(), ErrorCode> {
     let Some(known) = known.and_then(|epoch| u64::try_from(epoch).ok()) else { return Ok(()) };
-    listener.broker.check_term(record, Term(known)).map_err(|other| match other {
+    listener.broker.liveness.check_term(record, Term(known)).map_err(|other| match other {
         OtherTerm::Earlier => ErrorCode::FencedLeaderEpoch,
         OtherTerm::Later => ErrorCode::UnknownLeaderEpoch,
     })
@@ -275,18 +281,18 @@ pub(super) fn check_epoch(
 /// Who leads a partition, as far as this broker knows; node -1 for nobody, or for one that clients are not told of. The
 /// epoch never goes back.
 pub(super) fn leader(listener: &ListenerState, record: &PartitionRecord) -> Leader {
-    leader_by(listener, &listener.broker.outlook(), record)
+    leader_by(listener, &listener.broker.liveness.outlook(), record)
 }
 
 /// Returns the leader to name beside an error (KIP-951). A client keeps such a hint until it sees a later epoch, so this is only a broker that
 /// is known to lead in that epoch. [`leader`] may guess, to help clients reach brokers that this one cannot.
 pub(super) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) -> Option<Leader> {
-    let (node, term) = listener.broker.known_leader(&listener.broker.outlook(), record);
+    let (node, term) = listener.broker.liveness.known_leader(&listener.broker.liveness.outlook(), record);
     node.map(|node| Leader { id: node_id(node), epoch: epoch(term) })
 }
 
 fn leader_by(listener: &ListenerState, outlook: &Outlook, record: &PartitionRecord) -> Leader {
-    let (leader, term) = listener.broker.leader_told(outlook, record);
+    let (leader, term) = listener.broker.liveness.leader_told(outlook, record);
     // Epoch 0 is before any leader: a client that knows a later one keeps what it knows. An epoch of -1 would have it forget
     // that (Java's `Metadata.updateLatestMetadata`).
     Leader { id: leader.map_or(-1, node_id), epoch: epoch(term) }
@@ -294,7 +300,7 @@ fn leader_by(listener: &ListenerState, outlook: &Outlook, record: &PartitionReco
 
 /// Every broker that has a listener of this name and is not fenced: all that clients are to know.
 pub(super) fn endpoints(listener: &ListenerState) -> impl Iterator<Item = NodeEndpoint> {
-    let outlook = listener.broker.outlook();
+    let outlook = listener.broker.liveness.outlook();
     let all = registered_endpoints(listener);
     all.filter(move |(node, _)| outlook.tells(*node)).map(|(_, endpoint)| endpoint)
 }
@@ -324,7 +330,7 @@ fn controller(listener: &ListenerState) -> i32 {
     let known = listener.broker.view.leader(GroupId::COORDINATOR).and_then(|group| group.leader);
     node_id(
         known
-            .filter(|node| listener.broker.outlook().tells(*node))
+            .filter(|node| listener.broker.liveness.outlook().tells(*node))
             .unwrap_or(listener.broker.identity.node()),
     )
 }

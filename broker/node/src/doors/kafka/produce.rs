@@ -5,13 +5,11 @@ use super::errors::{self, NO_TRANSACTIONS};
 use super::groups::warn_of_transactions;
 use super::listener::{ListenerState, text};
 use super::metadata;
-use crate::engine::handle::{Permits, ReplySink};
-use crate::engine::payload::OutReply;
 use crate::limits;
 use crate::services::batches::scanning::ScanBudget;
 use crate::services::batches::{BatchRefusal, OVER_BUDGET, SCHEMAS_UNDECIDED};
-use crate::services::gate::Arrival;
-use crate::services::partitions::{Append, NotHere, Writable, produced};
+use crate::services::partitions::{Append, NotHere, OutReply, Permits, ReplySink, Writable, produced};
+use crate::services::request::Arrival;
 use bytes::Bytes;
 use raftline_kafka::batch::{check_codec, error_code};
 use raftline_kafka::error::ErrorCode;
@@ -94,7 +92,7 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
             answer.topics.push(ProduceTopicAnswer { name, id, partitions });
         }
         if answer.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.error != ErrorCode::None) {
-            listener.broker.metrics.count_error(&context);
+            listener.broker.admission.count_error(&context);
         }
         finish(&listener, acks, version, correlation_id, answer)
     }))
@@ -164,7 +162,7 @@ async fn begin(
     if is_compressed(&bytes) && !work.compressed.insert(record.group) {
         return refused(ErrorCode::InvalidRequest, REPEATED_PARTITION.into());
     }
-    let info = match listener.broker.check(writable, &bytes, &mut work.budget).await {
+    let info = match listener.broker.batches.check(writable, &bytes, &mut work.budget).await {
         Ok(info) => info,
         Err(BatchRefusal::Undecided) => {
             return refused(ErrorCode::LeaderNotAvailable, SCHEMAS_UNDECIDED.into());
@@ -173,7 +171,7 @@ async fn begin(
             return refused(errors::produce(&ProduceError::Busy), OVER_BUDGET.into());
         }
         Err(BatchRefusal::Invalid(found)) => {
-            let culprits = Box::pin(listener.broker.culprits(&mut work.budget, &bytes, found)).await;
+            let culprits = Box::pin(listener.broker.batches.culprits(&mut work.budget, &bytes, found)).await;
             return PendingPartition::Decided(Box::new(ProducePartitionAnswer {
                 message: Some(text(found.to_string())),
                 record_errors: record_errors(culprits, &found),

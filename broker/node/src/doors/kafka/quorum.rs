@@ -6,9 +6,10 @@ use super::call::Call;
 use super::errors::Refusal;
 use super::listener::{ListenerState, text};
 use super::metadata::{epoch, node_id};
-use crate::services::gate::GRPC;
-use crate::services::inspection::{Inquiry, ToldLog};
+use crate::services::inquiry::Inquiry;
+use crate::services::inspection::ToldLog;
 use crate::services::replicas::ReplicaReport;
+use crate::services::request::GRPC;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -63,14 +64,14 @@ async fn metadata_partition(listener: &ListenerState, version: i16) -> Result<Pa
     let broker = &listener.broker;
     let no_leader =
         || (ErrorCode::NotLeaderOrFollower, "this broker cannot reach a controller: try again".to_owned());
-    let Some(ReplicaReport::Open(own)) = broker.replicas(&[GroupId::COORDINATOR]).await.pop() else {
+    let Some(ReplicaReport::Open(own)) = broker.replicas.reports(&[GroupId::COORDINATOR]).await.pop() else {
         return Err(no_leader());
     };
     let leader = own.leader.ok_or_else(no_leader)?;
     let (voters, learners) = (&own.membership.voters, &own.membership.learners);
     let members: Vec<NodeId> = voters.iter().chain(learners.iter()).copied().collect();
     let inquiry = Inquiry::Replicas(vec![GroupId::COORDINATOR.0]);
-    let answers = broker.inquire_all::<Vec<Option<ToldLog>>>(members, &inquiry).await;
+    let answers = broker.inspection.inquire_all::<Vec<Option<ToldLog>>>(members, &inquiry).await;
     let logs: BTreeMap<NodeId, (u64, u64)> = answers
         .into_iter()
         .filter_map(|(node, answer)| match answer.ok()?.pop()?? {

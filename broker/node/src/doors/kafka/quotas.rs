@@ -44,7 +44,7 @@ async fn entries(
         .iter()
         .map(|part| (&*part.entity_type, part._match.as_deref().filter(|_| part.match_type == EXACT)));
     let wanted = QuotaEntity::from_parts(named).map_err(invalid)?;
-    let access = listener.broker.confirmed_access(&call.context).await.map_err(errors::refused)?;
+    let access = listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused)?;
     let mut found: BTreeMap<&QuotaEntity, Vec<ValueData>> = BTreeMap::new();
     for ((entity, kind), rate) in &access.quotas {
         let has = |part: &ComponentData| {
@@ -81,7 +81,7 @@ pub(super) async fn alter(
             Ok(_) if request.validate_only => Ok(()),
             Ok(changes) => {
                 warn_of_mutation_rate(listener, &entry);
-                listener.broker.change_access(&call.context, &changes).await.map_err(errors::refused)
+                listener.broker.cluster.change_access(&call.context, &changes).await.map_err(errors::refused)
             }
         });
         results.push(quota_result(entry).with_error_code(error).with_error_message(why));

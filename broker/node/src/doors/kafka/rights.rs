@@ -3,7 +3,7 @@
 use super::call::Call;
 use super::errors::Refusal;
 use super::listener::ListenerState;
-use crate::services::access::rights::Denial;
+use crate::services::admission::rights::Denial;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::messages::Body;
 use raftline_proto::access::Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
@@ -75,7 +75,7 @@ impl ListenerState {
             ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
             ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
         };
-        self.broker.demand(&call.context, operation, resource).map_err(|Denial(why)| (code, why))
+        self.broker.admission.demand(&call.context, operation, resource).map_err(|Denial(why)| (code, why))
     }
 
     /// For answers that have no place for words.

@@ -7,9 +7,9 @@ use super::call::{Call, Close, ResponseFrames};
 use super::listener::{ListenerState, text};
 use crate::doors::visitor::Visitor;
 use crate::limits::security::{LOGIN_MESSAGE_BYTES_MAX, LOGIN_REQUESTS_MAX};
-use crate::services::access::logins::{LoginError, SaslExchange};
+use crate::services::admission::logins::{LoginError, SaslExchange};
 use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
+use crate::services::request::RequestContext;
 use bytes::Bytes;
 use raftline_kafka::api::Api;
 use raftline_kafka::error::ErrorCode;
@@ -161,11 +161,11 @@ impl SaslSession {
             return Err(LoginError::Unavailable);
         };
         let request = RequestContext { api: "SaslAuthenticate", ..self.client.clone() };
-        let (answer, login) = self.broker.sasl_step(&request, exchange, message).await?;
+        let (answer, login) = self.broker.admission.sasl_step(&request, exchange, message).await?;
         if let Some(login) = login {
             if self.logged_in_by.replace(*mechanism).is_some() && login.principal != self.client.principal {
                 let why = "a connection cannot change its user";
-                self.broker.turn_away(&request, why);
+                self.broker.admission.turn_away(&request, why);
                 return Err(LoginError::Refused(why.to_owned()));
             }
             (self.client.principal, self.client.expires, self.state) =
@@ -190,7 +190,7 @@ impl SaslSession {
     }
 
     fn turn_away(&self, why: &str) -> Close {
-        self.broker.turn_away(&self.client, why);
+        self.broker.admission.turn_away(&self.client, why);
         Close::TurnedAway
     }
 }

@@ -32,7 +32,7 @@ pub(super) async fn describe(
             .topics
             .iter()
             .map(|topic| topic.name.as_str())
-            .filter(|name| listener.broker.shows_topic(&call.context, name))
+            .filter(|name| listener.broker.admission.shows_topic(&call.context, name))
             .collect(),
         false => request.topics.iter().map(|topic| topic.name.as_str()).collect(),
     };
@@ -78,7 +78,7 @@ pub(super) async fn describe(
         }
     }
     view.first_leaders(&page.iter().map(|(topic, _)| topic.clone()).collect::<Vec<_>>()).await;
-    let outlook = listener.broker.outlook();
+    let outlook = listener.broker.liveness.outlook();
     answer.topics.extend(page.into_iter().map(|(topic, range)| {
         let partitions = (0..).zip(&topic.partitions).skip(range.start).take(range.len());
         Topic::default()
@@ -86,7 +86,7 @@ pub(super) async fn describe(
             .with_topic_id(metadata::uuid(topic.id))
             .with_is_internal(is_internal(&topic.name))
             .with_topic_authorized_operations(
-                listener.broker.operations(&call.context, Resource::topic(&topic.name)),
+                listener.broker.admission.operations(&call.context, Resource::topic(&topic.name)),
             )
             .with_partitions(
                 partitions.map(|(index, record)| partition(listener, &outlook, record, index)).collect(),

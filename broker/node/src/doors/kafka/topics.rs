@@ -5,8 +5,8 @@ use super::errors::{self, OK, Refusal};
 use super::groups::warn_of_transactions;
 use super::listener::{ListenerState, text};
 use super::metadata;
-use crate::engine::coordinator::Reason;
-use crate::services::access::rights::Denial;
+use crate::services::admission::rights::Denial;
+use crate::services::cluster::Reason;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use raftline_kafka::kafka_protocol::messages::create_topics_request::CreatableTopic;
@@ -42,13 +42,17 @@ pub(super) async fn create(
         let name = topic.name.clone();
         let created = if named[&name] > 1 {
             Err(refused(ErrorCode::InvalidRequest, "the topic appears in the request more than once"))
-        } else if let Err(Denial(why)) = listener.broker.demand_creation(&call.context, &name) {
+        } else if let Err(Denial(why)) = listener.broker.admission.demand_creation(&call.context, &name) {
             Err(refused(ErrorCode::TopicAuthorizationFailed, why))
         } else {
             create_one(listener, topic, request.validate_only, call.context.deadline).await
         };
         let is_told = call.version() < 5
-            || listener.broker.may(&call.context, Operation::DescribeConfigs, Resource::topic(&name));
+            || listener.broker.admission.may(
+                &call.context,
+                Operation::DescribeConfigs,
+                Resource::topic(&name),
+            );
         let created = created.map(|result| if is_told { result } else { without_configs(result) });
         let result = created.unwrap_or_else(|(error, why)| {
             CreatableTopicResult::default()
@@ -202,7 +206,7 @@ pub(super) async fn delete(
         };
         let named =
             found.as_ref().map(|found| found.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
-        if named.is_some_and(|name| listener.broker.demand_deletion(&call.context, name).is_err()) {
+        if named.is_some_and(|name| listener.broker.admission.demand_deletion(&call.context, name).is_err()) {
             // Neither the name of an id nor the id of a name.
             results.push(
                 DeletableTopicResult::default()
@@ -296,7 +300,7 @@ pub(super) async fn init_producer(
         warn_of_transactions(listener, call);
         return answer.with_error_code(ErrorCode::InvalidRequest.code());
     }
-    if listener.broker.demand_producer_id(&call.context).is_err() {
+    if listener.broker.admission.demand_producer_id(&call.context).is_err() {
         return answer.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
     }
     match listener.broker.cluster.producer_id().await {

@@ -3,7 +3,7 @@
 use super::call::Call;
 use super::errors::{self, Refusal, outcome};
 use super::listener::{ListenerState, text};
-use crate::services::access::credential;
+use crate::services::cluster::access::credential;
 use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use raftline_kafka::kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
@@ -25,7 +25,7 @@ pub(super) async fn describe(
     call: &Call,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
-    let found = listener.broker.confirmed_access(&call.context).await.map_err(errors::refused);
+    let found = listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused);
     let mut results = Vec::new();
     if let Ok(access) = &found {
         let mut named: BTreeMap<&str, usize> = BTreeMap::new();
@@ -80,15 +80,16 @@ pub(super) async fn alter(
         .iter()
         .for_each(|it| asked.entry(&it.name).or_default().push((it.mechanism, Some(it))));
     let (access, mut results) =
-        (listener.broker.confirmed_access(&call.context).await.map_err(errors::refused), Vec::new());
+        (listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused), Vec::new());
     for (user, asked) in asked {
         let done = async {
             listener
                 .broker
+                .admission
                 .demand_credential(&call.context, user)
                 .map_err(|denial| (ErrorCode::ClusterAuthorizationFailed, denial.0))?;
             let changes = changes(&access.clone()?, user, &asked)?;
-            listener.broker.change_access(&call.context, &changes).await.map_err(errors::refused)
+            listener.broker.cluster.change_access(&call.context, &changes).await.map_err(errors::refused)
         };
         let (error, why) = outcome(done.await);
         results.push(

@@ -1,8 +1,7 @@
 //! Finds the records that caused a batch to be rejected, so that a client can tell its callers which ones to change.
 
-use super::part_of;
 use super::scanning::{RecordVisitor, ScanBudget};
-use crate::services::broker::Broker;
+use super::{BatchValidator, part_of};
 use bytes::Bytes;
 use raftline_proto::batch::{BatchError, Record, RecordError};
 use raftline_schemas::framing;
@@ -10,7 +9,7 @@ use raftline_schemas::framing;
 /// The most records that a response names, which keeps it smaller than most requests.
 const CULPRITS_MAX: usize = 1000;
 
-impl Broker {
+impl BatchValidator {
     /// Returns the indexes of the records that share the problem `found`, or only the first if the others cannot be identified.
     pub(crate) async fn culprits(
         &self,

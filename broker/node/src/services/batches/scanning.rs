@@ -3,15 +3,14 @@
 //! Small compressed batches are read on the socket thread, all others on a pool. The caller awaits each scan before it submits its
 //! next batch, so batches reach their partitions in the order in which they arrived.
 
-use super::BatchRefusal;
+use super::{BatchRefusal, BatchValidator};
 use crate::engine::thread_pool::{Queued, ThreadPool};
 use crate::limits::requests::{
     DECOMPRESSED_BYTES_BASE, DECOMPRESSED_BYTES_PER_BYTE, INLINE_BATCH_BYTES_MAX, INLINE_DECOMPRESSED_BYTES,
     INLINE_SETUP_BYTES, VALIDATION_THREADS,
 };
-use crate::services::broker::Broker;
 use crate::services::fair_budget::FairBudget;
-use crate::services::gate::{ANONYMOUS, RequestContext};
+use crate::services::request::{ANONYMOUS, RequestContext};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use raftline_proto::batch::{self, BatchError, Record, RecordError, Scanned};
@@ -20,7 +19,7 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 /// Inspects the records of one batch in order. A scan may start over with a clone of the initial state.
-pub(crate) trait RecordVisitor: Clone + Send + 'static {
+pub(super) trait RecordVisitor: Clone + Send + 'static {
     /// Inspects the record with index `at`. An error ends the scan.
     fn visit(&mut self, at: u32, record: &Record<'_>) -> Result<(), RecordError>;
 }
@@ -68,12 +67,12 @@ impl<'a> ScanBudget<'a> {
     }
 }
 
-impl Broker {
+impl BatchValidator {
     /// Passes every record of a batch with a valid header to `visitor`, and returns the visitor with the outcome.
     ///
     /// # Errors
     /// [`BatchRefusal::OverBudget`] if the pool has no thread.
-    pub(crate) async fn scan<V: RecordVisitor>(
+    pub(super) async fn scan<V: RecordVisitor>(
         &self,
         budget: &mut ScanBudget<'_>,
         batch: &Bytes,
@@ -89,9 +88,9 @@ impl Broker {
                 let began = clock.monotonic();
                 (run(&batch, BATCH_UNPACKED_BYTES_MAX, visitor), clock.monotonic().since(began))
             };
-            let finished = self.budgets.validation.run(&queue_name(budget.client), job).await;
+            let finished = self.pool.run(&queue_name(budget.client), job).await;
             let (done, took) = finished.ok_or(BatchRefusal::OverBudget)?;
-            self.charge_time(budget.client, took);
+            self.admission.charge_time(budget.client, took);
             done
         };
         budget.used_bytes += scanned.decompressed_bytes;
@@ -115,7 +114,7 @@ fn run<V: RecordVisitor>(batch: &[u8], bytes_max: usize, mut visitor: V) -> (V, 
 type Job = Box<dyn FnOnce() + Send>;
 
 /// The threads that decompress batches. They start on first use.
-pub(crate) struct ValidationPool {
+pub(super) struct ValidationPool {
     threads: Mutex<Option<ThreadPool<Job>>>,
     /// One permit per thread. A principal queues for at most that many, so principals take turns.
     slots: FairBudget,
@@ -171,7 +170,7 @@ impl Drop for ValidationPool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::services::gate::GRPC;
+    use crate::services::request::GRPC;
     use raftline_proto::batch::{Builder, Codec};
     use raftline_proto::time::Timestamp;
 

@@ -1,9 +1,15 @@
 //! The way to the coordinator of a group, on whichever broker it is.
 
+use super::GroupCoordinators;
+use crate::clock::Clock;
 use crate::engine::coordinator::{Reason, Refused};
+use crate::engine::view::NodeView;
+use crate::identity::Identity;
 use crate::limits;
 use crate::peer::forwarding::{CoordinatedGroups, GroupAnswer, NoAnswer};
-use crate::services::broker::Broker;
+use crate::services::cluster::Cluster;
+use crate::services::forward::Forwarder;
+use crate::services::local_node::LocalNode;
 use raftline_machines::consumer_groups::types::{
     Answer, GroupError, GroupListing, GroupRequest, ListGroups, OffsetFetch,
 };
@@ -12,6 +18,8 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::coordinator::internal::GROUPS;
 use raftline_shard::types::Shown;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// What the coordinator of a group says.
 #[derive(Debug)]
@@ -39,7 +47,35 @@ enum Attempt {
     Elsewhere(Refused),
 }
 
-impl Broker {
+/// The service that delivers a request to its group's coordinator, on any broker.
+pub(crate) struct GroupRouter {
+    identity: Arc<Identity>,
+    view: Arc<NodeView>,
+    clock: Clock,
+    stop: CancellationToken,
+    forwarder: Arc<Forwarder>,
+    cluster: Arc<Cluster>,
+    groups: Arc<GroupCoordinators>,
+}
+
+impl GroupRouter {
+    pub(in crate::services) fn new(
+        node: &LocalNode,
+        forwarder: &Arc<Forwarder>,
+        cluster: &Arc<Cluster>,
+        groups: &Arc<GroupCoordinators>,
+    ) -> Self {
+        Self {
+            identity: Arc::clone(&node.identity),
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            stop: node.stop.clone(),
+            forwarder: Arc::clone(forwarder),
+            cluster: Arc::clone(cluster),
+            groups: Arc::clone(groups),
+        }
+    }
+
     /// Asks the coordinator of the request's group; where there is none at the moment, again until there is, or the deadline.
     ///
     /// # Errors

@@ -1,7 +1,8 @@
 //! What the message browser reads: a few batches of several partitions, with one question to their leader.
 
+use super::Inspection;
 use crate::limits::console::{BROWSED_BYTES, EXCERPTS_MAX, RECORD_BYTES_GUESS};
-use crate::services::broker::Broker;
+use crate::services::inquiry::BrowseFrom;
 use crate::services::partitions::{Fetch, FoundOffset};
 use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
@@ -10,16 +11,6 @@ use raftline_proto::time::Timestamp;
 use raftline_shard::types::{FetchError, OffsetQuery, ServedBy};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
-
-/// An offset that is not there stands for the nearest that is.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) enum BrowseFrom {
-    Offset(u64),
-    /// So many offsets before the end.
-    Last(u64),
-    /// In milliseconds since 1970.
-    Time(i64),
-}
 
 /// What was read of one partition.
 #[derive(Debug, Serialize, Deserialize)]
@@ -30,7 +21,7 @@ pub(crate) struct Excerpt {
     pub(crate) batches: usize,
 }
 
-impl Broker {
+impl Inspection {
     /// Of the first place, and of further ones while the answer is small.
     pub(super) async fn own_excerpts(
         &self,

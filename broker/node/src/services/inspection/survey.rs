@@ -1,15 +1,13 @@
 //! All brokers at a glance. It is made once for all who watch, and not at all while nobody does.
 
+use super::Inspection;
 use super::recent::RecentAnswers;
-use super::{Inquiry, json_text};
 use crate::engine::view::TROUBLE_KEPT;
 use crate::limits::console::VERDICT_AGE_MAX;
-use crate::services::broker::Broker;
 use crate::services::host;
-use crate::services::metrics::topics::PARTITIONS_AT_ONCE;
-use crate::services::outlook::Outlook;
+use crate::services::inquiry::{Inquiry, json_text};
+use crate::services::outlook::PARTITIONS_AT_ONCE;
 use raftline_proto::ids::{GroupId, NodeId};
-use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
 use raftline_shard::image::TopicImage;
 use serde_json::{Value, json};
@@ -36,22 +34,11 @@ pub(crate) struct PartitionCounts {
     led: BTreeMap<NodeId, usize>,
 }
 
-impl Broker {
+impl Inspection {
     /// In JSON, less than a second old.
     pub(crate) async fn survey(self: &Arc<Self>) -> String {
         let survey = Box::pin(async { json_text(&self.survey_now().await) });
         Arc::unwrap_or_clone(self.survey.last.get(self.clock.monotonic(), (), survey).await)
-    }
-
-    /// Its leader, if that is heard here, and who is in sync.
-    pub(crate) fn standing(
-        &self,
-        outlook: &Outlook,
-        record: &PartitionRecord,
-    ) -> (Option<NodeId>, Vec<NodeId>) {
-        let leader =
-            self.view.leader(record.group).and_then(|known| known.leader).filter(|it| outlook.hears(*it));
-        (leader, outlook.replicas(&self.view, record, leader).in_sync)
     }
 
     /// Lets others go first now and then, by how many partitions have been `seen` for the same page.
@@ -60,10 +47,10 @@ impl Broker {
         topics: &[&Arc<TopicImage>],
         seen: &mut usize,
     ) -> PartitionCounts {
-        let (outlook, mut counts) = (self.outlook(), PartitionCounts::default());
+        let (outlook, mut counts) = (self.liveness.outlook(), PartitionCounts::default());
         for topic in topics {
             for record in &topic.partitions {
-                let (leader, in_sync) = self.standing(&outlook, record);
+                let (leader, in_sync) = self.liveness.standing(&outlook, record);
                 counts.under_replicated +=
                     usize::from(in_sync.len() < record.replicas.len() + record.awaited().count());
                 *leader.map_or(&mut counts.leaderless, |leader| counts.led.entry(leader).or_default()) += 1;
@@ -81,8 +68,8 @@ impl Broker {
         let nodes: Vec<NodeId> = image.brokers.keys().copied().collect();
         let reports = self.inquire_all::<Value>(nodes, &Inquiry::Broker).await;
         let counts = self.count_partitions(&image.topics.iter().collect::<Vec<_>>(), &mut 0).await;
-        let (outlook, mut brokers, mut warnings) = (self.outlook(), Vec::new(), Vec::new());
-        let mut problems = if reports.is_empty() { self.not_ready() } else { Vec::new() };
+        let (outlook, mut brokers, mut warnings) = (self.liveness.outlook(), Vec::new(), Vec::new());
+        let mut problems = if reports.is_empty() { self.health.not_ready() } else { Vec::new() };
         for (node, report) in reports {
             match &report {
                 _ if !outlook.hears(node) => problems.insert(0, format!("broker {node} is down")),
@@ -132,14 +119,11 @@ impl Broker {
             (self.view.is_clock_doubted(), "its clock is unreliable, so time-based retention is paused"),
             (self.view.alarms().count > 0, "it has raised an alarm"),
             (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it was short of descriptors"),
-            (
-                self.places.iter().any(|places| places.were_short(TROUBLE_KEPT)),
-                "it had no place for some connections",
-            ),
+            (self.health.has_refused_connections(), "it had no place for some connections"),
         ];
-        let mut problems = self.not_ready();
+        let mut problems = self.health.not_ready();
         problems.extend(troubles.into_iter().filter(|(is_so, _)| *is_so).map(|(_, what)| what.to_owned()));
-        let mut warnings = self.warnings();
+        let mut warnings = self.health.warnings();
         warnings.extend(
             self.view
                 .slow_sync(now, TROUBLE_KEPT)
@@ -163,10 +147,10 @@ impl Broker {
             now.since(*at) < VERDICT_AGE_MAX.mul_f64(if reasons.is_empty() { 0.9 } else { 0.2 })
         });
         if !is_fresh && !std::mem::replace(&mut verdict.is_being_renewed, true) {
-            let broker = Arc::clone(self);
+            let inspection = Arc::clone(self);
             tokio::spawn(async move {
-                let found = Some((broker.not_safe_to_stop().await, changes, now));
-                *broker.survey.verdict.lock() = StopVerdict { found, is_being_renewed: false };
+                let found = Some((inspection.health.not_safe_to_stop().await, changes, now));
+                *inspection.survey.verdict.lock() = StopVerdict { found, is_being_renewed: false };
             });
         }
         found.map(|(reasons, ..)| reasons)

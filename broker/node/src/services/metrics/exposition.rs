@@ -1,8 +1,7 @@
 //! All metrics as text.
 
 use super::table::{MetricKey, MetricKind};
-use super::{Sample, SampleValue};
-use crate::services::broker::Broker;
+use super::{Metrics, Sample, SampleValue};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet, prometheus_text, text};
 use prometheus_client::metrics::MetricType;
@@ -18,8 +17,8 @@ pub(crate) enum ExpositionFormat {
     OpenMetrics,
 }
 
-impl Broker {
-    pub(crate) async fn metrics_text(&self, format: ExpositionFormat) -> String {
+impl Metrics {
+    pub(crate) async fn text(&self, format: ExpositionFormat) -> String {
         let gathered = Gathering(self.gather_metrics().await);
         let (exemplars, mut registry, mut written) =
             (gathered.exemplars(), Registry::default(), String::new());

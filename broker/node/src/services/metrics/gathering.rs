@@ -1,10 +1,10 @@
 //! All metrics at one moment.
 
 use super::table::{METRICS, MetricKey};
-use super::{DOORS, Sample, SampleValue, WORKS};
+use super::{Metrics, Sample, SampleValue, WORKS};
 use crate::engine::counts::{Distribution, Measured};
 use crate::limits;
-use crate::services::broker::Broker;
+use crate::services::admission::request_metrics::DOORS;
 use crate::services::host;
 use crate::services::replicas::ReplicaReport;
 use raftline_proto::ids::GroupId;
@@ -49,7 +49,7 @@ impl Gathered {
     }
 }
 
-impl Broker {
+impl Metrics {
     /// Every metric of the table, in its order, with its values.
     pub(crate) async fn gather_metrics(&self) -> Vec<(&'static MetricKey, Vec<Sample>)> {
         let mut found = Gathered::default();
@@ -72,14 +72,14 @@ impl Broker {
     }
 
     fn gather_cluster(&self, found: &mut Gathered) {
-        let (image, outlook) = (self.view.image(), self.outlook());
+        let (image, outlook) = (self.view.image(), self.sources.liveness.outlook());
         found.by("raftline_build_info", env!("CARGO_PKG_VERSION"), 1);
         let up = image.brokers.keys().filter(|node| outlook.hears(**node)).count();
         found.by("raftline_brokers", "up", up as u64);
         found.by("raftline_brokers", "down", (image.brokers.len() - up) as u64);
         let leads = self.view.leader(GroupId::COORDINATOR).is_some_and(|known| known.role == Role::Leader);
         found.set("raftline_coordinator_leader", leads.into());
-        found.set("raftline_ready", self.not_ready().is_empty().into());
+        found.set("raftline_ready", self.sources.health.not_ready().is_empty().into());
         found.set("raftline_feature_level", image.feature_level.into());
         let schemas = &image.schemas;
         found.count("raftline_schemas", schemas.len());
@@ -93,7 +93,7 @@ impl Broker {
 
     async fn gather_followers(&self, found: &mut Gathered) {
         for group in self.view.counts.most_behind(LAGGING_MAX) {
-            let ReplicaReport::Open(led) = self.replica(group).await else { continue };
+            let ReplicaReport::Open(led) = self.sources.replicas.report(group).await else { continue };
             let (partition, now) = (self.view.place_of(group), self.clock.monotonic());
             for follower in &led.followers {
                 let labels = [&*partition, &follower.node.to_string()];
@@ -120,24 +120,26 @@ impl Broker {
     }
 
     fn gather_security(&self, found: &mut Gathered) {
-        for (file, at) in self.security.certificates.iter().flat_map(|certificates| certificates.expiries()) {
+        for (file, at) in
+            self.sources.security.certificates.iter().flat_map(|certificates| certificates.expiries())
+        {
             found.by("raftline_certificate_expiry_timestamp_seconds", file, at.0.unsigned_abs() / 1000);
         }
-        let (logins, quotas) = (&self.access.logins, &self.access.quotas);
+        let (logins, quotas) = (&self.sources.admission.logins, &self.sources.admission.quotas);
         found.by("raftline_logins", "accepted", logins.accepted.get());
         found.by("raftline_logins", "failed", logins.failed.get());
         found.set("raftline_passwords_hashed", logins.passwords_hashed.get());
         let seconds = |micros: u64| SampleValue::Fraction(micros as f64 / 1e6);
         found.put("raftline_quota_throttled_seconds", &[], seconds(quotas.throttled.get()));
         found.put("raftline_quota_request_seconds", &[], seconds(quotas.request_time.get()));
-        found.set("raftline_quota_connections_closed", self.access.connections.refused.get());
-        found.count("raftline_audit_events_waiting", self.audit.waiting());
-        found.set("raftline_audit_events_dropped", self.audit.dropped.get());
+        found.set("raftline_quota_connections_closed", self.sources.admission.connections.refused.get());
+        found.count("raftline_audit_events_waiting", self.sources.audit.waiting());
+        found.set("raftline_audit_events_dropped", self.sources.audit.dropped.get());
     }
 
     fn gather_requests(&self, found: &mut Gathered) {
         let mut by_work: BTreeMap<[&str; 2], Measured> = BTreeMap::new();
-        for counts in self.metrics.apis.iter() {
+        for counts in self.sources.admission.metrics.apis.iter() {
             let (door, times) = (DOORS[counts.door], counts.times.measured());
             let work = WORKS.iter().find(|(work, _)| *work == counts.work).map_or("", |(_, name)| name);
             by_work.entry([door, work]).and_modify(|sum| sum.merge(&times)).or_insert_with(|| times.clone());
@@ -147,10 +149,10 @@ impl Broker {
         for (labels, times) in by_work {
             found.put("raftline_request_duration_seconds", &labels, SampleValue::Times(times));
         }
-        for (door, denied) in DOORS.iter().zip(&self.metrics.denied) {
+        for (door, denied) in DOORS.iter().zip(&self.sources.admission.metrics.denied) {
             found.by("raftline_requests_denied", door, denied.get());
         }
-        for (door, places) in ["grpc", "kafka", "http"].into_iter().zip(&self.places) {
+        for (door, places) in self.sources.slots.by_api() {
             found.by("raftline_connections", door, places.taken() as u64);
             found.by("raftline_connections_max", door, places.count() as u64);
             found.by("raftline_connections_refused", door, places.refused());
@@ -158,7 +160,7 @@ impl Broker {
     }
 
     fn gather_budgets(&self, found: &mut Gathered) {
-        let budgets = &self.budgets;
+        let budgets = &self.sources.budgets;
         for (name, permits, bytes_max, permit_bytes) in [
             ("produce", &budgets.produce, limits::PRODUCE_KIBIBYTES_MAX << 10, 1024),
             (
@@ -266,7 +268,7 @@ impl Broker {
         found.set("process_threads", process.threads);
         found.put("process_cpu_seconds", &[], SampleValue::Fraction(process.cpu_seconds));
         // Once: it must not change, though the wall clock is set.
-        let began = self.metrics.began.get_or_init(|| {
+        let began = self.began.get_or_init(|| {
             let now = self.clock.now();
             (now.wall.0 as f64 / 1e3 - now.monotonic.0 as f64 / 1e6).floor()
         });

@@ -1,18 +1,16 @@
 //! What is told of topics and their partitions.
 
-use super::SampleValue;
 use super::gathering::{Gathered, OTHERS};
+use super::{Metrics, SampleValue};
 use crate::limits;
-use crate::services::broker::Broker;
+use crate::services::outlook::PARTITIONS_AT_ONCE;
 use raftline_proto::ids::GroupId;
 use std::cmp::Reverse;
 
-/// After so many the thread does what else waits for it: clients would notice milliseconds.
-pub(in crate::services) const PARTITIONS_AT_ONCE: usize = 256;
-
-impl Broker {
+impl Metrics {
     pub(super) async fn gather_partitions(&self, found: &mut Gathered) {
-        let (image, outlook, own) = (self.view.image(), self.outlook(), self.identity.node());
+        let (image, outlook, own) =
+            (self.view.image(), self.sources.liveness.outlook(), self.identity.node());
         let (mut topics, mut partitions) = (Vec::with_capacity(image.topics.len()), 0);
         for topic in image.topics.iter() {
             let (mut leaderless, mut led, mut lacking) = (0, 0, 0);
@@ -56,8 +54,8 @@ impl Broker {
     pub(super) fn gather_traffic(&self, found: &mut Gathered) {
         let image = self.view.image();
         // Before the counts are read: an older reading must not come after a newer one.
-        let mut shares = self.metrics.shares.lock();
-        let (busiest, others) = shares.of(self.partitions.traffic.by_topic(&image), self.metrics.series_max);
+        let mut shares = self.shares.lock();
+        let (busiest, others) = shares.of(self.sources.partitions.traffic.by_topic(&image), self.series_max);
         drop(shares);
         let names = busiest.iter().filter_map(|(id, volume)| Some((&*image.topics.get(*id)?.name, *volume)));
         for (topic, volume) in names.chain([(OTHERS, others)]) {
@@ -71,7 +69,7 @@ impl Broker {
                 found.by(name, topic, value);
             }
         }
-        let latencies = self.partitions.traffic.latencies.read();
+        let latencies = self.sources.partitions.traffic.latencies.read();
         for (topic, latency) in
             busiest.iter().filter_map(|(id, _)| image.topics.get(*id).zip(latencies.get(id)))
         {
@@ -115,7 +113,7 @@ impl Broker {
     fn tell_largest(&self, found: &mut Gathered, name: &'static str, mut topics: Vec<(&str, u64)>) {
         topics.retain(|(_, value)| *value > 0);
         topics.sort_by_key(|(_, value)| Reverse(*value));
-        let (largest, others) = topics.split_at(topics.len().min(self.metrics.series_max));
+        let (largest, others) = topics.split_at(topics.len().min(self.series_max));
         largest.iter().for_each(|(topic, value)| found.by(name, topic, *value));
         found.by(name, OTHERS, others.iter().map(|(_, value)| value).sum());
     }

@@ -2,7 +2,7 @@
 
 use crate::doors::grpc::errors;
 use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
+use crate::services::request::RequestContext;
 use raftline_machines::consumer_groups::types::{GroupListing, ListGroups};
 use raftline_proto::api::{
     ConsumerGroupInfo, Error, ErrorCode, ListConsumerGroupsReply, ListConsumerGroupsRequest,
@@ -18,13 +18,13 @@ pub(in crate::doors::grpc) async fn list(
     let ListConsumerGroupsRequest { states, types } = request;
     let asked = ListGroups { states, types };
     let found = match here_only {
-        true => broker.list_groups_here(&asked).await,
-        false => broker.list_groups(&asked, context.deadline).await,
+        true => broker.group_router.list_groups_here(&asked).await,
+        false => broker.group_router.list_groups(&asked, context.deadline).await,
     };
     let groups = found
         .groups
         .into_values()
-        .filter(|(found, _)| broker.shows_group(context, &found.group))
+        .filter(|(found, _)| broker.admission.shows_group(context, &found.group))
         .map(|(group, coordinator)| info(group, coordinator));
     ListConsumerGroupsReply {
         groups: groups.collect(),

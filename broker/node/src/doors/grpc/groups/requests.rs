@@ -6,8 +6,8 @@ use crate::doors::grpc::errors;
 use crate::limits::HEARTBEAT_HOLD_MAX;
 use crate::services::audit::{self, changes};
 use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
 use crate::services::groups::Coordinated;
+use crate::services::request::RequestContext;
 use raftline_machines::consumer_groups::limits::NAME_BYTES_MAX;
 use raftline_machines::consumer_groups::record::Assignment;
 use raftline_machines::consumer_groups::types::{
@@ -36,8 +36,12 @@ async fn ask(broker: &Broker, context: &RequestContext, request: GroupRequest) -
     let outcome = |asked: &Result<Coordinated, _>| {
         asked.as_ref().map_or(changes::decided(asked), |it| changes::outcome(&it.answer))
     };
-    Ok(audit::recorded(|| change, Box::pin(broker.ask_group_coordinator(request, context.deadline)), outcome)
-        .await?)
+    Ok(audit::recorded(
+        || change,
+        Box::pin(broker.group_router.ask_group_coordinator(request, context.deadline)),
+        outcome,
+    )
+    .await?)
 }
 
 pub(in crate::doors::grpc) async fn describe_consumer_group(
@@ -47,9 +51,9 @@ pub(in crate::doors::grpc) async fn describe_consumer_group(
 ) -> Result<DescribeConsumerGroupReply, Error> {
     let shown = |mut reply: DescribeConsumerGroupReply| {
         for member in &mut reply.members {
-            member.subscribed_topics.retain(|topic| broker.shows_topic(context, topic));
+            member.subscribed_topics.retain(|topic| broker.admission.shows_topic(context, topic));
             for topics in [&mut member.assignment, &mut member.target] {
-                topics.retain(|it| broker.shows_topic(context, &it.topic));
+                topics.retain(|it| broker.admission.shows_topic(context, &it.topic));
             }
         }
         reply
@@ -146,7 +150,7 @@ pub(in crate::doors::grpc) async fn consumer_group_heartbeat(
         rebalance_timeout_ms: i32::try_from(request.rebalance_timeout_ms).unwrap_or(i32::MAX),
         subscribed_topics: Some(request.subscribed_topics),
         subscribed_regex: request.subscribed_regex,
-        topic_filter: broker.topic_filter(&context.principal, context.ip()),
+        topic_filter: broker.admission.topic_filter(&context.principal, context.ip()),
         server_assignor: Some(request.assignor).filter(|assignor| !assignor.is_empty()),
         owned: Some(taken(&request.owned)?),
         client_id: request.client_id,
@@ -161,7 +165,7 @@ pub(in crate::doors::grpc) async fn consumer_group_heartbeat(
             // The member may have subscribed by an expression.
             assignment: told(&answer.assignment.unwrap_or_default())
                 .into_iter()
-                .filter(|it| broker.shows_topic(context, &it.topic))
+                .filter(|it| broker.admission.shows_topic(context, &it.topic))
                 .collect(),
             error: None,
         }),
@@ -242,7 +246,7 @@ fn is_of_earlier_topic(broker: &Broker, context: &RequestContext, asked: &Commit
     let now =
         image.topics.named(&asked.topic).and_then(|topic| topic.partitions.get(asked.partition as usize));
     now.is_some_and(|now| (1..now.group.0).contains(&asked.raft_group))
-        && broker.shows_topic(context, &asked.topic)
+        && broker.admission.shows_topic(context, &asked.topic)
 }
 
 pub(in crate::doors::grpc) async fn fetch_offsets(
@@ -255,7 +259,7 @@ pub(in crate::doors::grpc) async fn fetch_offsets(
     let fetch = OffsetFetch { group: group.clone(), member_id: None, member_epoch: NOT_A_MEMBER, partitions };
     match ask(broker, context, GroupRequest::OffsetFetch(fetch)).await?.answer {
         Ok(GroupResponse::Offsets(mut offsets)) => {
-            offsets.retain(|found| broker.shows_topic(context, &found.topic_partition.topic));
+            offsets.retain(|found| broker.admission.shows_topic(context, &found.topic_partition.topic));
             let offset = |found: FetchedOffset| CommittedOffset {
                 partition: number(found.topic_partition.partition),
                 topic: found.topic_partition.topic,

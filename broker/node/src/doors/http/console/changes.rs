@@ -3,7 +3,7 @@
 use super::{ViewQuery, Viewer, not_found, unavailable};
 use crate::doors::http::answers::{HttpRefusal, JsonBody, Params};
 use crate::services::cluster::NoTopic;
-use crate::services::configs::{ConfigChange, ConfigOwner};
+use crate::services::cluster::configs::{ConfigChange, ConfigOwner};
 use crate::services::leadership::NotHandedOver;
 use axum::{Extension, Json};
 use raftline_proto::access::Operation;
@@ -39,7 +39,7 @@ pub(super) async fn transfer(
         .as_ref()
         .and_then(|topic| topic.partitions.get(query.partition?))
         .ok_or_else(|| not_found("there is no such partition"))?;
-    match viewer.broker.have_lead(partition.group, None).await {
+    match viewer.broker.leadership.have_lead(partition.group, None).await {
         Ok(Some(leader)) => {
             let preferred = preferred_leader(&viewer.broker.view.image(), partition).unwrap_or(leader);
             Ok(Json(json!({ "leader": leader.0, "preferred": preferred.0 })))

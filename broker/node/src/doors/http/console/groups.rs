@@ -36,12 +36,11 @@ impl PartitionProgress {
 pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     let Viewer { broker, context, .. } = viewer;
     let (now, list) = (broker.clock.monotonic(), ListGroups { states: Vec::new(), types: Vec::new() });
-    let all = viewer.console.groups.get(now, (), Box::pin(broker.list_groups(&list, Some(now)))).await;
-    let (total, shown) = query.window(
-        all.groups
-            .values()
-            .filter(|(it, _)| it.group.contains(&query.filter) && broker.shows_group(context, &it.group)),
-    );
+    let all =
+        viewer.console.groups.get(now, (), Box::pin(broker.group_router.list_groups(&list, Some(now)))).await;
+    let (total, shown) = query.window(all.groups.values().filter(|(it, _)| {
+        it.group.contains(&query.filter) && broker.admission.shows_group(context, &it.group)
+    }));
     let mut rows = Vec::new();
     for (listed, coordinator) in shown {
         let mut lag = None;
@@ -64,11 +63,11 @@ pub(super) async fn groups(viewer: &Viewer, query: &ViewQuery) -> Viewed {
 }
 
 pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> Viewed {
-    viewer.broker.demand(&viewer.context, Operation::Describe, Resource::group(&query.name))?;
+    viewer.broker.admission.demand(&viewer.context, Operation::Describe, Resource::group(&query.name))?;
     let (state, described) = members(viewer, &query.name).await?;
     let (mut progress, mut members) = (committed(viewer, &query.name).await?, Vec::new());
     for ([id, client, host], mut assignment) in described {
-        assignment.retain(|topic, _| viewer.broker.shows_topic(&viewer.context, topic));
+        assignment.retain(|topic, _| viewer.broker.admission.shows_topic(&viewer.context, topic));
         let owned: Vec<_> = assignment
             .iter()
             .flat_map(|(topic, partitions)| partitions.iter().map(|it| (topic.clone(), *it)))
@@ -129,7 +128,7 @@ async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpRe
     };
     let shown = offsets
         .into_iter()
-        .filter(|it| viewer.broker.shows_topic(&viewer.context, &it.topic_partition.topic));
+        .filter(|it| viewer.broker.admission.shows_topic(&viewer.context, &it.topic_partition.topic));
     let progress =
         |offset: i64| PartitionProgress { committed: offset.try_into().ok(), ..PartitionProgress::default() };
     Ok(shown
@@ -144,7 +143,7 @@ async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) 
         Some(image.topics.named(topic)?.partitions.get(usize::try_from(*partition).ok()?)?.group)
     };
     let asked = progress.keys().skip(first).take(ENDS_MAX).filter_map(group_of).collect();
-    let ends = viewer.broker.ends(asked).await;
+    let ends = viewer.broker.replicas.ends(asked).await;
     for (partition, it) in progress {
         it.end = group_of(partition).and_then(|group| ends.get(&group)).map(|end| end.0);
     }
@@ -157,6 +156,7 @@ fn total_lag(progress: &GroupProgress) -> Option<u64> {
 }
 
 async fn ask(Viewer { broker, .. }: &Viewer, request: GroupRequest) -> Result<Answer, HttpRefusal> {
-    let asked = Box::pin(broker.ask_group_coordinator(request, Some(broker.clock.after(INQUIRY_WAIT))));
+    let asked =
+        Box::pin(broker.group_router.ask_group_coordinator(request, Some(broker.clock.after(INQUIRY_WAIT))));
     Ok(asked.await.map_err(|refused| unavailable(refused.text))?.answer)
 }

@@ -4,8 +4,7 @@ use super::{ConsoleView, ViewQuery, Viewer, unavailable};
 use crate::doors::http::answers::HttpRefusal;
 use crate::doors::http::header_text;
 use crate::limits::console::{REFRESH_INTERVAL, STREAMS_MAX, STREAMS_PER_USER_MAX};
-use crate::services::access::rights::Right;
-use crate::services::gate::ANONYMOUS;
+use crate::services::request::ANONYMOUS;
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::{IntoResponse, Response};
@@ -36,7 +35,7 @@ pub(super) async fn respond(
             () = keep_up(view, &viewer, query, first, &events) => {}
             () = events.closed() => {}
             // Else the door would wait for it.
-            () = viewer.broker.process.stopping.cancelled() => {}
+            () = viewer.broker.health.stopping.cancelled() => {}
             () = viewer.broker.stop.cancelled() => {}
         }
         drop(place);
@@ -96,11 +95,10 @@ async fn keep_up(
 async fn again(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> Result<String, HttpRefusal> {
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
     let _admitted = broker
+        .admission
         .admit_in_time(&mut context)
         .await
         .map_err(|_| unavailable("the session is no longer authorized"))?;
-    if let Right::OnCluster(operation) = viewer.right {
-        broker.demand(&context, operation, Resource::CLUSTER)?;
-    }
-    broker.metered(&context, view(viewer, query)).await
+    broker.admission.demand_declared(&context, viewer.right, None)?;
+    broker.admission.metered(&context, view(viewer, query)).await
 }

@@ -6,8 +6,8 @@ use crate::limits::console::{
     BROWSED_PARTITIONS_MAX, BROWSING_PAUSE, HEADERS_MAX, PAGE_BYTES_MAX, ROWS_MAX,
     SCANNED_IN_PLACE_BYTES_MAX, VALUE_BYTES_MAX,
 };
-use crate::services::inspection::Inquiry;
-use crate::services::inspection::excerpts::{BrowseFrom, Excerpt};
+use crate::services::inquiry::{BrowseFrom, Inquiry};
+use crate::services::inspection::excerpts::Excerpt;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -79,24 +79,30 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
         remarks.push(format!("Only the last {records_max} offsets of each partition were searched. To search all records, read \
          from the start."));
     }
-    let (outlook, mut by_leader) = (viewer.broker.outlook(), BTreeMap::<_, VecDeque<_>>::new());
+    let (outlook, mut by_leader) = (viewer.broker.liveness.outlook(), BTreeMap::<_, VecDeque<_>>::new());
     for (partition, record) in chosen {
         let from = cursor.get(&record.group.0).copied().unwrap_or(beginning);
         if matches!(from, BrowseFrom::Last(0)) {
             // If it cannot be read now, its end will be another one by the time it can.
             cursor.insert(record.group.0, BrowseFrom::Time(viewer.broker.clock.now().wall.0));
         }
-        by_leader.entry(viewer.broker.standing(&outlook, record).0).or_default().push_back(PartitionScan {
-            partition,
-            group: record.group.0,
-            from,
-            filter: query.filter.clone(),
-            records_max,
-            bytes_left,
-            next: if let Some(BrowseFrom::Offset(next)) = cursor.get(&record.group.0) { *next } else { 0 },
-            is_at_end: true,
-            found: Vec::new(),
-        });
+        by_leader.entry(viewer.broker.liveness.standing(&outlook, record).0).or_default().push_back(
+            PartitionScan {
+                partition,
+                group: record.group.0,
+                from,
+                filter: query.filter.clone(),
+                records_max,
+                bytes_left,
+                next: if let Some(BrowseFrom::Offset(next)) = cursor.get(&record.group.0) {
+                    *next
+                } else {
+                    0
+                },
+                is_at_end: true,
+                found: Vec::new(),
+            },
+        );
     }
     for (partition, outcome) in scan_all(viewer, by_leader).await {
         match outcome {
@@ -179,7 +185,7 @@ async fn scan_first(
         records_max: if scans[0].filter.is_empty() { scans[0].records_max as u64 } else { u64::MAX },
     };
     let (excerpts, batches): (Vec<Result<Excerpt, String>>, _) =
-        viewer.broker.inquire(leader.ok_or("it has no leader")?, inquiry).await?;
+        viewer.broker.inspection.inquire(leader.ok_or("it has no leader")?, inquiry).await?;
     if !(1..=scans.len()).contains(&excerpts.len()) {
         return Err("its leader sent an unexpected response".to_owned());
     }
@@ -209,7 +215,7 @@ impl PartitionScan {
         }
         tokio::time::sleep(BROWSING_PAUSE).await;
         let bytes = batches.iter().map(Bytes::len).sum();
-        broker.hold_up(broker.charge(&viewer.context, QuotaKind::Fetch, bytes)).await;
+        broker.admission.hold_up(broker.admission.charge(&viewer.context, QuotaKind::Fetch, bytes)).await;
         let is_light = bytes <= SCANNED_IN_PLACE_BYTES_MAX && batches.iter().all(|it| is_uncompressed(it));
         let scan = move || {
             self.take(&batches).map_err(|error| format!("at offset {}: {error}", self.next))?;

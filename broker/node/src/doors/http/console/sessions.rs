@@ -4,9 +4,9 @@ use super::{Console, Viewer};
 use crate::doors::http::answers::HttpRefusal;
 use crate::doors::http::header_text;
 use crate::limits::console::{SESSION_LIFETIME, SESSIONS_MAX, SESSIONS_PER_USER_MAX};
-use crate::services::access::logins::Login;
+use crate::services::admission::logins::Login;
 use crate::services::broker::Broker;
-use crate::services::gate::ANONYMOUS;
+use crate::services::request::ANONYMOUS;
 use axum::extract::Request;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -41,7 +41,7 @@ impl Console {
         let session = cookie.and_then(|cookie| {
             self.sessions.lock().iter().find(|it| it.cookie.is(cookie.as_bytes())).cloned()
         });
-        let session = session.filter(|session| broker.still_holds(&session.login));
+        let session = session.filter(|session| broker.admission.still_holds(&session.login));
         let lacks_token =
             session.as_ref().is_some_and(|it| !it.csrf_token.is(header("x-csrf-token").as_bytes()));
         if !request.method().is_safe() && lacks_token {
@@ -55,7 +55,7 @@ impl Console {
         let [cookie, csrf_token] =
             [(); 2].map(|()| Secret::new(URL_SAFE_NO_PAD.encode(random_bytes::<32>())));
         let mut sessions = self.sessions.lock();
-        sessions.retain(|session| broker.still_holds(&session.login));
+        sessions.retain(|session| broker.admission.still_holds(&session.login));
         let own: Vec<usize> =
             (0..sessions.len()).filter(|at| sessions[*at].login.principal == login.principal).collect();
         if own.len() >= SESSIONS_PER_USER_MAX || sessions.len() >= SESSIONS_MAX {
@@ -71,7 +71,7 @@ impl Viewer {
     /// Not after a logout, a new password, or the login's time.
     pub(super) fn is_still_let_in(&self) -> bool {
         let login = self.session.as_ref().map(|session| &session.login).or(self.login.as_ref());
-        login.is_none_or(|login| self.broker.still_holds(login))
+        login.is_none_or(|login| self.broker.admission.still_holds(login))
             && self
                 .session
                 .as_ref()

@@ -2,8 +2,9 @@
 
 use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
 use crate::security::AclMode;
-use crate::services::access::subjects::of_subject;
-use crate::services::inspection::{Inquiry, ToldLog, json_text};
+use crate::services::admission::subjects::of_subject;
+use crate::services::inquiry::{Inquiry, json_text};
+use crate::services::inspection::ToldLog;
 use crate::services::schemas::settings::compatibility;
 use crate::services::schemas::{self, Deleted, WhichVersion};
 use raftline_proto::access::{Operation, Resource};
@@ -33,7 +34,7 @@ struct ReplicaCell<'a> {
 }
 
 pub(super) async fn overview(viewer: &Viewer, _: &ViewQuery) -> Viewed {
-    Ok(viewer.broker.survey().await)
+    Ok(viewer.broker.inspection.survey().await)
 }
 
 pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> Viewed {
@@ -41,12 +42,12 @@ pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &View
     let mut all: Vec<_> = image
         .topics
         .iter()
-        .filter(|it| it.name.contains(&query.filter) && broker.shows_topic(context, &it.name))
+        .filter(|it| it.name.contains(&query.filter) && broker.admission.shows_topic(context, &it.name))
         .collect();
     all.sort_unstable_by_key(|topic| (topic.name.starts_with("__"), &topic.name));
     let ((total, shown), mut rows, mut seen) = (query.window(all), Vec::new(), 0);
     for topic in shown {
-        let counts = broker.count_partitions(&[topic], &mut seen).await;
+        let counts = broker.inspection.count_partitions(&[topic], &mut seen).await;
         rows.push(json!({
             "name": topic.name, "partitions": topic.partitions.len(), "replication": topic.replication(),
             "leaderless": counts.leaderless, "under_replicated": counts.under_replicated,
@@ -65,12 +66,13 @@ pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     let told = viewer
         .console
         .replicas
-        .get(broker.clock.monotonic(), groups, broker.inquire_all(nodes, &inquiry))
+        .get(broker.clock.monotonic(), groups, broker.inspection.inquire_all(nodes, &inquiry))
         .await;
-    let (outlook, sees_logs) = (broker.outlook(), viewer.may(Operation::Describe, Resource::CLUSTER));
+    let (outlook, sees_logs) =
+        (broker.liveness.outlook(), viewer.may(Operation::Describe, Resource::CLUSTER));
     let rows = shown.iter().enumerate().map(|(nth, &(partition, record))| {
         let log = |node: NodeId| told.get(&node)?.as_ref().ok()?.get(nth)?.as_ref();
-        let (leader, in_sync) = broker.standing(&outlook, record);
+        let (leader, in_sync) = broker.liveness.standing(&outlook, record);
         let replicas = record.replicas.iter().copied().chain(record.awaited()).map(|node| ReplicaCell {
             node: node.0,
             up: outlook.hears(node),
@@ -118,8 +120,10 @@ pub(super) async fn broker_configs(viewer: &Viewer, _: &ViewQuery) -> Viewed {
 pub(super) async fn subjects(Viewer { broker, context, .. }: &Viewer, query: &ViewQuery) -> Viewed {
     let known = &broker.view.image().schemas;
     let live = known.subjects("").filter(|(_, subject)| subject.versions.values().any(|it| !it.is_deleted));
-    let (total, shown) = query
-        .window(live.filter(|(name, _)| name.contains(&query.filter) && broker.shows_subject(context, name)));
+    let (total, shown) =
+        query.window(live.filter(|(name, _)| {
+            name.contains(&query.filter) && broker.admission.shows_subject(context, name)
+        }));
     let rows = shown
         .into_iter()
         .flat_map(|(name, _)| schemas::find(known, name, WhichVersion::Latest, Deleted::LeftOut));
@@ -129,7 +133,7 @@ pub(super) async fn subjects(Viewer { broker, context, .. }: &Viewer, query: &Vi
 
 pub(super) async fn subject(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     let (known, name) = (&viewer.broker.view.image().schemas, &query.name);
-    viewer.broker.demand(&viewer.context, Operation::Describe, of_subject(name))?;
+    viewer.broker.admission.demand(&viewer.context, Operation::Describe, of_subject(name))?;
     let version = query
         .number
         .map_or(WhichVersion::Latest, |it| WhichVersion::Number(it.try_into().unwrap_or(u32::MAX)));
@@ -147,9 +151,9 @@ pub(super) async fn schema(Viewer { broker, context, .. }: &Viewer, query: &View
         .and_then(|id| id.try_into().ok())
         .map(SchemaId)
         .ok_or_else(|| not_found("`number` is not a schema id"))?;
-    broker.demand_schema(context, [("", id)])?;
+    broker.admission.demand_schema(context, [("", id)])?;
     let (definition, used) = broker.schemas.for_readers(id).await?;
-    broker.demand_references(context, &used)?;
+    broker.admission.demand_references(context, &used)?;
     Ok(definition)
 }
 

@@ -32,7 +32,7 @@ pub(super) async fn schema(
 ) -> Told<ToldSchema> {
     let subject = options.subject.as_deref();
     let (schema, within) = broker.schemas.by_id(subject, id_of(&id)?, context.deadline).await?;
-    broker.demand_schema(&context, [(&*within, id_of(&id)?)])?;
+    broker.admission.demand_schema(&context, [(&*within, id_of(&id)?)])?;
     let text = broker.schemas.text(&within, &schema, options.format.as_deref()).await?;
     let mut told = ToldSchema::new(&schema, text);
     if options.fetch_max_id {
@@ -50,7 +50,7 @@ pub(super) async fn text(
 ) -> Result<SchemaText, HttpRefusal> {
     let subject = options.subject.as_deref();
     let (schema, within) = broker.schemas.by_id(subject, id_of(&id)?, context.deadline).await?;
-    broker.demand_schema(&context, [(&*within, id_of(&id)?)])?;
+    broker.admission.demand_schema(&context, [(&*within, id_of(&id)?)])?;
     Ok(SchemaText(broker.schemas.text(&within, &schema, options.format.as_deref()).await?))
 }
 
@@ -68,7 +68,7 @@ pub(super) async fn by_guid(
     Params(options): Params<IdOptions>,
 ) -> Told<ToldSchema> {
     let (schema, places) = broker.schemas.by_guid(guid_of(&guid)?, context.deadline).await?;
-    broker.demand_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
+    broker.admission.demand_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
     let within = places.first().map_or("", |(within, _)| within);
     let text = broker.schemas.text(within, &schema, options.format.as_deref()).await?;
     Ok(Answer(ToldSchema::new(&schema, text)))
@@ -87,7 +87,7 @@ pub(super) async fn of_guid(
     Place(guid): Place<String>,
 ) -> Told<Vec<ContextId>> {
     let (_, places) = broker.schemas.by_guid(guid_of(&guid)?, context.deadline).await?;
-    broker.demand_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
+    broker.admission.demand_schema(&context, places.iter().map(|(within, id)| (&**within, *id)))?;
     let told = |(within, id): (Arc<str>, SchemaId)| ContextId { context: context_name(&within), id: id.0 };
     Ok(Answer(places.into_iter().map(told).collect()))
 }
@@ -118,7 +118,7 @@ pub(super) async fn versions(
     };
     let versions = schemas
         .versions_of(within, id)
-        .filter(|(name, number)| is_told(name, *number) && broker.shows_subject(&context, name));
+        .filter(|(name, number)| is_told(name, *number) && broker.admission.shows_subject(&context, name));
     Ok(Answer(listing.page(versions.map(|(name, version)| VersionOf { subject: name.to_string(), version }))))
 }
 

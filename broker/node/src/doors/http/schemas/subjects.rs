@@ -57,7 +57,7 @@ pub(super) async fn list(
     let subjects = image
         .schemas
         .subjects("")
-        .filter(|(name, _)| listing.names(name) && broker.shows_subject(&context, name));
+        .filter(|(name, _)| listing.names(name) && broker.admission.shows_subject(&context, name));
     let names = subjects.filter(|(_, subject)| is_told(subject)).map(|(name, _)| name.to_string());
     Ok(Answer(listing.page(names)))
 }
@@ -69,11 +69,11 @@ pub(super) async fn contexts(
 ) -> Told<Vec<String>> {
     let image = broker.schemas.current(context.deadline).await?;
     let is_shown = |within: &str| {
-        broker.shows_subject(&context, within)
+        broker.admission.shows_subject(&context, within)
             || image
                 .schemas
                 .subjects(within)
-                .any(|(name, _)| name.starts_with(within) && broker.shows_subject(&context, name))
+                .any(|(name, _)| name.starts_with(within) && broker.admission.shows_subject(&context, name))
     };
     // The default one in any case.
     let names = image
@@ -96,8 +96,9 @@ pub(super) async fn schemas(
 ) -> Result<Response, HttpRefusal> {
     let image = broker.schemas.current(context.deadline).await?;
     let schemas = &image.schemas;
-    let subjects =
-        schemas.subjects("").filter(|(name, _)| listing.names(name) && broker.shows_subject(&context, name));
+    let subjects = schemas
+        .subjects("")
+        .filter(|(name, _)| listing.names(name) && broker.admission.shows_subject(&context, name));
     let all = subjects.flat_map(|(name, _)| {
         let versions = versions_of(schemas, name, listing.deleted()).unwrap_or_default();
         let before = if listing.latest_only { versions.len().saturating_sub(1) } else { 0 };
@@ -194,14 +195,14 @@ pub(super) async fn referrers(
     let referrers = schemas.referrers(&found.subject, found.version).filter(|(within, id)| {
         schemas
             .versions_of(within, *id)
-            .any(|(name, number)| is_told(name, number) && broker.shows_subject(&context, name))
+            .any(|(name, number)| is_told(name, number) && broker.admission.shows_subject(&context, name))
     });
     Ok(Answer(listing.page(referrers.map(|(_, id)| id.0))))
 }
 
 fn draft(broker: &Broker, context: &Context, sent: SentSchema) -> Result<SchemaDraft, HttpRefusal> {
     let draft = SchemaDraft::try_from(sent)?;
-    broker.demand_references(context, &draft.references)?;
+    broker.admission.demand_references(context, &draft.references)?;
     Ok(draft)
 }
 

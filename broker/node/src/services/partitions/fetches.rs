@@ -1,14 +1,12 @@
 //! Reading several partitions for one request: what is there, or a wait until there is enough of it over all of them.
 
-use super::broker::Broker;
-use super::partitions::{Fetch, Partitions, fetched};
+use super::{Fetch, Partitions, fetched};
 use crate::engine::fetch_budget::FetchBudget;
 use crate::engine::handle::{Busy, ReplySink};
 use crate::engine::payload::{FetchedBatches, OutReply};
 use bytes::Bytes;
 use raftline_proto::batch::BatchHeader;
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
-use raftline_proto::metadata::PartitionRecord;
 use raftline_proto::time::Monotonic;
 use raftline_shard::types::{FetchError, RequestId, ServedBy};
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,25 +32,6 @@ pub(crate) enum ReadRoute {
     Here(ServedBy),
     /// From this follower, which is in its rack. The leader checks the offset, and gives no records.
     Follower(NodeId),
-}
-
-impl Broker {
-    /// For a consumer in this rack; empty if it names none. Only replicas that are in sync are read from.
-    pub(crate) fn read_route(&self, record: &PartitionRecord, rack: &str) -> ReadRoute {
-        let from_leader = ReadRoute::Here(ServedBy::Leader);
-        if rack.is_empty() {
-            return from_leader;
-        }
-        let (own, image) = (self.identity.node(), self.view.image());
-        let leader = self.view.leader(record.group).and_then(|known| known.leader);
-        let mut near = self.outlook().replicas(&self.view, record, leader).in_sync;
-        near.retain(|node| image.rack(*node) == Some(rack) && !record.witnesses().contains(node));
-        match near.first() {
-            _ if near.contains(&own) => ReadRoute::Here(ServedBy::AnyReplica),
-            Some(follower) if leader == Some(own) => ReadRoute::Follower(*follower),
-            _ => from_leader,
-        }
-    }
 }
 
 /// What a request wants of all its partitions together.

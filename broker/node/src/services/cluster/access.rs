@@ -1,18 +1,8 @@
-//! Who a client is, what it may do, and how much of it.
-//!
-//! In reading order: `logins` with `backoff`, `rights` with `subjects`, `quotas`, `connections`; and here, how users, ACLs and
-//! quotas are read and changed.
+//! Reads and changes the cluster's users, ACLs and quotas.
 
-mod backoff;
-pub(crate) mod connections;
-pub(crate) mod logins;
-pub(crate) mod quotas;
-pub(crate) mod rights;
-pub(crate) mod subjects;
-
-use super::broker::Broker;
-use super::gate::RequestContext;
+use super::Cluster;
 use crate::engine::coordinator::{Reason, Refused};
+use crate::services::request::RequestContext;
 use raftline_proto::access::{AccessRecord, ScramCredential, ScramMechanism};
 use raftline_security::scram;
 use raftline_shard::coordinator::access::check;
@@ -20,22 +10,13 @@ use raftline_shard::image::access::Access;
 use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
 
-/// What a broker remembers from one request to the next.
-#[derive(Default)]
-pub(crate) struct AccessState {
-    pub(super) logins: logins::Logins,
-    decisions: rights::Decisions,
-    pub(super) quotas: quotas::Quotas,
-    pub(super) connections: std::sync::Arc<connections::ConnectionCounts>,
-}
-
-impl Broker {
+impl Cluster {
     /// Users, ACLs and quotas with every change that anybody was told of before.
     pub(crate) async fn confirmed_access(&self, request: &RequestContext) -> Result<Access, Refused> {
         if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
             return Ok(Access::default());
         }
-        let image = self.cluster.confirmed_image(request.deadline).await?;
+        let image = self.confirmed_image(request.deadline).await?;
         Ok(image.ok_or(CoordinatorError::Busy)?.access.clone())
     }
 
@@ -54,9 +35,9 @@ impl Broker {
             let command = CoordinatorCommand::ChangeAccess(part.to_vec());
             if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
                 // An older leader could not say what is wrong.
-                self.cluster.validate(&command)?;
+                self.validate(&command)?;
             }
-            self.cluster.execute(command, request.deadline).await?;
+            self.execute(command, request.deadline).await?;
         }
         Ok(())
     }

@@ -1,9 +1,9 @@
 //! How much a client may ask of this broker (KIP-13, KIP-55, KIP-124). Nothing is refused: who has taken too much waits until that is paid for.
 
+use super::Admission;
 use crate::engine::counts::Count;
 use crate::limits::security::{QUOTA_BUCKETS_MAX, QUOTA_BURST, THROTTLE_MAX};
-use crate::services::broker::Broker;
-use crate::services::gate::{ANONYMOUS, BROKERS, RequestContext};
+use crate::services::request::{ANONYMOUS, BROKERS, RequestContext};
 use parking_lot::Mutex;
 use raftline_proto::access::{EntityName, QuotaEntity, QuotaKind};
 use raftline_proto::time::Monotonic;
@@ -100,17 +100,17 @@ impl Quotas {
     }
 }
 
-impl Broker {
+impl Admission {
     /// Counts bytes against the client's quota, if it has one. Gives how long it has to wait for that and all before.
     pub(crate) fn charge(&self, request: &RequestContext, kind: QuotaKind, bytes: usize) -> Duration {
-        let take = |allowance| self.access.quotas.take(allowance, bytes as f64, self.clock.monotonic());
+        let take = |allowance| self.quotas.take(allowance, bytes as f64, self.clock.monotonic());
         self.allowance(request, kind).map(take).unwrap_or_default()
     }
 
     /// Waits for a quota, but not beyond a stop.
     pub(crate) async fn hold_up(&self, time: Duration) {
         if !time.is_zero() {
-            self.access.quotas.throttled.add(micros(time));
+            self.quotas.throttled.add(micros(time));
             self.stop.run_until_cancelled(tokio::time::sleep(time)).await;
         }
     }
@@ -133,7 +133,7 @@ impl Broker {
             let began = self.clock.monotonic();
             let polled = std::pin::Pin::new(&mut work).poll(context);
             let now = self.clock.monotonic();
-            self.access.quotas.take_time(allowance, now.since(began), now);
+            self.quotas.take_time(allowance, now.since(began), now);
             polled
         })
         .await
@@ -142,7 +142,7 @@ impl Broker {
     /// Counts time that a worker thread spent on the request against the client's request quota.
     pub(crate) fn charge_time(&self, request: &RequestContext, time: Duration) {
         if let Some(allowance) = self.allowance(request, QuotaKind::RequestTime) {
-            self.access.quotas.take_time(allowance, time, self.clock.monotonic());
+            self.quotas.take_time(allowance, time, self.clock.monotonic());
         }
     }
 
@@ -151,7 +151,7 @@ impl Broker {
             return None;
         }
         let user = request.principal.strip_prefix("User:")?;
-        self.view.with_image(|image| self.access.quotas.find(&image.access, kind, user, &request.client_id))
+        self.view.with_image(|image| self.quotas.find(&image.access, kind, user, &request.client_id))
     }
 }
 

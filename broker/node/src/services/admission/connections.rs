@@ -1,11 +1,11 @@
 //! How many connections a listener takes, how many of one address, and how fast (KIP-402, KIP-612).
 
+use super::Admission;
 use super::quotas::Allowance;
 use crate::engine::counts::Count;
 use crate::limits::security::{CONNECTION_WAIT_MAX, UNPROVEN_CONNECTIONS_MAX, UNPROVEN_CONNECTIONS_MIN};
 use crate::services::audit::Outcome;
-use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
+use crate::services::request::RequestContext;
 use parking_lot::Mutex;
 use raftline_proto::access::{EntityName, QuotaEntity, QuotaKind};
 use std::collections::hash_map::Entry;
@@ -41,7 +41,7 @@ pub(crate) enum Counting {
     Deferred,
 }
 
-impl Broker {
+impl Admission {
     /// Waits until the rates allow one more. `None`: it is to be closed.
     pub(crate) async fn admit_connection(
         &self,
@@ -63,7 +63,7 @@ impl Broker {
         let max = of_listener(&self.security.config.connections.count_per_address, client)
             .unwrap_or(UNPROVEN_CONNECTIONS_MAX)
             .max(UNPROVEN_CONNECTIONS_MIN);
-        let mut permit = ConnectionPermit::new(&self.access.connections);
+        let mut permit = ConnectionPermit::new(&self.connections);
         if permit.count((Arc::clone(&client.listener), LIMIT, client.ip()), max) {
             Some(permit)
         } else {
@@ -72,7 +72,7 @@ impl Broker {
     }
 
     fn refuse_connection(&self, client: &RequestContext, limit: &str) -> Option<ConnectionPermit> {
-        self.access.connections.refused.add(1);
+        self.connections.refused.add(1);
         self.audit.refusal(client, ("connect", ""), Outcome::OverQuota, limit);
         None
     }
@@ -83,9 +83,9 @@ impl Broker {
         client: &RequestContext,
         counting: Counting,
     ) -> Result<(ConnectionPermit, Duration), &'static str> {
-        let (limits, quotas) = (&self.security.config.connections, &self.access.quotas);
+        let (limits, quotas) = (&self.security.config.connections, &self.quotas);
         let here = |limits: &BTreeMap<String, u32>| of_listener(limits, client);
-        let mut permit = ConnectionPermit::new(&self.access.connections);
+        let mut permit = ConnectionPermit::new(&self.connections);
         for (name, max, address, counting) in [
             ("max-connections-per-address", &limits.count_per_address, client.ip(), Counting::Now),
             ("max-connections", &limits.count, None, counting),
@@ -126,7 +126,7 @@ impl Broker {
                     .quotas
                     .get(&(QuotaEntity { ip: Some(name), ..QuotaEntity::default() }, QuotaKind::Connections))
             });
-        Some(self.access.quotas.allowance(ip, rate?.get()))
+        Some(self.quotas.allowance(ip, rate?.get()))
     }
 }
 

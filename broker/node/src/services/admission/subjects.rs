@@ -1,9 +1,9 @@
 //! Rights to schemas are rights to topics: Kafka's tools can give them, and whoever may write a topic may register its schemas.
 
+use super::Admission;
 use super::rights::Denial;
 use crate::security::AclMode;
-use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
+use crate::services::request::RequestContext;
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::SchemaReference;
@@ -20,7 +20,7 @@ pub(crate) fn of_subject(subject: &str) -> Resource<'_> {
     }
 }
 
-impl Broker {
+impl Admission {
     pub(crate) fn shows_subject(&self, request: &RequestContext, subject: &str) -> bool {
         self.may(request, Operation::Describe, of_subject(subject))
     }

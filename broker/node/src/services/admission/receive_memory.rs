@@ -1,9 +1,9 @@
 //! Memory for large requests, from when they begin to arrive until they are served. It is reserved before any permission is known.
 
-use super::broker::Broker;
-use super::fair_budget::{FairBudget, Reservation};
+use super::Admission;
 use crate::limits::KAFKA_FRAME_TIMEOUT;
 use crate::security::AclMode;
+use crate::services::fair_budget::{FairBudget, Reservation};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -15,7 +15,7 @@ pub(crate) struct ReceiveMemory {
     deadline: Option<Instant>,
 }
 
-impl Broker {
+impl Admission {
     /// Waits until `budget` has room for a request of `bytes`.
     ///
     /// If ACLs are enforced, the principal is limited to its share and must send at least 1 MiB per second after a grace period.

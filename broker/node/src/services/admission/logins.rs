@@ -1,11 +1,11 @@
 //! Clients prove who they are: by an exchange of SASL, or by what a request carries. All doors have the same users.
 
+use super::Admission;
 use super::backoff::LoginQueues;
 use crate::engine::counts::Count;
 use crate::limits::security::{LOGIN_WAIT_MAX, PASSWORD_LANES, PASSWORDS_CACHED_MAX, TICKET_LIFETIME};
 use crate::services::audit::Outcome;
-use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
+use crate::services::request::RequestContext;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
@@ -85,7 +85,7 @@ impl Logins {
 
 /// Counted when it is dropped: a client may hang up as soon as it sees that no welcome comes.
 struct LoginAttempt<'a> {
-    broker: &'a Broker,
+    admission: &'a Admission,
     request: &'a RequestContext,
     user: &'a str,
     failure: Option<String>,
@@ -93,12 +93,17 @@ struct LoginAttempt<'a> {
 
 impl Drop for LoginAttempt<'_> {
     fn drop(&mut self) {
-        let Self { broker, request, user, failure } = self;
-        let Some(why) = failure else { return broker.access.logins.accepted.add(1) };
-        broker.access.logins.failed.add(1);
+        let Self { admission, request, user, failure } = self;
+        let Some(why) = failure else { return admission.logins.accepted.add(1) };
+        admission.logins.failed.add(1);
         // What is no user's name may be a password in the wrong field.
-        let named = broker.known_credential(user, ScramMechanism::ALL).map(|_| format!("user:{user}"));
-        broker.audit.refusal(request, ("login", &named.unwrap_or_default()), Outcome::Unauthenticated, why);
+        let named = admission.known_credential(user, ScramMechanism::ALL).map(|_| format!("user:{user}"));
+        admission.audit.refusal(
+            request,
+            ("login", &named.unwrap_or_default()),
+            Outcome::Unauthenticated,
+            why,
+        );
     }
 }
 
@@ -108,7 +113,7 @@ impl From<SaslError> for LoginError {
     }
 }
 
-impl Broker {
+impl Admission {
     /// Takes the client's next message. Gives the answer, and the login once that is the last.
     pub(crate) async fn sasl_step(
         &self,
@@ -184,7 +189,7 @@ impl Broker {
 
     /// Counts and audits a client that is turned away before it has shown anything to judge.
     pub(crate) fn turn_away(&self, request: &RequestContext, why: &str) {
-        self.access.logins.failed.add(1);
+        self.logins.failed.add(1);
         self.audit.refusal(request, ("login", ""), Outcome::Unauthenticated, why);
     }
 
@@ -205,12 +210,12 @@ impl Broker {
         judging: impl Future<Output = Result<T, LoginError>>,
     ) -> Result<T, LoginError> {
         let mut attempt = LoginAttempt {
-            broker: self,
+            admission: self,
             request,
             user,
             failure: Some("the client did not wait for the verdict".into()),
         };
-        let judged = timeout(LOGIN_WAIT_MAX, self.access.logins.queues.in_turn(request.ip(), judging)).await;
+        let judged = timeout(LOGIN_WAIT_MAX, self.logins.queues.in_turn(request.ip(), judging)).await;
         let judged = judged.unwrap_or(Err((LoginError::Unavailable, Duration::ZERO)));
         attempt.failure = judged.as_ref().err().map(|(error, _)| error.to_string());
         drop(attempt);
@@ -222,7 +227,7 @@ impl Broker {
 
     async fn check_password(&self, user: &str, password: Secret) -> Result<Login, LoginError> {
         self.check_offered(Mechanism::Plain)?;
-        let (logins, known) = (&self.access.logins, self.credential(user, ScramMechanism::ALL));
+        let (logins, known) = (&self.logins, self.credential(user, ScramMechanism::ALL));
         let digest = logins.sign(&[b"password", &known.credential.stored_key, password.expose().as_bytes()]);
         if !logins.verified.lock().contains(&digest) {
             let lane = Arc::clone(&logins.lanes).acquire_owned().await;
@@ -283,9 +288,7 @@ impl Broker {
     ) -> Secret {
         let said = [&given.0.to_le_bytes()[..], &mechanism.code().to_le_bytes(), user.as_bytes()].concat();
         Secret::new(
-            STANDARD.encode(
-                [self.access.logins.sign(&[b"ticket", &credential.stored_key, &said]), said].concat(),
-            ),
+            STANDARD.encode([self.logins.sign(&[b"ticket", &credential.stored_key, &said]), said].concat()),
         )
     }
 

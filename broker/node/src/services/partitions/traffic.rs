@@ -4,7 +4,6 @@
 use crate::clock::Clock;
 use crate::engine::counts::Count;
 use crate::engine::latency::{PartitionLatency, TopicLatency};
-use crate::services::broker::Broker;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use parking_lot::RwLock;
@@ -19,7 +18,7 @@ use std::sync::{Arc, OnceLock};
 pub(in crate::services) struct Traffic {
     /// With a quick hash: there is a look-up for each batch, and nobody outside chooses the keys.
     flows: RwLock<HashMap<GroupId, Flow, RandomState>>,
-    pub(super) latencies: RwLock<BTreeMap<TopicId, Arc<TopicLatency>>>,
+    pub(in crate::services) latencies: RwLock<BTreeMap<TopicId, Arc<TopicLatency>>>,
 }
 
 #[derive(Debug, Default)]
@@ -93,7 +92,7 @@ impl Traffic {
     }
 
     /// Sums the partitions of each topic.
-    pub(super) fn by_topic(&self, image: &MetadataImage) -> BTreeMap<TopicId, Volume> {
+    pub(in crate::services) fn by_topic(&self, image: &MetadataImage) -> BTreeMap<TopicId, Volume> {
         let (mut found, flows) = (BTreeMap::new(), self.flows.read());
         for topic in image.topics.iter() {
             for flow in topic.partitions.iter().filter_map(|partition| flows.get(&partition.group)) {
@@ -104,65 +103,9 @@ impl Traffic {
         found
     }
 
-    fn forget_deleted(&self, image: &MetadataImage) {
+    pub(super) fn forget_deleted(&self, image: &MetadataImage) {
         self.flows.write().retain(|group, _| !image.deleted_groups.contains(*group));
         self.latencies.write().retain(|topic, _| image.topics.get(*topic).is_some());
-    }
-}
-
-impl Broker {
-    /// Frees the counters and histograms of deleted topics, whether or not the metrics are ever scraped.
-    pub(crate) async fn forget_deleted_traffic(self: Arc<Self>) {
-        let (mut changes, mut known) = (self.view.changes(), self.view.image());
-        while changes.changed().await.is_ok() {
-            let image = self.view.image();
-            if image.applied != known.applied && image.deleted_groups != known.deleted_groups {
-                self.partitions.traffic.forget_deleted(&image);
-            }
-            known = image;
-        }
-    }
-}
-
-/// How the traffic was told. A counter must never go back, be a topic among the busiest or not: so what is new since the last look is
-/// added to what the topic, or the others together, were told to have.
-#[derive(Debug, Default)]
-pub(super) struct TrafficShares {
-    seen: BTreeMap<TopicId, Volume>,
-    told: BTreeMap<TopicId, Volume>,
-    others: Volume,
-}
-
-impl TrafficShares {
-    /// What is told of the `count` topics with the most bytes, and of the others together.
-    pub(super) fn of(
-        &mut self,
-        now: BTreeMap<TopicId, Volume>,
-        count: usize,
-    ) -> (Vec<(TopicId, Volume)>, Volume) {
-        let mut busiest: Vec<TopicId> = now.keys().copied().collect();
-        busiest.sort_by_key(|topic| {
-            let [_, received, _, sent] = now[topic];
-            std::cmp::Reverse(received + sent)
-        });
-        busiest.truncate(count);
-        busiest.sort_unstable();
-        for (topic, volume) in &now {
-            let seen = self.seen.get(topic).copied().unwrap_or_default();
-            let told = match busiest.binary_search(topic) {
-                Ok(_) => self.told.entry(*topic).or_default(),
-                Err(_) => &mut self.others,
-            };
-            for ((told, volume), seen) in told.iter_mut().zip(volume).zip(seen) {
-                *told += volume.saturating_sub(seen);
-            }
-        }
-        self.told.retain(|topic, _| now.contains_key(topic));
-        self.seen = now;
-        (
-            busiest.into_iter().filter_map(|topic| Some((topic, *self.told.get(&topic)?))).collect(),
-            self.others,
-        )
     }
 }
 
@@ -179,19 +122,5 @@ mod tests {
         traffic.forget_deleted(&image);
         assert_eq!(traffic.total(), [1, 30, 0, 0]);
         assert!(!traffic.latencies.read().contains_key(&TopicId(1)));
-    }
-
-    #[test]
-    fn no_counter_goes_back_when_another_topic_becomes_busier() {
-        let mut shares = TrafficShares::default();
-        let volume = |bytes| [bytes / 10, bytes, 0, 0];
-        let now = |one, two| BTreeMap::from([(TopicId(1), volume(one)), (TopicId(2), volume(two))]);
-        let told = shares.of(now(100, 10), 1);
-        assert_eq!(told, (vec![(TopicId(1), volume(100))], volume(10)));
-        let told = shares.of(now(110, 500), 1);
-        assert_eq!(told, (vec![(TopicId(2), volume(490))], volume(20)));
-        let told = shares.of(now(1000, 500), 1);
-        assert_eq!(told, (vec![(TopicId(1), volume(990))], volume(20)), "it goes on where it stood");
-        assert_eq!(shares.of(BTreeMap::new(), 1), (vec![], volume(20)));
     }
 }

@@ -1,6 +1,6 @@
 //! Changes of the configs of a topic or a broker, as clients ask for them.
 
-use super::cluster::{Cluster, NoTopic};
+use super::{Cluster, NoTopic};
 use crate::engine::coordinator::{Reason, Refused};
 use raftline_proto::ids::NodeId;
 use raftline_shard::coordinator::broker_configs::{BROKER_CONFIG_KEYS, CORDONED_LOG_DIRS};

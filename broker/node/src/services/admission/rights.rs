@@ -1,10 +1,11 @@
 //! The one place where it is decided whether a principal may do something to a resource. Doors only say what a request names.
 
+use super::subjects::of_subject;
+use super::{Admission, Denied};
 use crate::limits::security::DECISIONS_MAX;
 use crate::security::{AclMode, SecurityConfig};
 use crate::services::audit::Outcome;
-use crate::services::broker::Broker;
-use crate::services::gate::RequestContext;
+use crate::services::request::{RequestContext, Work};
 use parking_lot::RwLock;
 use raftline_machines::consumer_groups::types::TopicFilter;
 use raftline_proto::access::{Acl, Operation, Permission, Resource, ResourceType};
@@ -70,7 +71,7 @@ struct KnownDecision {
     is_allowed: bool,
 }
 
-impl Broker {
+impl Admission {
     /// For what a request names. A denial is counted and audited; with `--acls log` that is all.
     pub(crate) fn demand(
         &self,
@@ -82,6 +83,24 @@ impl Broker {
             Ok(())
         } else {
             self.deny(request, operation, resource)
+        }
+    }
+
+    /// Checks the permission that a gRPC method or an HTTP path declares. `subject` is the schema subject in the path, if any.
+    pub(crate) fn demand_declared(
+        &self,
+        request: &RequestContext,
+        right: Right,
+        subject: Option<&str>,
+    ) -> Result<(), Denial> {
+        match (right, subject) {
+            (Right::OnSubject(operation), Some(subject)) => {
+                self.demand(request, operation, of_subject(subject))
+            }
+            (Right::OnSubject(operation) | Right::OnCluster(operation), _) => {
+                self.demand(request, operation, Resource::CLUSTER)
+            }
+            (Right::Public | Right::ByName, _) => Ok(()),
         }
     }
 
@@ -132,6 +151,16 @@ impl Broker {
             return Ok(());
         }
         self.demand(request, Operation::Delete, Resource::topic(topic))
+    }
+
+    /// Checks whether a metadata request may create a missing topic. It was admitted only as a read, so the gate is asked again.
+    pub(in crate::services) fn demand_auto_creation(
+        &self,
+        request: &RequestContext,
+        topic: &str,
+    ) -> Result<(), Denied> {
+        self.ask_gate(&RequestContext { work: Work::Alter, ..request.clone() })?;
+        self.demand_creation(request, topic).map_err(|_| Denied)
     }
 
     /// The right to write some topic (KIP-679), or the older one on the cluster.
@@ -198,7 +227,7 @@ impl Broker {
                 return self.is_super_user(&request.principal);
             }
             let (acls, client) = (&image.access.acls, (&*request.principal, request.ip()));
-            self.access.decisions.recall(acls, request, operation, resource, || match resource {
+            self.decisions.recall(acls, request, operation, resource, || match resource {
                 Some(resource) => self.ground(acls, client, operation, resource).allows(),
                 // No ACL has the empty name: it stands for the topics that none names.
                 None => {

@@ -1,0 +1,109 @@
+//! Rate, errors and duration of each API of each door, found without a lock.
+
+use crate::engine::counts::{Count, Distribution};
+use crate::engine::trace::Trace;
+use crate::services::request::{BROKERS, GRPC, HTTP, RequestContext, Work};
+use raftline_proto::time::Monotonic;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// The counters that requests update, and the sampler that picks requests to trace.
+#[derive(Debug, Default)]
+pub(in crate::services) struct RequestMetrics {
+    pub(in crate::services) apis: ApiTable,
+    /// Denied requests, in the order of [`DOORS`].
+    pub(in crate::services) denied: [Count; DOORS.len()],
+    /// One request in this many is traced; 0 disables tracing.
+    trace_every: u32,
+    /// The earliest time of the next trace, in microseconds of the monotonic clock.
+    next_trace: AtomicU64,
+}
+
+impl RequestMetrics {
+    pub(super) fn new(trace_every: u32) -> Self {
+        Self { trace_every, ..Self::default() }
+    }
+
+    /// A request was answered, or nobody waits for it any more.
+    pub(super) fn measure(&self, request: &RequestContext, took: Duration, trace_id: Option<u128>) {
+        self.apis.of(door(request), request.api, request.work).times.add_traced(took, trace_id);
+    }
+
+    #[cold]
+    pub(super) fn count_error(&self, request: &RequestContext) {
+        self.apis.of(door(request), request.api, request.work).errors.add(1);
+    }
+
+    /// By chance and not by count, which would fall into step with clients that alternate.
+    pub(super) fn sample(&self, request: &RequestContext, now: Monotonic) -> Option<Arc<Trace>> {
+        if self.trace_every == 0
+            || now.0 < self.next_trace.load(Ordering::Relaxed)
+            || !rand::random_ratio(1, self.trace_every)
+        {
+            return None;
+        }
+        self.next_trace.store((now + TRACE_PAUSE).0, Ordering::Relaxed);
+        Some(Trace::begin((DOORS[door(request)], request.api), now, None))
+    }
+
+    pub(super) fn count_denied(&self, request: &RequestContext) {
+        self.denied[door(request)].add(1);
+    }
+}
+
+/// Which of [`DOORS`] the request came by: Kafka's listeners have names of their own.
+fn door(request: &RequestContext) -> usize {
+    match &*request.listener {
+        GRPC => 1,
+        HTTP => 2,
+        BROKERS => 3,
+        _ => 0,
+    }
+}
+
+/// From one sampled request to the next, at least: each is a line in the log.
+const TRACE_PAUSE: Duration = Duration::from_millis(10);
+
+/// The values of the `door` metric label.
+pub(in crate::services) const DOORS: [&str; 4] = ["kafka", "grpc", "http", "brokers"];
+
+/// Several times as many as all doors' tables have names. No client chooses one.
+const PLACES: usize = 509;
+
+/// A hash table that only grows.
+#[derive(Debug)]
+pub(in crate::services) struct ApiTable([OnceLock<Box<ApiCounts>>; PLACES]);
+
+#[derive(Debug)]
+pub(in crate::services) struct ApiCounts {
+    pub(in crate::services) door: usize,
+    pub(in crate::services) api: &'static str,
+    pub(in crate::services) work: Work,
+    pub(in crate::services) times: Distribution,
+    pub(in crate::services) errors: Count,
+}
+
+impl Default for ApiTable {
+    fn default() -> Self {
+        Self([const { OnceLock::new() }; PLACES])
+    }
+}
+
+impl ApiTable {
+    fn of(&self, door: usize, api: &'static str, work: Work) -> &ApiCounts {
+        let hash = usize::from(api.bytes().next().unwrap_or(0)) * 131 + api.len() * 4 + door;
+        let new = || {
+            Box::new(ApiCounts { door, api, work, times: Distribution::default(), errors: Count::default() })
+        };
+        let mut places = (hash..hash + PLACES).map(|place| self.0[place % PLACES].get_or_init(new));
+        places
+            .find(|counts| (counts.door, counts.api) == (door, api))
+            .expect("there are more places than names")
+    }
+
+    /// Those that were asked for since the start.
+    pub(in crate::services) fn iter(&self) -> impl Iterator<Item = &ApiCounts> {
+        self.0.iter().filter_map(|place| place.get().map(Box::as_ref))
+    }
+}

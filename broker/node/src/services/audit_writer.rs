@@ -1,0 +1,105 @@
+//! From a broker's queue of events into the audit topic, on whichever broker leads it: in order, and at least once.
+
+use super::audit::AuditLog;
+use super::cluster::Cluster;
+use super::forward::Forwarder;
+use super::local_node::LocalNode;
+use super::partitions::Partitions;
+use crate::clock::Clock;
+use crate::engine::handle::ReplySink;
+use crate::engine::view::NodeView;
+use crate::limits;
+use crate::limits::security::{AUDIT_BATCH_MAX, AUDIT_WAIT};
+use crate::services::forward::LeaderRoute;
+use crate::services::partitions::{Append, Writable, produced};
+use crate::services::request::Arrival;
+use bytes::Bytes;
+use raftline_proto::batch::{self, Builder, Codec};
+use raftline_shard::coordinator::internal::AUDIT;
+use raftline_shard::limits::ACCESS_LEVEL;
+use raftline_shard::types::Durability;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+
+/// The service that appends queued audit events to the audit topic.
+pub(crate) struct AuditWriter {
+    view: Arc<NodeView>,
+    clock: Clock,
+    audit: Arc<AuditLog>,
+    forwarder: Arc<Forwarder>,
+    cluster: Arc<Cluster>,
+    partitions: Arc<Partitions>,
+}
+
+impl AuditWriter {
+    pub(super) fn new(
+        node: &LocalNode,
+        audit: &Arc<AuditLog>,
+        forwarder: &Arc<Forwarder>,
+        cluster: &Arc<Cluster>,
+        partitions: &Arc<Partitions>,
+    ) -> Self {
+        Self {
+            view: Arc::clone(&node.view),
+            clock: node.clock,
+            audit: Arc::clone(audit),
+            forwarder: Arc::clone(forwarder),
+            cluster: Arc::clone(cluster),
+            partitions: Arc::clone(partitions),
+        }
+    }
+
+    /// Makes the topic, and appends what is queued until the process stops.
+    pub(super) async fn run(self: Arc<Self>) {
+        let log = &self.audit;
+        let (mut queued, mut events) = (log.queued.lock().await, Vec::new());
+        self.view.current().await;
+        while log.has_topic() && self.cluster.topic(AUDIT.name).is_none() {
+            let is_possible = self.view.image().feature_level >= ACCESS_LEVEL;
+            if !is_possible || self.cluster.make_internal_topic(&AUDIT).await.is_err() {
+                log.set_stalled(true);
+                tokio::time::sleep(AUDIT_WAIT).await;
+            }
+        }
+        log.set_stalled(false);
+        while queued.recv_many(&mut events, AUDIT_BATCH_MAX).await > 0 {
+            loop {
+                let mut batch = Builder::new(Codec::None);
+                for event in &events {
+                    batch
+                        .push(self.clock.now().wall, None, Some(event.json.as_bytes()), &[])
+                        .expect("events are few and short");
+                }
+                let is_written = self.deliver_audit(batch.build()).await.is_some();
+                log.set_stalled(!is_written);
+                if is_written {
+                    break;
+                }
+                tokio::time::sleep(AUDIT_WAIT / 5).await;
+            }
+            events.clear();
+        }
+    }
+
+    async fn deliver_audit(&self, batch: Bytes) -> Option<()> {
+        let group = self.cluster.topic(AUDIT.name)?.partitions.first()?.group;
+        match self.forwarder.leader(group, AUDIT_WAIT).await.ok()? {
+            LeaderRoute::Here => self.append_audit(batch).await,
+            LeaderRoute::There(node, leader) => {
+                self.forwarder.unless_down(node, leader.append_audit(batch)).await?.ok()
+            }
+        }
+    }
+
+    /// `None` unless this broker leads the topic and a majority has the batch.
+    pub(crate) async fn append_audit(&self, bytes: Bytes) -> Option<()> {
+        let topic = self.cluster.topic(AUDIT.name)?;
+        let (writable, group) = (Writable::by_brokers(&topic), self.partitions.find(&topic, 0).ok()?.group);
+        let (info, deadline) = (batch::validate(&bytes).ok()?, self.clock.after(limits::FORWARD_TIMEOUT));
+        let (sender, reply) = oneshot::channel();
+        let arrival = Arrival { at: self.clock.monotonic(), trace: None };
+        let append = Append { group, arrival, bytes, info, durability: Durability::Quorum, deadline };
+        self.partitions.append(writable, append, ReplySink::One(sender)).await.ok()?;
+        produced(reply.await.ok()?).ok().map(drop)
+    }
+}

@@ -1,0 +1,81 @@
+//! Counts the offset commits of each group, so that the metrics can report the busiest groups by name.
+
+use parking_lot::Mutex;
+use raftline_machines::consumer_groups::types::GroupListing;
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+
+/// Groups whose commits are counted: of new ones none beyond these, until a look at the metrics has dropped those that are gone.
+const COUNTED_MAX: usize = 10_000;
+
+/// How often each group has committed here. Those that do so most are told one by one in the metrics.
+#[derive(Debug, Default)]
+pub(in crate::services) struct Commits(Mutex<HashMap<String, u64>>);
+
+impl Commits {
+    pub(in crate::services) fn count(&self, group: &str) {
+        let mut counts = self.0.lock();
+        if let Some(count) = counts.get_mut(group) {
+            *count += 1;
+        } else if counts.len() < COUNTED_MAX {
+            counts.insert(group.to_owned(), 1);
+        }
+    }
+
+    /// Those that commit most, up to `count`, in the order of their names; and the others. Groups that are not among these are gone.
+    pub(in crate::services) fn busiest(
+        &self,
+        groups: Vec<GroupListing>,
+        count: usize,
+        sum_name: &str,
+    ) -> (Vec<GroupListing>, Vec<GroupListing>) {
+        let mut ranked: Vec<(u64, GroupListing)> = {
+            let mut counts = self.0.lock();
+            let names: HashSet<&str> = groups.iter().map(|group| &*group.group).collect();
+            counts.retain(|name, _| names.contains(&**name));
+            drop(names);
+            let commits = |name: &str| counts.get(name).copied().unwrap_or_default();
+            groups.into_iter().map(|group| (commits(&group.group), group)).collect()
+        };
+        // Stable: of equals the first by name.
+        ranked.sort_by_key(|(commits, _)| Reverse(*commits));
+        // A client may choose the name of the sum, and a series that is told twice spoils the whole page.
+        let (mut others, mut busiest): (Vec<_>, Vec<_>) =
+            ranked.into_iter().map(|(_, group)| group).partition(|it| it.group == sum_name);
+        others.extend(busiest.drain(count.min(busiest.len())..));
+        busiest.sort_by(|one, other| one.group.cmp(&other.group));
+        (busiest, others)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raftline_machines::consumer_groups::types::GroupType;
+
+    const OTHERS: &str = "(others)";
+
+    #[test]
+    fn who_commits_most_is_told_by_name() {
+        let commits = Commits::default();
+        let group = |name: &str| GroupListing {
+            group: name.to_owned(),
+            protocol_type: String::new(),
+            state: String::new(),
+            group_type: GroupType::Classic,
+            members: 1,
+        };
+        ["c", "b", "c", "gone"].into_iter().for_each(|name| commits.count(name));
+        let names =
+            |groups: Vec<GroupListing>| groups.into_iter().map(|group| group.group).collect::<Vec<_>>();
+        let all = || ["a", "b", "c"].map(group).to_vec();
+        let (busiest, others) = commits.busiest(all(), 2, OTHERS);
+        assert_eq!(
+            (names(busiest), names(others)),
+            (vec!["b".to_owned(), "c".to_owned()], vec!["a".to_owned()])
+        );
+        assert!(!commits.0.lock().contains_key("gone"));
+        assert_eq!(commits.busiest(all(), 9, OTHERS).1, []);
+        assert_eq!(commits.busiest(vec![group(OTHERS)], 9, OTHERS), (vec![], vec![group(OTHERS)]));
+    }
+}
