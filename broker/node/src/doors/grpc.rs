@@ -487,7 +487,7 @@ impl BrokerService {
     /// The context of a request whose sender has the rights to all that it names.
     fn allowed(&self, request: &Request<impl NeedsRights>) -> Result<Arc<RequestContext>, Status> {
         let context = context(request)?;
-        request.get_ref().demand(&self.0, &context)?;
+        request.get_ref().demand(&self.0, &context).map_err(errors::denial_status)?;
         Ok(context)
     }
 

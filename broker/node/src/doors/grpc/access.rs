@@ -17,7 +17,9 @@ pub(super) async fn list_users(
     _: pb::ListUsersRequest,
 ) -> Result<pb::ListUsersReply, Error> {
     let mut users: BTreeMap<String, BTreeMap<String, u32>> = BTreeMap::new();
-    for ((user, mechanism), credential) in &broker.cluster.confirmed_access(context).await?.credentials {
+    for ((user, mechanism), credential) in
+        &broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?.credentials
+    {
         users.entry(user.to_string()).or_default().insert(mechanism.to_string(), credential.iterations);
     }
     Ok(pb::ListUsersReply {
@@ -31,7 +33,7 @@ pub(super) async fn set_user(
     context: &RequestContext,
     mut request: pb::SetUserRequest,
 ) -> Result<AdminReply, Error> {
-    broker.admission.demand_credential(context, &request.name)?;
+    broker.admission.demand_credential(context, &request.name).map_err(errors::not_authorized)?;
     let changes = ScramMechanism::ALL.iter().map(|&mechanism| {
         let made = request
             .credentials
@@ -55,7 +57,15 @@ pub(super) async fn list_acls(
     context: &RequestContext,
     _: pb::ListAclsRequest,
 ) -> Result<pb::ListAclsReply, Error> {
-    let acls = broker.cluster.confirmed_access(context).await?.acls.iter().map(pb::Acl::from).collect();
+    let acls = broker
+        .cluster
+        .confirmed_access(context)
+        .await
+        .map_err(errors::rejection)?
+        .acls
+        .iter()
+        .map(pb::Acl::from)
+        .collect();
     Ok(pb::ListAclsReply { acls, enforced: broker.security.config.acls == AclMode::Enforce, error: None })
 }
 
@@ -83,7 +93,7 @@ pub(super) async fn test_acl(
         .then(|| request.host.parse())
         .transpose()
         .map_err(|_| invalid("the host is an IP address"))?;
-    let access = broker.cluster.confirmed_access(context).await?;
+    let access = broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?;
     let ground = broker.admission.ground(
         &access.acls,
         (&request.principal, address),
@@ -112,7 +122,7 @@ pub(super) async fn list_quotas(
     context: &RequestContext,
     _: pb::ListQuotasRequest,
 ) -> Result<pb::ListQuotasReply, Error> {
-    let access = broker.cluster.confirmed_access(context).await?;
+    let access = broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?;
     let quotas = access.quotas.iter().map(|((entity, kind), rate)| pb::Quota {
         entity: pb::QuotaEntityPart::split(entity),
         key: kind.to_string(),
@@ -142,7 +152,7 @@ async fn change(
     context: &RequestContext,
     changes: Result<Vec<AccessRecord>, String>,
 ) -> Result<AdminReply, Error> {
-    broker.cluster.change_access(context, &changes.map_err(invalid)?).await?;
+    broker.cluster.change_access(context, &changes.map_err(invalid)?).await.map_err(errors::rejection)?;
     Ok(AdminReply { error: None })
 }
 

@@ -28,7 +28,7 @@ pub(super) async fn create_topic(
             return CreateTopicReply { id: id.to_string(), partitions, error: None };
         }
         Ok(other) => errors::unexpected(&other),
-        Err(refused) => refused.into(),
+        Err(refused) => errors::rejection(refused),
     };
     CreateTopicReply { error: Some(error), ..CreateTopicReply::default() }
 }
@@ -84,7 +84,7 @@ pub(super) async fn remove_broker(
     let command = async {
         let incarnation = disk(&incarnation)?;
         if removal != Removal::Drained {
-            broker.disk_loss.check_loss((node, incarnation), deadline).await?;
+            broker.disk_loss.check_loss((node, incarnation), deadline).await.map_err(errors::rejection)?;
         }
         Ok(CoordinatorCommand::RemoveBroker { node, incarnation, removal })
     };
@@ -139,7 +139,7 @@ pub(super) async fn recover_partition(
         term: Term(request.term),
         wish: request.change,
     };
-    let checked = broker.recovery.check_recovery(&command).await.map_err(Error::from);
+    let checked = broker.recovery.check_recovery(&command).await.map_err(errors::rejection);
     execute(broker, checked.map(|()| command), deadline).await
 }
 
@@ -187,7 +187,7 @@ pub(super) async fn finalize_upgrade(
             return FinalizeUpgradeReply { feature_level, error: None };
         }
         Ok(other) => errors::unexpected(&other),
-        Err(refused) => refused.into(),
+        Err(refused) => errors::rejection(refused),
     };
     FinalizeUpgradeReply { feature_level: 0, error: Some(error) }
 }
@@ -195,7 +195,9 @@ pub(super) async fn finalize_upgrade(
 pub(super) async fn init_producer(broker: &Broker) -> InitProducerReply {
     match broker.cluster.producer_id().await {
         Ok(producer_id) => InitProducerReply { producer_id, ..InitProducerReply::default() },
-        Err(refused) => InitProducerReply { error: Some(refused.into()), ..InitProducerReply::default() },
+        Err(refused) => {
+            InitProducerReply { error: Some(errors::rejection(refused)), ..InitProducerReply::default() }
+        }
     }
 }
 
@@ -206,7 +208,7 @@ async fn execute(
     deadline: Option<Monotonic>,
 ) -> AdminReply {
     let error = match command {
-        Ok(command) => broker.cluster.execute(command, deadline).await.err().map(Error::from),
+        Ok(command) => broker.cluster.execute(command, deadline).await.err().map(errors::rejection),
         Err(error) => Some(error),
     };
     AdminReply { error }

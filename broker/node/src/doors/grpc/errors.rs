@@ -59,24 +59,21 @@ refusable!(RegisterSchemaReply CheckSchemaReply GetSchemaReply ListSubjectsReply
 refusable!(ListUsersReply ListAclsReply TestAclReply ListQuotasReply DeleteRecordsReply HoldHeartbeatReply);
 refusable!(ListOffsetReply InitProducerReply CreateTopicReply DescribeTopicReply FinalizeUpgradeReply ListConsumerGroupsReply TraceProduceReply);
 
-impl From<Denial> for Error {
-    fn from(Denial(why): Denial) -> Self {
-        error(ErrorCode::NotAuthorized, why)
-    }
+/// Converts an ACL denial to the error inside a reply.
+pub(super) fn not_authorized(Denial(why): Denial) -> Error {
+    error(ErrorCode::NotAuthorized, why)
 }
 
-impl From<Denial> for tonic::Status {
-    fn from(Denial(why): Denial) -> Self {
-        Self::permission_denied(why)
-    }
+/// Converts an ACL denial to the status of a whole call.
+pub(super) fn denial_status(Denial(why): Denial) -> tonic::Status {
+    tonic::Status::permission_denied(why)
 }
 
-impl From<LoginError> for tonic::Status {
-    fn from(found: LoginError) -> Self {
-        match found {
-            LoginError::Refused(why) => Self::unauthenticated(why),
-            LoginError::Unavailable => Self::unavailable(found.to_string()),
-        }
+/// Converts a failed login to the status of a whole call.
+pub(super) fn login_status(found: LoginError) -> tonic::Status {
+    match found {
+        LoginError::Refused(why) => tonic::Status::unauthenticated(why),
+        LoginError::Unavailable => tonic::Status::unavailable(found.to_string()),
     }
 }
 
@@ -109,7 +106,7 @@ pub(crate) fn no_topic(name: &str, why: NoTopic) -> Error {
             ErrorCode::UnknownTopicOrPartition,
             format!("there is no topic `{}`, and you lack permission to create it", shown(name)),
         ),
-        NoTopic::Refused(refused) => refused.into(),
+        NoTopic::Refused(refused) => rejection(refused),
     }
 }
 
@@ -249,34 +246,33 @@ pub(crate) fn fetch(place: PartitionName<'_>, found: &FetchError) -> Error {
     }
 }
 
-impl From<Refused> for Error {
-    fn from(found: Refused) -> Self {
-        let code = match found.reason {
-            Reason::NotLeader => ErrorCode::NotCoordinator,
-            Reason::OutcomeUnknown => ErrorCode::TimedOut,
-            Reason::Busy => ErrorCode::Busy,
-            Reason::TopicExists => ErrorCode::TopicExists,
-            Reason::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
-            Reason::InvalidTopicName => ErrorCode::InvalidTopicName,
-            Reason::InternalTopic => ErrorCode::InternalTopic,
-            Reason::InvalidPartitions => ErrorCode::InvalidPartitions,
-            Reason::InvalidReplication => ErrorCode::InvalidReplication,
-            Reason::InvalidConfig => ErrorCode::InvalidConfig,
-            // The native API changes no schemas.
-            Reason::InvalidRequest
-            | Reason::SchemasChanged
-            | Reason::SchemaReferenced
-            | Reason::UnknownReference
-            | Reason::NothingMoves
-            | Reason::SchemaIdTaken => ErrorCode::InvalidRequest,
-            Reason::LimitExceeded => ErrorCode::LimitExceeded,
-        };
-        Self { leader_node: found.leader.map(|node| node.0), ..error(code, found.text) }
-    }
+/// Converts a rejection by the controller or a group coordinator.
+pub(super) fn rejection(found: Refused) -> Error {
+    let code = match found.reason {
+        Reason::NotLeader => ErrorCode::NotCoordinator,
+        Reason::OutcomeUnknown => ErrorCode::TimedOut,
+        Reason::Busy => ErrorCode::Busy,
+        Reason::TopicExists => ErrorCode::TopicExists,
+        Reason::UnknownTopic => ErrorCode::UnknownTopicOrPartition,
+        Reason::InvalidTopicName => ErrorCode::InvalidTopicName,
+        Reason::InternalTopic => ErrorCode::InternalTopic,
+        Reason::InvalidPartitions => ErrorCode::InvalidPartitions,
+        Reason::InvalidReplication => ErrorCode::InvalidReplication,
+        Reason::InvalidConfig => ErrorCode::InvalidConfig,
+        // The native API changes no schemas.
+        Reason::InvalidRequest
+        | Reason::SchemasChanged
+        | Reason::SchemaReferenced
+        | Reason::UnknownReference
+        | Reason::NothingMoves
+        | Reason::SchemaIdTaken => ErrorCode::InvalidRequest,
+        Reason::LimitExceeded => ErrorCode::LimitExceeded,
+    };
+    Error { leader_node: found.leader.map(|node| node.0), ..error(code, found.text) }
 }
 
 fn coordinator(found: CoordinatorError) -> Error {
-    Refused::from(found).into()
+    rejection(found.into())
 }
 
 #[cfg(test)]

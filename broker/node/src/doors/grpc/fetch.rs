@@ -129,7 +129,10 @@ async fn admit(
     if context.has_expired(&broker.clock) {
         return Err(errors::login_expired());
     }
-    broker.admission.demand(context, Operation::Read, Resource::topic(place.topic))?;
+    broker
+        .admission
+        .demand(context, Operation::Read, Resource::topic(place.topic))
+        .map_err(errors::not_authorized)?;
     broker.admission.admit_in_time(context).await.map_err(|Denied| errors::denied(context))
 }
 

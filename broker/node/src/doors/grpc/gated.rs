@@ -176,7 +176,8 @@ async fn admit(
     visitor
         .identify(broker, &mut context, right, authorization.as_ref().map(http::HeaderValue::as_bytes))
         .await
-        .inspect_err(|_| broker.admission.count_stranger(&context))?;
+        .inspect_err(|_| broker.admission.count_stranger(&context))
+        .map_err(errors::login_status)?;
     let mut context = Arc::new(context);
     let admitted = match STREAMS.contains(&context.api) {
         true => broker.admission.ask_gate(&context).map(|()| None),
@@ -186,7 +187,8 @@ async fn admit(
     broker
         .admission
         .demand_declared(&context, right, None)
-        .inspect_err(|_| broker.admission.count_error(&context))?;
+        .inspect_err(|_| broker.admission.count_error(&context))
+        .map_err(errors::denial_status)?;
     Ok((context, admitted))
 }
 

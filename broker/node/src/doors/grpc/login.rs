@@ -1,5 +1,6 @@
 //! The service `Authentication`: an exchange of SCRAM, for a ticket.
 
+use super::errors::login_status;
 use super::gated::context;
 use super::{Broker, ReplyStream};
 use crate::services::admission::logins::{LoginError, SaslExchange};
@@ -35,7 +36,7 @@ impl Authentication for LoginService {
                 exchange(&broker, &context, request.into_inner(), &sender),
             );
             tokio::select! {
-                last = exchanging => drop(sender.try_send(last.unwrap_or(Err(LoginError::Unavailable.into())))),
+                last = exchanging => drop(sender.try_send(last.unwrap_or(Err(login_status(LoginError::Unavailable))))),
                 () = sender.closed() => {}
             }
         });
@@ -61,12 +62,14 @@ async fn exchange(
     let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
         Status::unauthenticated("that is no mechanism of SCRAM among this broker's sasl-mechanisms")
     })?);
-    let (challenge, _) = broker.admission.sasl_step(context, &mut exchange, &first.message).await?;
+    let (challenge, _) =
+        broker.admission.sasl_step(context, &mut exchange, &first.message).await.map_err(login_status)?;
     drop(
         replies.try_send(Ok(AuthenticateReply { message: challenge.into(), ..AuthenticateReply::default() })),
     );
     let second = requests.message().await?.ok_or_else(early)?;
-    let (proof, login) = broker.admission.sasl_step(context, &mut exchange, &second.message).await?;
+    let (proof, login) =
+        broker.admission.sasl_step(context, &mut exchange, &second.message).await.map_err(login_status)?;
     let (ticket, lifetime) = login.and_then(|login| broker.admission.ticket(&login)).ok_or_else(early)?;
     Ok(AuthenticateReply {
         message: proof.into(),

@@ -49,7 +49,7 @@ Status::unavailable("a majority could not confirm that this broker's metadata is
         } else if check_topic_name(&name).is_ok()
             && let Err(denial) = broker.admission.demand(context, Operation::Describe, Resource::topic(&name))
         {
-            Err(denial.into())
+            Err(errors::not_authorized(denial))
         } else {
             let found =
                 broker.cluster.find_or_create(&broker.admission, context, &name, request.auto_create).await;

@@ -191,7 +191,10 @@ impl ProduceReader {
         let (broker, context) = (Arc::clone(&self.broker), Arc::clone(&self.context));
         let for_bytes = broker.admission.charge(&context, QuotaKind::Produce, request.batch.len());
         broker.admission.hold_up(for_bytes).await;
-        broker.admission.demand(&context, Operation::Write, Resource::topic(&request.topic))?;
+        broker
+            .admission
+            .demand(&context, Operation::Write, Resource::topic(&request.topic))
+            .map_err(errors::not_authorized)?;
         broker
             .admission
             .metered(

@@ -16,50 +16,45 @@ use std::sync::Arc;
 
 type Deadline = Option<Monotonic>;
 
-impl From<SchemaRefusal> for Error {
-    fn from(found: SchemaRefusal) -> Self {
-        let code = match found {
-            SchemaRefusal::Undecided(refused) => return refused.into(),
-            SchemaRefusal::Failed(why) => return errors::unexpected(&why),
-            SchemaRefusal::SubjectNotFound(_)
-            | SchemaRefusal::VersionNotFound(_)
-            | SchemaRefusal::SchemaNotFound(_)
-            | SchemaRefusal::NoCompatibility(_)
-            | SchemaRefusal::NoMode(_) => ErrorCode::SchemaNotFound,
-            SchemaRefusal::SubjectDeleted(_)
-            | SchemaRefusal::SubjectNotDeleted(_)
-            | SchemaRefusal::VersionDeleted(..)
-            | SchemaRefusal::VersionNotDeleted(..)
-            | SchemaRefusal::Incompatible { .. }
-            | SchemaRefusal::InvalidSubject(_)
-            | SchemaRefusal::InvalidSchema(_)
-            | SchemaRefusal::NotPermitted(_)
-            | SchemaRefusal::Referenced(_) => ErrorCode::SchemaRefused,
-        };
-        let text = match &found {
-            // The words of Confluent's registry name what its own paths take.
-            SchemaRefusal::SubjectDeleted(subject) => {
-                format!(
-                    "all versions of `{}` are already soft-deleted: delete them permanently",
-                    errors::shown(subject)
-                )
-            }
-            SchemaRefusal::VersionDeleted(subject, version) => {
-                format!(
-                    "version {version} of `{}` is already soft-deleted: delete it permanently",
-                    errors::shown(subject)
-                )
-            }
-            SchemaRefusal::SubjectNotDeleted(subject) | SchemaRefusal::VersionNotDeleted(subject, _) => {
-                format!(
-                    "`{}` must be soft-deleted before it can be deleted permanently",
-                    errors::shown(subject)
-                )
-            }
-            found => found.to_string(),
-        };
-        errors::error(code, text)
-    }
+fn schema_error(found: SchemaRefusal) -> Error {
+    let code = match found {
+        SchemaRefusal::Undecided(refused) => return errors::rejection(refused),
+        SchemaRefusal::Failed(why) => return errors::unexpected(&why),
+        SchemaRefusal::SubjectNotFound(_)
+        | SchemaRefusal::VersionNotFound(_)
+        | SchemaRefusal::SchemaNotFound(_)
+        | SchemaRefusal::NoCompatibility(_)
+        | SchemaRefusal::NoMode(_) => ErrorCode::SchemaNotFound,
+        SchemaRefusal::SubjectDeleted(_)
+        | SchemaRefusal::SubjectNotDeleted(_)
+        | SchemaRefusal::VersionDeleted(..)
+        | SchemaRefusal::VersionNotDeleted(..)
+        | SchemaRefusal::Incompatible { .. }
+        | SchemaRefusal::InvalidSubject(_)
+        | SchemaRefusal::InvalidSchema(_)
+        | SchemaRefusal::NotPermitted(_)
+        | SchemaRefusal::Referenced(_) => ErrorCode::SchemaRefused,
+    };
+    let text = match &found {
+        // The words of Confluent's registry name what its own paths take.
+        SchemaRefusal::SubjectDeleted(subject) => {
+            format!(
+                "all versions of `{}` are already soft-deleted: delete them permanently",
+                errors::shown(subject)
+            )
+        }
+        SchemaRefusal::VersionDeleted(subject, version) => {
+            format!(
+                "version {version} of `{}` is already soft-deleted: delete it permanently",
+                errors::shown(subject)
+            )
+        }
+        SchemaRefusal::SubjectNotDeleted(subject) | SchemaRefusal::VersionNotDeleted(subject, _) => {
+            format!("`{}` must be soft-deleted before it can be deleted permanently", errors::shown(subject))
+        }
+        found => found.to_string(),
+    };
+    errors::error(code, text)
 }
 
 pub(super) async fn register_schema(
@@ -67,9 +62,10 @@ pub(super) async fn register_schema(
     request: pb::RegisterSchemaRequest,
     deadline: Deadline,
 ) -> Result<pb::RegisterSchemaReply, Error> {
-    let subject = subject_name(&request.subject)?;
+    let subject = subject_name(&request.subject).map_err(schema_error)?;
     let draft = draft(request.schema)?;
-    let registered = broker.schemas.register(subject, draft, request.normalize, deadline).await?;
+    let registered =
+        broker.schemas.register(subject, draft, request.normalize, deadline).await.map_err(schema_error)?;
     Ok(pb::RegisterSchemaReply { registered: Some(told(&registered)), error: None })
 }
 
@@ -78,9 +74,13 @@ pub(super) async fn check_schema(
     request: pb::CheckSchemaRequest,
     deadline: Deadline,
 ) -> Result<pb::CheckSchemaReply, Error> {
-    let subject = subject_name(&request.subject)?;
+    let subject = subject_name(&request.subject).map_err(schema_error)?;
     let beside = Some(request.version).filter(|version| *version > 0).map(WhichVersion::Number);
-    let misfits = broker.schemas.check(subject, draft(request.schema)?, beside, deadline).await?;
+    let misfits = broker
+        .schemas
+        .check(subject, draft(request.schema)?, beside, deadline)
+        .await
+        .map_err(schema_error)?;
     Ok(pb::CheckSchemaReply { misfits, error: None })
 }
 
@@ -92,17 +92,21 @@ pub(super) async fn get_schema(
     let deadline = context.deadline;
     let schema = match request.id {
         0 => {
-            let image = broker.schemas.current(deadline).await?;
+            let image = broker.schemas.current(deadline).await.map_err(schema_error)?;
             let deleted = deleted(request.deleted);
             let which = match request.version {
                 0 => WhichVersion::Latest,
                 version => WhichVersion::Number(version),
             };
-            told(&find(&image.schemas, normal_name(&request.subject), which, deleted)?)
+            told(&find(&image.schemas, normal_name(&request.subject), which, deleted).map_err(schema_error)?)
         }
         id => {
-            let (schema, within) = broker.schemas.by_id(None, SchemaId(id), deadline).await?;
-            broker.admission.demand_schema(context, [(&*within, SchemaId(id))])?;
+            let (schema, within) =
+                broker.schemas.by_id(None, SchemaId(id), deadline).await.map_err(schema_error)?;
+            broker
+                .admission
+                .demand_schema(context, [(&*within, SchemaId(id))])
+                .map_err(errors::not_authorized)?;
             pb::RegisteredSchema { id, schema: Some(text(&schema)), ..pb::RegisteredSchema::default() }
         }
     };
@@ -114,7 +118,7 @@ pub(super) async fn list_subjects(
     context: &RequestContext,
     request: pb::ListSubjectsRequest,
 ) -> Result<pb::ListSubjectsReply, Error> {
-    let image = broker.schemas.current(context.deadline).await?;
+    let image = broker.schemas.current(context.deadline).await.map_err(schema_error)?;
     let subjects = image.schemas.subjects("").filter(|(name, _)| {
         has_prefix(name, &request.prefix) && broker.admission.shows_subject(context, name)
     });
@@ -132,7 +136,11 @@ pub(super) async fn delete_schema(
 ) -> Result<pb::DeleteSchemaReply, Error> {
     let deletion = if request.permanent { Deletion::ForGood } else { Deletion::Marks };
     let which = Some(request.version).filter(|version| *version > 0).map(WhichVersion::Number);
-    let versions = broker.schemas.delete(normal_name(&request.subject), which, deletion, deadline).await?;
+    let versions = broker
+        .schemas
+        .delete(normal_name(&request.subject), which, deletion, deadline)
+        .await
+        .map_err(schema_error)?;
     Ok(pb::DeleteSchemaReply { versions, error: None })
 }
 
@@ -141,7 +149,7 @@ pub(super) async fn describe_subject(
     request: pb::DescribeSubjectRequest,
     deadline: Deadline,
 ) -> Result<pb::DescribeSubjectReply, Error> {
-    let image = broker.schemas.current(deadline).await?;
+    let image = broker.schemas.current(deadline).await.map_err(schema_error)?;
     let (schemas, scope) = (&image.schemas, normal_name(&request.subject));
     Ok(pb::DescribeSubjectReply {
         compatibility: settings::compatibility(schemas, scope).name().to_owned(),
@@ -180,16 +188,17 @@ pub(super) async fn alter_subject(
                 settings::NewSettings { compatibility: Some(compatibility), ..Default::default() },
                 deadline,
             )
-            .await?;
+            .await
+            .map_err(schema_error)?;
     }
     if let Some(mode) = mode {
-        schemas.set_mode(scope, mode, request.force, deadline).await?;
+        schemas.set_mode(scope, mode, request.force, deadline).await.map_err(schema_error)?;
     }
     if request.reset_compatibility {
-        schemas.reset(scope, Settings::Compatibility, deadline).await?;
+        schemas.reset(scope, Settings::Compatibility, deadline).await.map_err(schema_error)?;
     }
     if request.reset_mode {
-        schemas.reset(scope, Settings::Mode, deadline).await?;
+        schemas.reset(scope, Settings::Mode, deadline).await.map_err(schema_error)?;
     }
     Ok(pb::AdminReply { error: None })
 }

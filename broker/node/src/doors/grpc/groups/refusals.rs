@@ -1,6 +1,6 @@
 //! From the group coordinator's refusals to what a client gets.
 
-use crate::doors::grpc::errors::{error, shown};
+use crate::doors::grpc::errors::{error, rejection, shown};
 use crate::services::groups::no_group_coordinator;
 use raftline_machines::consumer_groups::types::GroupError;
 use raftline_proto::api::{Error, ErrorCode};
@@ -9,7 +9,7 @@ use raftline_proto::api::{Error, ErrorCode};
 pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
     let group = shown(group);
     match found {
-        GroupError::NotCoordinator => no_group_coordinator(&group, None).into(),
+        GroupError::NotCoordinator => rejection(no_group_coordinator(&group, None)),
         GroupError::CoordinatorLoadInProgress => error(
             ErrorCode::Busy,
             format!(

@@ -41,7 +41,8 @@ async fn ask(broker: &Broker, context: &RequestContext, request: GroupRequest) -
         Box::pin(broker.group_router.ask_group_coordinator(request, context.deadline)),
         outcome,
     )
-    .await?)
+    .await
+    .map_err(errors::rejection)?)
 }
 
 pub(in crate::doors::grpc) async fn describe_consumer_group(

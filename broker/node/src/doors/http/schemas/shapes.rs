@@ -31,11 +31,9 @@ pub(super) struct Reference {
     version: i64,
 }
 
-impl TryFrom<SentSchema> for SchemaDraft {
-    type Error = HttpRefusal;
-
-    fn try_from(sent: SentSchema) -> Result<Self, HttpRefusal> {
-        let language = match sent.schema_type.as_deref() {
+impl SentSchema {
+    pub(super) fn into_draft(self) -> Result<SchemaDraft, HttpRefusal> {
+        let language = match self.schema_type.as_deref() {
             None | Some("") => Language::Avro,
             Some(name) => Language::named(name).ok_or_else(|| {
                 let text = format!("Invalid schema type {name}: there are AVRO, JSON and PROTOBUF");
@@ -56,14 +54,14 @@ impl TryFrom<SentSchema> for SchemaDraft {
             });
             version.map(|version| SchemaReference { name, subject, version })
         };
-        let references = sent.references.unwrap_or_default().into_iter().map(reference);
-        Ok(Self {
+        let references = self.references.unwrap_or_default().into_iter().map(reference);
+        Ok(SchemaDraft {
             language,
-            text: sent.schema.unwrap_or_default(),
+            text: self.schema.unwrap_or_default(),
             references: references.collect::<Result<_, _>>()?,
-            details: Details { metadata: sent.metadata, rule_set: sent.rule_set },
-            id: number(sent.id).map(SchemaId),
-            version: number(sent.version),
+            details: Details { metadata: self.metadata, rule_set: self.rule_set },
+            id: number(self.id).map(SchemaId),
+            version: number(self.version),
         })
     }
 }

@@ -201,7 +201,7 @@ pub(super) async fn referrers(
 }
 
 fn draft(broker: &Broker, context: &Context, sent: SentSchema) -> Result<SchemaDraft, HttpRefusal> {
-    let draft = SchemaDraft::try_from(sent)?;
+    let draft = sent.into_draft()?;
     broker.admission.demand_references(context, &draft.references)?;
     Ok(draft)
 }
