@@ -1,9 +1,15 @@
-//! The engine: shard threads, the pulse, the sync pool and the preallocator of one broker, started and stopped together.
+//! The engine of one broker: its shard threads and the background threads that serve them, started and stopped
+//! together.
 //!
-//! In reading order: this file, `shard_thread` (the turn), `relay` (who takes it), [`inbox`], [`seat`], [`handle`], [`payload`] and `sinks` (the way in and out), `window` (how much of producers is let in), [`fetch_budget`],
-//! [`executor`] (effects on disk), [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `freer`, `disk_probe`, [`shard_dirs`], `resharding`, [`readmission`]; [`coordinator`] (the cluster's decisions); [`machine_log`] (what state machines ask their logs); [`view`] (what is
-//! published) with `leaderships`, `leader_news` and `leader_lines` (who leads what); [`pulse`] (signs of life);
-//! `counts` and `refusals` (what is told as metrics); `clock_note` (how the wall clock stood when a process ran here last).
+//! Read the modules in this order:
+//! - Turns: `shard_thread` runs them, `relay` passes a shard between its two threads, and [`executor`] performs the
+//!   effects.
+//! - Requests and responses: [`handle`], [`inbox`], [`seat`], [`payload`], `completion`, `sinks`, `window`,
+//!   [`fetch_budget`], [`coordinator`] and [`machine_log`].
+//! - Background I/O: [`sync_pool`], [`thread_pool`], [`preallocator`], [`scrubber`], `freer` and `disk_probe`.
+//! - Startup: [`shard_dirs`], `resharding`, [`readmission`] and `clock_note`.
+//! - Published state: [`view`], `leaderships` and `leader_news`. [`pulse`] sends the heartbeats.
+//! - Telemetry: `engine_counts`, `refusals`, `latency`, `tracer` and `leader_lines`.
 
 pub(crate) mod clock_note;
 pub(crate) mod completion;
@@ -82,40 +88,40 @@ use crate::engine::view::NodeView;
 use crate::identity::{Copies, Recorded};
 use crate::limits;
 
-/// What an engine is started with.
+/// The settings for starting an engine.
 pub struct EngineOptions {
     /// The disk that holds `data_dir`.
     pub disk: RealDisk,
-    /// The broker's directory. It exists and is locked by this process.
+    /// The broker's data directory, which exists and is locked by this process.
     pub data_dir: PathBuf,
-    /// The process's clock.
+    /// The clock that all of the engine's threads share.
     pub clock: Clock,
-    /// One per shard, in order.
+    /// The configuration of each shard, by shard number.
     pub shards: Vec<ShardConfig>,
-    /// Threads that sync files, at most.
+    /// The maximum number of fsync threads.
     pub sync_threads: usize,
-    /// What the directory must hold: see [`shard_dirs::check_promised`].
+    /// The state file generations that the directory's identity requires. See [`shard_dirs::check_promised`].
     pub promised: Vec<u64>,
-    /// What becomes of a part of it that is a copy.
+    /// Whether to accept state files that were copied from elsewhere.
     pub copies: Copies,
-    /// The wall clock was set to another time since a process ran here last.
+    /// Set if the wall clock jumped since a broker last ran on this directory.
     pub clock_doubt: Option<ClockDoubt>,
-    /// Where the shards say how much they have put on record.
+    /// The shared count of durable state file records, which the shards raise.
     pub recorded: Recorded,
-    /// What is to be kept free on the disk; `None`: [`default_reserve`].
+    /// The disk space to keep free. `None` selects [`default_reserve`].
     pub reserve_bytes: Option<u64>,
 }
 
-/// Why an engine does not start.
+/// The reason why an engine failed to start.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// A shard's hard states cannot be read: without them nothing here may vote.
+    /// A shard's terms and votes cannot be read, so this broker must not vote.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The state files are not those of the shards that are to start.
+    /// The state files do not match the shards that are to start.
     #[error(transparent)]
     ShardDirs(#[from] ShardDirsError),
-    /// A thread could not be started, or the disk could not be asked for its size.
+    /// A thread failed to start, or the disk's size could not be read.
     #[error("the broker's threads could not be started: {0}")]
     Io(#[from] io::Error),
 }
@@ -143,10 +149,10 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Starts all threads. `peers` makes each shard's way out to the peers.
+    /// Starts all threads. `peers` creates the peer sender of each shard.
     ///
     /// # Errors
-    /// If a shard's state cannot be read or a thread cannot be started.
+    /// Fails if a shard's state cannot be read or a thread cannot be started.
     pub fn start<S: PeerSender>(
         options: EngineOptions,
         mut peers: impl FnMut(usize) -> S,
@@ -234,7 +240,7 @@ impl Engine {
                             tracing::warn!(%error, "failed to reserve disk space for the next start");
                         }
                         pulse.tell(PulseEvent::Full(space != DiskSpace::Enough));
-                        // Never refused: see `Shards::submit`.
+                        // Node-level broadcasts are never rejected: see `Shards::submit`.
                         let _ = shards.submit(Event::DiskSpace(space));
                     }
                 }
@@ -255,7 +261,7 @@ impl Engine {
         let (drained_sender, drained) = mpsc::unbounded_channel();
         let own = configs.first().map_or(NodeId(0), |config| config.node);
         if let Some(doubt) = clock_doubt {
-            // Before they decide anything; the pulse says it again.
+            // The shards must know this before their first decision. The heartbeat thread repeats it later.
             clock.follow(doubt.ahead.unwrap_or(0));
             view.set_clock_doubt(Some(doubt));
             let condition = Condition { clock_off: true, ..Condition::default() };
@@ -277,7 +283,7 @@ impl Engine {
         let pulse_thread = pulse_thread.spawn()?;
         let disk_probe = DiskProbe::start(&data_dir, Arc::clone(&busy), clock, Arc::clone(&view))?;
         let mut threads = Vec::with_capacity(configs.len());
-        // For each replica that fits one, and logs that are read in many places take of those that nobody uses.
+        // The budget is one file per possible replica. Logs with many readers borrow the unused share.
         let files_open = usize::try_from(capacity.replicas).unwrap_or(usize::MAX) / configs.len().max(1);
         let (mut generations, mut found) = (Vec::with_capacity(configs.len()), 0);
         for (number, (config, inbox)) in configs.into_iter().zip(receivers).enumerate() {
@@ -327,48 +333,48 @@ impl Engine {
         })
     }
 
-    /// The way to the shards.
+    /// Returns the handle for submitting events to the shards.
     #[must_use]
     pub const fn shards(&self) -> &Shards {
         &self.shards
     }
 
-    /// The way to the pulse.
+    /// Returns the handle for sending events to the heartbeat thread.
     #[must_use]
     pub const fn pulse(&self) -> &PulseLine {
         &self.pulse
     }
 
-    /// What the shards publish.
+    /// Returns the state that the shards publish.
     #[must_use]
     pub const fn view(&self) -> &Arc<NodeView> {
         &self.view
     }
 
-    /// The generations of the shards' state files, to be promised by the directory's identity.
+    /// Returns the generations of the shards' state files, which the directory's identity must record.
     #[must_use]
     pub fn generations(&self) -> &[u64] {
         &self.generations
     }
 
-    /// How much the shards had on record when their state files were opened.
+    /// Returns the total number of durable records in the state files when they were opened.
     #[must_use]
     pub const fn recorded(&self) -> u64 {
         self.recorded
     }
 
-    /// What is kept free on the disk.
+    /// Returns the disk space that is kept free.
     #[must_use]
     pub const fn reserve_bytes(&self) -> u64 {
         self.reserve_bytes
     }
 
-    /// Hands leaderships over and refuses new writes, until nothing leads here or `at_most` has passed. Sockets have
-    /// to stay up meanwhile. Says whether every shard got there.
+    /// Transfers leaderships and rejects new writes, until this broker leads no group or `at_most` has passed. Returns
+    /// true if every shard finished. The sockets must stay open meanwhile.
     pub async fn drain(&mut self, at_most: Duration) -> bool {
         let shards = self.shards.count();
         self.pulse().tell(PulseEvent::Draining);
-        // Never refused: see `Shards::submit`.
+        // Node-level broadcasts are never rejected: see `Shards::submit`.
         let _ = self.shards.submit(Event::Drain);
         let all = async {
             for _ in 0..shards {
@@ -378,10 +384,10 @@ impl Engine {
         tokio::time::timeout(at_most, all).await.is_ok()
     }
 
-    /// Stops all threads after a last sync and flush. Blocks: not for an async worker.
+    /// Stops all threads after a final fsync and flush. Blocks, so do not call it on an async worker.
     ///
     /// # Errors
-    /// If the last flush failed: the floors may lag behind then, nothing else.
+    /// Fails if the final flush fails. The only consequence is that the durable floors may lag.
     pub fn stop(self) -> io::Result<()> {
         self.scrubber.stop();
         for shard in 0..self.shards.count() {
@@ -432,7 +438,8 @@ fn log_space(space: DiskSpace) {
     }
 }
 
-/// The node's pulse: all shards are configured alike. The clock tells the right time, as far as it is known.
+/// Builds the broker's heartbeat state from the first shard's configuration, since all shards are configured alike.
+/// `clock` must already be corrected by any known offset.
 fn heart(shards: &[ShardConfig], replicas_max: u32, clock: Clock, clock_doubt: Option<ClockDoubt>) -> Pulse {
     let first = shards.first().expect("a node has at least one shard");
     let peers = first.peers.iter().copied();
@@ -443,11 +450,11 @@ fn heart(shards: &[ShardConfig], replicas_max: u32, clock: Clock, clock_doubt: O
     }
 }
 
-/// What is kept free unless configured: [`limits::DISK_RESERVE_BYTES`] or a twentieth of the disk, whichever is
-/// smaller.
+/// Returns the default amount of disk space to keep free: the smaller of [`limits::DISK_RESERVE_BYTES`] and 5 % of the
+/// disk.
 ///
 /// # Errors
-/// If the file system cannot be asked.
+/// Fails if the file system's size cannot be read.
 pub fn default_reserve(data_dir: &std::path::Path) -> io::Result<u64> {
     let facts = rustix::fs::statvfs(data_dir)?;
     Ok(limits::DISK_RESERVE_BYTES.min(facts.f_blocks.saturating_mul(facts.f_frsize) / 20))

@@ -1,9 +1,9 @@
-//! A note of how the wall clock stood, left in the data directory for the next process: a clock that is set to another day
-//! while no broker runs would else pass for a right one, and take all records that are too old by it.
+//! A file in the data directory that lets the next process detect a jump of the wall clock. Without it, a clock that
+//! was set forward while the broker was down would be trusted, and retention would delete records too early.
 //!
-//! The clock is held against the time since the machine was started, which only goes on. So the note says nothing after the
-//! machine has been started anew: then the other brokers' clocks have to tell, but for one thing. A clock that was found wrong
-//! stays doubted, since the next process may have too few others beside it to find that out again.
+//! The file stores the offset between the wall clock and the time since boot, which is monotonic. That offset is
+//! meaningless after a reboot, when only the other brokers' clocks can reveal a jump. A clock that was already found
+//! wrong stays doubted across a reboot, because the next process may have too few peers to detect the error again.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ use crate::identity::checked_line;
 use crate::limits;
 use raftline_shard::ClockDoubt;
 
-/// What the last process left, and what this one does.
+/// The clock file, and the state that was last read from or written to it.
 #[derive(Debug)]
 pub(crate) struct ClockNote {
     file: PathBuf,
@@ -23,17 +23,16 @@ pub(crate) struct ClockNote {
     noted: Noted,
 }
 
-/// How the clock was judged last.
+/// The latest verdict on the wall clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Noted {
-    /// How far the right time was ahead of that since the machine's start, in milliseconds, as far as it was known. Nothing
-    /// after the machine was started anew.
+    /// The correct time minus the time since boot, in milliseconds. `None` if unknown, as after a reboot.
     right: Option<i64>,
     is_doubted: bool,
 }
 
 impl Noted {
-    /// One line: the machine's start, the distance or `?`, and a word if the clock is doubted.
+    /// Parses one line: the boot id, the offset or `?`, and a marker word if the clock is doubted.
     fn decode(text: &str, machine_start: &str) -> Option<Self> {
         let mut words = checked_line::decode(text)?.split_whitespace();
         let (start, right) = (words.next()?, words.next()?);
@@ -58,7 +57,7 @@ impl Noted {
 }
 
 impl ClockNote {
-    /// Reads the note in `data_dir`. One that is missing or cannot be read says nothing.
+    /// Reads the clock file in `data_dir`. A missing or unreadable file counts as empty.
     pub(crate) fn read(data_dir: &Path) -> Self {
         let machine_start = std::fs::read_to_string(MACHINE_START).unwrap_or_default().trim().to_owned();
         let file = data_dir.join(NAME);
@@ -67,8 +66,8 @@ impl ClockNote {
         Self { file, machine_start, noted }
     }
 
-    /// What is wrong with the clock, given how far it is ahead now: it was set to another time since, or was found wrong and
-    /// nobody can say that it was set right.
+    /// Returns a doubt if the clock has jumped, or was found wrong and cannot be shown to be correct now. `ahead` is
+    /// the wall clock minus the time since boot.
     pub(crate) fn doubt(&self, ahead: i64) -> Option<ClockDoubt> {
         let Noted { right, is_doubted } = self.noted;
         match right.map(|right| ahead.saturating_sub(right)) {
@@ -79,7 +78,7 @@ impl ClockNote {
         }
     }
 
-    /// Keeps the note true for as long as the process runs.
+    /// Keeps the file up to date for as long as the process runs.
     pub(crate) async fn keep(mut self, view: Arc<NodeView>) {
         let mut looks = tokio::time::interval(limits::CLOCK_NOTE_INTERVAL);
         let mut was_doubted = false;
@@ -95,13 +94,13 @@ impl ClockNote {
                 None if std::mem::take(&mut was_doubted) || self.doubt(ahead).is_none() => {
                     self = self.write(Noted { right: Some(ahead), is_doubted: false }).await;
                 }
-                // It has jumped just now, and is about to be doubted.
+                // The clock has just jumped, and the view is about to report a doubt.
                 None => {}
             }
         }
     }
 
-    /// Blocks on no sync: what a power cut takes is of no use after it.
+    /// Writes the file without an fsync, because the offset is useless after a power cut.
     async fn write(mut self, now: Noted) -> Self {
         if !now.is_worth_noting_after(&self.noted) {
             return self;
@@ -110,7 +109,7 @@ impl ClockNote {
         let (file, text) = (self.file.clone(), now.encode(&self.machine_start));
         let written = tokio::task::spawn_blocking(move || replace(&file, &text)).await;
         if let Ok(Err(error)) = written {
-            tracing::debug!(%error, "how the clock stands could not be noted");
+            tracing::debug!(%error, "failed to write the clock file");
         }
         self
     }
@@ -126,10 +125,10 @@ const NAME: &str = "clock";
 
 const DOUBTED: &str = "doubted";
 
-/// Another text after each start of the machine.
+/// The file with the kernel's boot id, which changes at every boot.
 const MACHINE_START: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Clocks are slewed by a little all the time.
+/// The smallest change that is written to the file. Clocks are slewed by small amounts all the time.
 const WORTH_NOTING_MS: u64 = 1000;
 
 #[cfg(test)]
@@ -143,7 +142,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_clock_that_was_set_meanwhile_has_jumped_and_after_another_start_nobody_knows() {
+    async fn clock_jump_between_processes_is_detected_unless_the_machine_rebooted() {
         let directory = tempfile::tempdir().unwrap();
         let first = ClockNote::read(directory.path());
         assert_eq!(off(&first, 8 * DAY), None, "nothing is known yet");
@@ -162,18 +161,18 @@ mod tests {
         }
     }
 
-    /// Three brokers knew which clock was wrong. The two that start first cannot tell any more.
+    /// Three brokers can tell which clock is wrong, but the first two to restart cannot.
     #[tokio::test]
-    async fn a_clock_that_was_found_wrong_stays_so_until_it_is_set_right() {
+    async fn wrong_clock_stays_doubted_until_it_is_corrected() {
         let directory = tempfile::tempdir().unwrap();
         let doubted = |right| Noted { right, is_doubted: true };
         drop(ClockNote::read(directory.path()).write(doubted(Some(5000))).await);
         let next = ClockNote::read(directory.path());
         assert_eq!(off(&next, 5000 + DAY), Some(Some(DAY)));
-        assert_eq!(off(&next, 5100), None, "it was set right");
+        assert_eq!(off(&next, 5100), None, "the clock was corrected");
         drop(next.write(doubted(None)).await);
-        assert_eq!(off(&ClockNote::read(directory.path()), 5000), Some(None), "nobody knew what was right");
+        assert_eq!(off(&ClockNote::read(directory.path()), 5000), Some(None), "the correct time is unknown");
         std::fs::write(directory.path().join(NAME), "another-start 5000 doubted\n").unwrap();
-        assert_eq!(off(&ClockNote::read(directory.path()), 5000), Some(None), "the machine was started anew");
+        assert_eq!(off(&ClockNote::read(directory.path()), 5000), Some(None), "the machine rebooted");
     }
 }

@@ -13,42 +13,42 @@ use crate::engine::executor::{CompactionDone, FileWorkDone, OpenedLog, ReadDone,
 use crate::engine::payload::Payload;
 use crate::engine::readmission::Readmitted;
 
-/// What is never refused at a shard's inbox.
+/// A message that a shard's inbox never rejects.
 pub(crate) enum Completion {
-    /// Something happened that must not be lost.
+    /// An event that must not be lost.
     Event(Box<Event<Payload>>),
-    /// A sync round came to its end.
+    /// A sync round has finished.
     Synced { round: SyncRound<RealDisk>, result: io::Result<()> },
-    /// An allocation was run.
+    /// A preallocation has finished.
     Allocated { group: GroupId, allocation: Allocation<RealDisk>, result: io::Result<()> },
-    /// A log was opened, or not.
+    /// An attempt to open a log has finished.
     Opened(Box<OpenedLog<RealDisk>>),
-    /// Another thread has read from a log.
+    /// A reader thread has finished a read.
     Read(Box<ReadDone>),
-    /// A compaction came to its end.
+    /// A compaction has finished.
     Compacted(Box<CompactionDone<RealDisk>>),
-    /// Files were renamed and removed.
+    /// A batch of file operations has finished.
     FilesDone(Box<FileWorkDone<RealDisk>>),
-    /// A place that a log of this shard has to examine.
+    /// A position at which the scrubber stopped, for the log to check.
     Suspect(Suspect),
-    /// The same, with the verdict of `Executor::examine` sent back.
+    /// Like `Suspect`, but the result of `Executor::examine` is sent back.
     Examine(Suspect, oneshot::Sender<bool>),
-    /// The files that the logs of all shards have.
+    /// A listing of the log files of all shards.
     Listed(Arc<Listing>),
-    /// Other brokers have told their terms.
+    /// Enough brokers have reported their terms to readmit these replicas.
     Readmitted(Readmitted),
-    /// Somebody looks at the metrics.
+    /// A request for the shard's sizes, for the metrics.
     Measure(oneshot::Sender<ShardSizes>),
-    /// Sync, flush and end.
+    /// A request to fsync, flush and exit.
     Stop,
 }
 
-/// What only a shard's own thread can tell, in bytes.
+/// The sizes, in bytes, that only a shard's own thread can measure.
 #[derive(Debug)]
 pub(crate) struct ShardSizes {
     pub(crate) logs: Vec<(GroupId, u64)>,
-    /// Sent to each peer, and not acknowledged.
+    /// Bytes sent to each peer and not yet acknowledged.
     pub(crate) in_flight: BTreeMap<NodeId, u64>,
-    /// Read for clients that have not taken it yet, by all shards.
+    /// Bytes that all shards have read for clients and that the clients have not received yet.
     pub(crate) read_and_held: u64,
 }

@@ -1,5 +1,4 @@
-//! This node's own replica of the coordinator group, asked to decide; and what anybody who asked is told where nothing was
-//! done.
+//! Submits commands to this broker's replica of the metadata group, and describes why a command was rejected.
 
 use crate::clock::Clock;
 use crate::engine::handle::Shards;
@@ -10,28 +9,28 @@ use raftline_proto::ids::NodeId;
 use raftline_shard::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Event, Reply};
 use std::sync::Arc;
 
-/// The way to this broker's replica of the coordinator group, which decides if it leads.
+/// A handle to this broker's replica of the metadata group, which executes commands while it is the controller.
 #[derive(Clone)]
 pub struct Coordinator {
     shards: Shards,
     view: Arc<NodeView>,
     clock: Clock,
-    /// As many as are configured.
+    /// The number of configured brokers.
     brokers_max: usize,
 }
 
-/// Why the cluster did not do what was asked.
+/// The error of a metadata command that did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
-    /// For programs.
+    /// The machine-readable cause.
     pub reason: Reason,
-    /// For people: what was asked, what was found and what to do next.
+    /// A message for people, with the request, the cause and the next step.
     pub text: String,
-    /// Who leads the coordinator group, if that is the reason and it is known.
+    /// The current controller, if it is known and the reason is `NotLeader`.
     pub leader: Option<NodeId>,
 }
 
-/// See [`CoordinatorError`]: of what a client may have to tell apart.
+/// The kinds of [`CoordinatorError`] that a client may need to distinguish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     NotLeader,
@@ -58,15 +57,16 @@ impl Coordinator {
         Self { shards, view, clock, brokers_max }
     }
 
-    /// Has the command decided, if this node leads the group. What is answered is true whichever broker is asked next.
+    /// Executes the command if this broker is the controller. Waits for the other brokers to apply a change, so that
+    /// the client sees it on whichever broker it asks next.
     ///
     /// # Errors
-    /// Another node leads, or the coordinator refuses it.
+    /// Fails if another broker is the controller, or if the controller rejects the command.
     pub(crate) async fn execute(&self, command: CoordinatorCommand) -> Result<CoordinatorReply, Refused> {
         if let CoordinatorCommand::CreateTopic { replication: Some(replication), .. } = command {
             self.wait_for_brokers(replication).await;
         }
-        // Who reads schemas asks how far the metadata is.
+        // Schema changes need no wait, because schema readers confirm the metadata index themselves.
         let changes_topics = !matches!(
             command,
             CoordinatorCommand::AllocateProducerIds
@@ -81,19 +81,19 @@ impl Coordinator {
         let event = |request| Event::Coordinate { request, command, deadline };
         let decided = match self.shards.ask(event).await {
             Ok(OutReply::Shard(Reply::Coordinated(decided))) => decided?,
-            // The shard does not go on.
+            // The shard is stuck.
             Ok(_) => return Err(CoordinatorError::OutcomeUnknown.into()),
             Err(_) => return Err(CoordinatorError::Busy.into()),
         };
         if changes_topics {
-            // The change is in this broker's image by now.
+            // This broker's image already contains the change.
             self.view.applied_everywhere(self.view.image().applied, limits::APPLIED_WAIT).await;
         }
         Ok(decided)
     }
 
-    /// While a cluster starts, its brokers register one after the other: a topic for all of them that is created in that
-    /// moment waits for them, rather than be refused. Not longer than a while, and not for more than there can be.
+    /// Waits a bounded time for `wanted` brokers to register, unless fewer are configured. The brokers of a new cluster
+    /// register one by one, and a topic created at that moment would otherwise be rejected.
     async fn wait_for_brokers(&self, wanted: u32) {
         let wanted = usize::try_from(wanted).unwrap_or(usize::MAX);
         if wanted > self.brokers_max {
@@ -102,13 +102,13 @@ impl Coordinator {
         let mut changes = self.view.changes();
         let registered =
             async { while self.view.image().brokers.len() < wanted && changes.changed().await.is_ok() {} };
-        // Whoever is registered by then has to do; the coordinator says if that is not enough.
+        // After the timeout, the controller rejects the command if there are still too few brokers.
         drop(tokio::time::timeout(limits::REGISTRATION_WAIT, registered).await);
     }
 }
 
 impl Refused {
-    /// Whether the same may be done if it is asked for again.
+    /// Returns true if a retry of the same command may succeed.
     #[must_use]
     pub const fn may_pass(&self) -> bool {
         matches!(self.reason, Reason::NotLeader | Reason::OutcomeUnknown | Reason::Busy)

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// A number that only grows.
+/// A monotonically increasing counter.
 #[derive(Debug, Default)]
 pub(crate) struct Count(AtomicU64);
 
@@ -19,30 +19,30 @@ impl Count {
     }
 }
 
-/// How often something took how long.
+/// A histogram of durations.
 #[derive(Debug, Default)]
 pub(crate) struct Distribution {
-    /// Up to each of [`BOUNDS`], and longer.
+    /// One count for each of [`BOUNDS`], and one for longer durations.
     buckets: [AtomicU64; BOUNDS.len() + 1],
     microseconds: AtomicU64,
     exemplars: Mutex<Exemplars>,
 }
 
-/// By bucket, the id of the last trace that fell into it, and what that took.
+/// The id and duration of the latest trace in each bucket.
 pub(crate) type Exemplars = BTreeMap<usize, (u128, Duration)>;
 
-/// In microseconds: 100 µs to 10 s.
+/// The upper bounds of the buckets in microseconds, from 100 µs to 10 s.
 pub(crate) const BOUNDS: [u64; 16] = [
     100, 250, 500, 1_000, 2_500, 5_000, 10_000, 25_000, 50_000, 100_000, 250_000, 500_000, 1_000_000,
     2_500_000, 5_000_000, 10_000_000,
 ];
 
-/// The same at one moment.
+/// A snapshot of a histogram.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Measured {
     pub(crate) seconds: f64,
     pub(crate) count: u64,
-    /// Each with its upper bound in seconds; not those below it.
+    /// The upper bound in seconds and the count of each bucket. Counts are not cumulative.
     pub(crate) buckets: Vec<(f64, u64)>,
     pub(crate) exemplars: Exemplars,
 }
@@ -69,18 +69,18 @@ impl Distribution {
         }
     }
 
-    /// Tells the bucket.
+    /// Adds `count` samples of the same duration, and returns the index of their bucket.
     #[inline]
     pub(crate) fn add_many(&self, took: Duration, count: u64) -> usize {
         let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-        // Most are in one of the first.
+        // A linear search is fastest, because most samples fall into the first buckets.
         let bucket = BOUNDS.iter().position(|bound| microseconds <= *bound).unwrap_or(BOUNDS.len());
         self.buckets[bucket].fetch_add(count, Ordering::Relaxed);
         self.microseconds.fetch_add(microseconds.saturating_mul(count), Ordering::Relaxed);
         bucket
     }
 
-    #[allow(clippy::cast_precision_loss, reason = "for people")]
+    #[allow(clippy::cast_precision_loss, reason = "metrics need no exact values")]
     pub(crate) fn measured(&self) -> Measured {
         let counts = self.buckets.each_ref().map(|count| count.load(Ordering::Relaxed));
         let bounds = BOUNDS.iter().map(|bound| *bound as f64 / 1e6).chain([f64::INFINITY]);
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_takes_long_is_in_a_later_bucket() {
+    fn durations_are_counted_in_the_right_buckets() {
         let distribution = Distribution::default();
         for micros in [0, 100, 101, 2_000_000, 3_600_000_000] {
             distribution.add(Duration::from_micros(micros));

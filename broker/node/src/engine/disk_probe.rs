@@ -1,7 +1,8 @@
-//! Asks the disk now and then whether it goes on, while no shard has anything for it: one that hangs under an idle broker would
-//! be found out by the first client who writes.
+//! Probes the disk while no shard is writing. Otherwise a disk that hangs under an idle broker would go unnoticed until
+//! a client writes.
 //!
-//! That is two small synced writes a second, into a file of its own, and only where another broker could take over.
+//! The probe costs two small fsynced writes a second to its own file. It runs only while another broker could take
+//! over.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -16,16 +17,17 @@ use crate::engine::pulse::ShardActivity;
 use crate::engine::view::NodeView;
 use crate::limits;
 
-/// The handle of the thread, which ends when this is dropped: a disk that hangs holds nobody up but it.
+/// The handle of the probe thread, which exits when this is dropped. The thread is never joined, so a hung disk blocks
+/// no other thread.
 pub(crate) struct DiskProbe {
     _stop: mpsc::Sender<()>,
 }
 
 impl DiskProbe {
-    /// Starts the thread.
+    /// Starts the probe thread.
     ///
     /// # Errors
-    /// If it cannot be started.
+    /// Fails if the thread cannot be spawned.
     pub(crate) fn start(
         data_dir: &Path,
         busy: Arc<ShardActivity>,
@@ -40,12 +42,12 @@ impl DiskProbe {
             let mut last = clock.monotonic();
             while stopped.recv_timeout(limits::DISK_PROBE_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let now = clock.monotonic();
-                // Without others nobody could take over.
+                // Without a live peer, no broker could take over.
                 if !view.alive().is_empty() && !busy.is_disk_known(last) {
                     busy.begin_probe(now);
-                    // A refusal is an answer, too.
+                    // An error also shows that the disk responds.
                     if let Err(error) = probe(&path, &mut file) {
-                        tracing::debug!(%error, "the disk refuses a probe");
+                        tracing::debug!(%error, "the disk probe failed");
                     }
                     busy.end_probe(clock.monotonic());
                 }
@@ -56,7 +58,7 @@ impl DiskProbe {
     }
 }
 
-/// Writes in place: once the file is there, nothing of the file system changes but one block.
+/// Overwrites one byte and fsyncs it. Once the file exists, this changes only one block of the file system.
 fn probe(path: &PathBuf, file: &mut Option<File>) -> io::Result<()> {
     let file = match file {
         Some(file) => file,
@@ -66,7 +68,7 @@ fn probe(path: &PathBuf, file: &mut Option<File>) -> io::Result<()> {
     file.sync_data()
 }
 
-/// Its file. What it holds means nothing.
+/// The name of the probe file, whose content is irrelevant.
 const NAME: &str = "probe";
 
 #[cfg(test)]
@@ -74,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_probe_is_one_byte_in_one_file() {
+    fn probes_overwrite_one_byte_of_one_file() {
         let dir = tempfile::tempdir().expect("a folder");
         let (path, mut file) = (dir.path().join(NAME), None);
         for _ in 0..3 {

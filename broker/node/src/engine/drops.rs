@@ -1,11 +1,11 @@
-//! How many messages this node dropped without an answer, since its process began. Raft sends again whatever matters, so that
-//! a few say nothing; many do.
+//! Counts the peer messages that this broker has dropped since it started. Raft resends important messages, so only a
+//! high count indicates a problem.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use raftline_shard::shard::Counters;
 
-/// Counted by the shards and by the connections of peers.
+/// Counters of dropped messages, updated by the shards and the peer connections.
 #[derive(Debug, Default)]
 pub struct Drops {
     to_unknown_groups: AtomicU64,
@@ -14,7 +14,7 @@ pub struct Drops {
 }
 
 impl Drops {
-    /// What a shard has counted since `before`.
+    /// Adds the messages that a shard has dropped between two readings of its counters.
     pub(super) fn count(&self, before: Counters, now: Counters) {
         let unknown = now.messages_to_unknown_groups - before.messages_to_unknown_groups;
         let closed = now.messages_to_closed_groups - before.messages_to_closed_groups;
@@ -22,24 +22,24 @@ impl Drops {
         self.to_closed_groups.fetch_add(closed, Ordering::Relaxed);
     }
 
-    /// A message from a peer arrived damaged.
+    /// Counts a corrupt message from a peer.
     pub(crate) fn count_damaged(&self) {
         self.damaged.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Messages for groups that this node does not have.
+    /// Returns the number of messages for groups without a replica on this broker.
     #[must_use]
     pub fn to_unknown_groups(&self) -> u64 {
         self.to_unknown_groups.load(Ordering::Relaxed)
     }
 
-    /// Messages for groups that are not open.
+    /// Returns the number of messages for groups that were not open.
     #[must_use]
     pub fn to_closed_groups(&self) -> u64 {
         self.to_closed_groups.load(Ordering::Relaxed)
     }
 
-    /// Messages that were damaged on the way.
+    /// Returns the number of messages that were corrupted in transit.
     #[must_use]
     pub fn damaged(&self) -> u64 {
         self.damaged.load(Ordering::Relaxed)
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shards_add_what_is_new() {
+    fn each_shard_adds_the_increase_of_its_counters() {
         let drops = Drops::default();
         let counted = |messages_to_unknown_groups, messages_to_closed_groups| Counters {
             messages_to_unknown_groups,

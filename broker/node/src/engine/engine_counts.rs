@@ -1,5 +1,4 @@
-//! What this node counts for whoever watches it: written by the shards' threads with a few atomic additions a turn, and read when
-//! somebody asks.
+//! The engine's metrics. Shard threads update them with a few atomic additions per turn, and they are read on demand.
 
 use crate::engine::counts::{Count, Distribution, Measured};
 use crate::engine::refusals::Refusals;
@@ -10,40 +9,40 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What the shards have done since the process began.
+/// The activity of all shards since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct EngineCounts {
-    /// How long turns took, by shard. Each thread keeps its own at hand.
+    /// The duration of turns, by shard. Each shard thread keeps a reference to its own histogram.
     pub(crate) turns: Mutex<BTreeMap<usize, Arc<Distribution>>>,
-    /// How long rounds of syncs took.
+    /// The duration of sync rounds.
     pub(crate) syncs: Distribution,
-    /// Files that were synced.
+    /// The number of files fsynced.
     pub(crate) synced_files: Count,
-    /// How often the journal spared a log the sync of its own file.
+    /// The number of segment fsyncs that the journal made unnecessary.
     pub(crate) journaled_appends: Count,
-    /// Written to logs, as leaders and as followers, in bytes.
+    /// Bytes appended to logs, by leaders and followers.
     pub(crate) appended_bytes: Count,
-    /// Read from logs for fetches, whether or not an answer had room for them.
+    /// Bytes read for fetches, including those that did not fit into the response.
     pub(crate) fetched_bytes: Count,
-    /// Elections that replicas here began, and those that they won or were handed.
+    /// Elections started by this broker's replicas.
     pub(crate) elections: Count,
     pub(crate) leaderships_won: Count,
-    /// Leaderships that were given to another replica by request.
+    /// Leaderships transferred to another replica on request.
     pub(crate) transfers: Count,
-    /// How long signs of life took to each peer and back.
+    /// The round-trip time of heartbeats, by peer.
     round_trips: RwLock<BTreeMap<NodeId, Distribution>>,
-    /// Of each group that was led here when it was last looked at, who lacked how many entries.
+    /// The lag in entries of each follower, for each group that this broker led at the last check.
     behind: RwLock<HashMap<GroupId, Vec<(NodeId, u64)>>>,
-    /// What partitions refused.
+    /// Requests that partitions rejected, by reason.
     pub(crate) refusals: Refusals,
-    /// Reads that another thread did, because they were large or not in memory.
+    /// Reads that ran on a reader thread because they were large or not cached.
     pub(crate) deferred_reads: Count,
-    /// Since when replicas here know of no leader, and whom they knew before.
+    /// For each replica without a known leader: since when, and the previous leader.
     pub(crate) leaderless: Mutex<BTreeMap<GroupId, (Monotonic, Option<NodeId>)>>,
 }
 
 impl EngineCounts {
-    /// For the pulse's thread.
+    /// Records the round-trip time of one heartbeat.
     pub(crate) fn note_round_trip(&self, peer: NodeId, took: Duration) {
         self.round_trips.write().entry(peer).or_default().add(took);
     }
@@ -62,7 +61,7 @@ impl EngineCounts {
         }
     }
 
-    /// The groups, so many at most, in which a follower lacks most entries.
+    /// Returns up to `count` groups, ordered by their largest follower lag.
     pub(crate) fn most_behind(&self, count: usize) -> Vec<GroupId> {
         let mut groups: Vec<_> = self
             .behind
@@ -74,10 +73,10 @@ impl EngineCounts {
         groups.into_iter().rev().take(count).map(|(_, group)| group).collect()
     }
 
-    /// How many entries each peer lacks of the groups that are `led` here.
+    /// Returns each peer's total lag in entries, over the groups for which `led` is true.
     pub(crate) fn lacking(&self, led: impl Fn(GroupId) -> bool) -> BTreeMap<NodeId, u64> {
         let mut lacking = BTreeMap::new();
-        // Those that are led elsewhere by now are news of the past.
+        // The lags of groups that have moved to another leader are stale.
         self.behind.write().retain(|group, nodes| {
             let is_led = led(*group);
             if is_led {

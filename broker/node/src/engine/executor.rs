@@ -1,18 +1,17 @@
-//! The executor: performs a shard's effects on disk and hands the rest to the world.
+//! The executor, which performs a shard's effects on disk and passes all other effects to its environment.
 //!
-//! It runs on the shard's thread, takes effects in order and decides nothing. There is no thread, no socket and no
-//! clock in here: those are behind [`Outside`], so the simulator drives this very code. A turn goes like this:
+//! It runs on the shard's thread, performs effects in order and makes no decisions. Threads, sockets and clocks are
+//! behind [`Outside`], so the simulator runs this same code. A turn has these steps:
 //!
-//! 1. [`Executor::admit`] takes what came in, and holds back entries that there is no room for yet: it is made elsewhere.
-//! 2. [`Executor::perform`] takes the turn's effects. Appends are buffered, and written (one write a group) before
-//!    anything reads, replaces or vouches for what they wrote: a group's `Replicate`, `Read`, `Truncate`, `Send`.
-//! 3. [`Executor::end_turn`] writes what is buffered still, opens a little more of the groups that are being opened,
-//!    and starts one sync round if none is in flight. Rounds follow each other without a timer: while one runs, the
-//!    turns gather for the next.
-//! 4. Both give answers: events that belong *before* all others into the next turn.
+//! 1. [`Executor::admit`] filters the incoming events. Entries wait while another thread preallocates space for them.
+//! 2. [`Executor::perform`] performs the turn's effects. Appends are buffered. A group's buffer is written, with one
+//!    write, before any effect that reads, replaces or acknowledges it: `Replicate`, `Read`, `Truncate` or `Send`.
+//! 3. [`Executor::end_turn`] writes the remaining buffers, continues opening logs, and starts a sync round if none is
+//!    in flight. Rounds need no timer: the writes made during one round form the next.
+//! 4. Steps 2 and 3 return answers: events that the next turn must receive *before* all others.
 //!
-//! Nothing is told "durable" before its round came back through [`Executor::sync_done`]. The durable floors are noted
-//! after that and flushed lazily: they may lag behind, never lead.
+//! No write is reported as durable before its round has returned through [`Executor::sync_done`]. The durable floors
+//! are raised after that and flushed lazily, so they may lag behind the durable data but never exceed it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -75,13 +74,13 @@ use shortages::Shortages;
 use trash::Garbage;
 use voteless::Voteless;
 
-/// Performs one shard's effects. See the module's description.
+/// The performer of one shard's effects. The module documentation describes a turn.
 ///
 /// Each part is defined in the submodule that works on it. Steps that span several parts are methods of the executor.
 pub struct Executor<D: Disk> {
     disk: D,
     groups_dir: PathBuf,
-    /// When the last turn ended.
+    /// The time of the last turn.
     now: Monotonic,
 
     // Writes and their durability.
@@ -110,10 +109,11 @@ pub struct Executor<D: Disk> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// An executor for one shard of the broker at `data_dir`, which exists.
+    /// Creates the executor of one shard. `data_dir` must exist.
     ///
     /// # Errors
-    /// If the shard's state file cannot be read, its journal cannot be replayed, or a sync fails: then nothing here may vote or lead.
+    /// Fails if the state file cannot be read, the journal cannot be replayed, or an fsync fails. The broker must then
+    /// neither vote nor lead.
     pub fn new(disk: D, data_dir: &Path, shard: u32, incarnation: Incarnation) -> Result<Self, StateError> {
         let dir = data_dir.join(format!("shard-{shard}"));
         let state = StateFile::open(disk.clone(), &dir, shard)?;
@@ -146,29 +146,30 @@ impl<D: Disk> Executor<D> {
         })
     }
 
-    /// What people call a group, for the log.
+    /// Sets the function that names groups in log lines.
     #[must_use]
     pub fn named_by(mut self, names: Names) -> Self {
         self.logs.names = names;
         self
     }
 
-    /// Logs have at most about so many files open between turns, a few that are being written aside.
+    /// Limits the logs to about `files_max` open files between turns. A few files that are being written may exceed the
+    /// limit.
     #[must_use]
     pub fn holding(mut self, files_max: usize) -> Self {
-        // Most of what the journal's two laps hold open, logs do as well.
+        // Most files that the journal's two laps keep open are also open in a log, and cost nothing extra.
         self.journal.limits.files = (files_max / 4).max(2);
         self.logs.resting = Resting::new(files_max);
         self
     }
 
-    /// See [`StateFile::rewritten_from`].
+    /// Sets the number of records at which the state file is rewritten. See [`StateFile::rewritten_from`].
     #[must_use]
     pub fn rewriting_state_from(self, records: u64) -> Self {
         Self { state: self.state.rewritten_from(records), ..self }
     }
 
-    /// Performs `effects` in order. Answers that are there at once are appended to `answers`.
+    /// Performs `effects` in order, and appends their immediate results to `answers`.
     pub fn perform(
         &mut self,
         effects: &mut Vec<Effect<Payload>>,
@@ -182,8 +183,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Ends the turn: writes what is buffered, goes on with groups that are being opened, removes what was deleted and
-    /// starts a sync round if none is in flight.
+    /// Ends the turn: writes the buffered entries, continues opening logs, removes deleted files, and starts a sync
+    /// round if none is in flight.
     pub fn end_turn(&mut self, now: Now, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
         if self.rounds.has_failed() {
             return;
@@ -211,13 +212,13 @@ impl<D: Disk> Executor<D> {
             self.journal.end_lap();
         }
         if self.rounds.is_idle() {
-            // The state file had nothing to say about them.
+            // No round was needed, so some deletions may have become ready.
             self.put_away(outside, answers);
         }
         self.logs.rest_some(now.monotonic);
     }
 
-    /// An allocation came back.
+    /// Handles the result of a preallocation.
     pub fn allocated(
         &mut self,
         group: GroupId,
@@ -225,7 +226,7 @@ impl<D: Disk> Executor<D> {
         result: io::Result<()>,
         outside: &mut impl Outside<D>,
     ) {
-        // It covered entries, too, and the kernel tells an error once.
+        // The allocation's fsync also covered entries, and the kernel reports an error only once.
         if let Err(error) = &result
             && allocation.sync_failed()
         {
@@ -246,19 +247,20 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// The highest that an [`Effect::Delete`] or [`Effect::Followed`] ever said here, in earlier processes too.
+    /// Returns the highest metadata index of any [`Effect::Delete`] or [`Effect::Followed`], including those of earlier
+    /// processes.
     #[must_use]
     pub fn followed(&self) -> Index {
         self.state.followed()
     }
 
-    /// The generation of the shard's state file: what a directory promises to hold.
+    /// Returns the generation of the shard's state file, which the directory's identity records.
     #[must_use]
     pub fn state_generation(&self) -> u64 {
         self.state.generation()
     }
 
-    /// How much waits to be done: groups to be opened, written, synced or deleted, and files to be removed.
+    /// Counts the pending work: groups to open, write, fsync or delete, reads to finish, and files to remove.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.logs.waiting()
@@ -270,13 +272,13 @@ impl<D: Disk> Executor<D> {
             + self.garbage.waiting()
     }
 
-    /// How much the shard has put on record: see [`StateFile::recorded`].
+    /// Returns the number of durable records ever written to the state file. See [`StateFile::recorded`].
     #[must_use]
     pub fn recorded(&self) -> u64 {
         self.state.recorded()
     }
 
-    /// When [`Executor::end_turn`] has something to do although nothing happens.
+    /// Returns when [`Executor::end_turn`] must run even if no event arrives.
     #[must_use]
     pub fn deadline(&self) -> Option<Monotonic> {
         if self.rounds.has_failed() {
@@ -292,46 +294,47 @@ impl<D: Disk> Executor<D> {
         deadlines.into_iter().flatten().min()
     }
 
-    /// A group's log, to look at: what a checker or an offline comparison reads. `None` if the group is not open.
+    /// Returns a group's log for checkers and offline comparisons, or `None` if the log is not open.
     #[must_use]
     pub fn log(&self, group: GroupId) -> Option<&Log<D>> {
         self.logs.groups.get(&group).map(|open| &open.log)
     }
 
-    /// How many bytes of entries were appended since this was last asked.
+    /// Returns the bytes of entries appended since the last call.
     pub fn take_bytes_appended(&mut self) -> u64 {
         std::mem::take(&mut self.logs.bytes_appended)
     }
 
-    /// What was lacking since this was asked last.
+    /// Returns the resources that ran out since the last call.
     pub fn take_lacks(&mut self) -> Lacks {
         std::mem::take(&mut self.shortages.lacks)
     }
 
-    /// Whether many groups have gone to rest since this was true last, and fewer are awake: the time to give memory back.
+    /// Returns true once after many logs have become idle and fewer remain active. The caller should then release
+    /// memory.
     pub fn take_calm(&mut self) -> bool {
         self.logs.take_calm()
     }
 
-    /// Whether a sync round is in flight.
+    /// Returns true while a sync round is in flight.
     #[must_use]
     pub fn is_syncing(&self) -> bool {
         self.rounds.is_in_flight()
     }
 
-    /// Writes and syncs all there is, floors included, on this thread: the last act of a graceful stop, once no
-    /// round is in flight.
+    /// Writes and fsyncs everything, including the floors, on the calling thread. This is the last step of a graceful
+    /// shutdown, and no round may be in flight.
     ///
     /// # Errors
-    /// Whatever the disk said.
+    /// Returns the disk's I/O error.
     pub fn shutdown(&mut self, outside: &mut impl Outside<D>) -> io::Result<()> {
         if self.rounds.has_failed() {
             return Ok(());
         }
-        assert!(self.rounds.is_idle(), "the last round has come back");
+        assert!(self.rounds.is_idle(), "shutdown requires that no sync round is in flight");
         self.compactions.cancel();
         self.logs.write_all(&mut self.shortages);
-        // Twice: the first round's success is what the second one notes.
+        // The second round persists the floors that the first round raised.
         for _ in 0..2 {
             let Some(round) = self.begin_round(Monotonic::ZERO, Lazy::Flush, outside) else { break };
             self.rounds.start();
@@ -340,7 +343,7 @@ impl<D: Disk> Executor<D> {
             result?;
         }
         self.empty_journal()?;
-        // What is under way elsewhere ends there, or at the next start.
+        // File work that is already running finishes on its own thread, or at the next start.
         if let Some(work) = self.next_file_work() {
             self.files_done(work.run(), outside, &mut Vec::new());
         }
@@ -364,7 +367,7 @@ impl<D: Disk> Executor<D> {
             }
             Effect::Followed { through } => {
                 self.state.begin_anew(through);
-                // Before anything of the new replica is durable.
+                // The floors must be written before any data of the new replica is durable.
                 self.write_floors();
             }
             Effect::Delete { group, followed } => {
@@ -446,7 +449,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Closes a group, until a restart or until it has healed, and says why.
+    /// Closes a group's log until it is repaired or the broker restarts, and reports the reason.
     fn fail(
         &mut self,
         group: GroupId,
@@ -465,10 +468,10 @@ impl<D: Disk> Executor<D> {
         answers.push(Event::Failed { group, cause, reason });
     }
 
-    /// Before anything is acknowledged for what is durable now.
+    /// Writes the durable floors. Call this before acknowledging data that has just become durable.
     fn write_floors(&mut self) {
         if let Err(error) = self.state.write_floors() {
-            tracing::debug!(%error, "the floors wait for their next flush");
+            tracing::debug!(%error, "failed to write the durable floors; retrying at the next flush");
         }
     }
 }

@@ -1,11 +1,11 @@
-//! The bytes of one answer for many partitions. They go to the partitions in the order of the request (KIP-74), while shards read in any
-//! order. A partition is not read once those before it have filled the answer.
+//! The byte limit of a fetch response with many partitions. Partitions get the bytes in request order (KIP-74),
+//! although shards read in any order. A partition is not read once earlier partitions have filled the response.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Shared by the reads of one request.
+/// The byte budget that the reads of one request share.
 #[derive(Debug)]
 pub(crate) struct FetchBudget {
     bytes_max: u64,
@@ -14,14 +14,14 @@ pub(crate) struct FetchBudget {
 
 #[derive(Debug, Default)]
 struct FoundBytes {
-    /// By place in the request. Invariant: without the last one they are less than the budget.
+    /// The bytes found, by position in the request. Invariant: without the last element, their sum is below the budget.
     by_place: BTreeMap<usize, u64>,
     sum: u64,
 }
 
 impl FetchBudget {
     pub(crate) fn new(bytes_max: u64) -> Arc<Self> {
-        // The first batch goes out however large it is.
+        // The first batch is always returned, however large it is.
         Arc::new(Self { bytes_max: bytes_max.max(1), found: Mutex::default() })
     }
 
@@ -30,7 +30,7 @@ impl FetchBudget {
     }
 }
 
-/// One partition's claim on the bytes of an answer.
+/// One partition's share of a response's byte budget.
 #[derive(Clone, Debug)]
 pub struct FetchShare {
     budget: Arc<FetchBudget>,
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn later_partitions_never_take_the_room_of_earlier_ones() {
+    fn later_partitions_never_use_the_budget_of_earlier_ones() {
         for bytes_max in 0..20 {
             let (budget, mut found) = (FetchBudget::new(bytes_max), [0; 6]);
             for (place, bytes) in [(2, 0), (4, 5), (5, 3), (1, 2), (3, 4), (1, 1), (0, 3)] {

@@ -1,7 +1,8 @@
-//! The thread that frees trash, in small steps with rests between them: a disk that frees gigabytes at once keeps all syncs waiting.
+//! The thread that frees trash in small steps with pauses, because freeing gigabytes at once stalls every fsync on the
+//! disk.
 //!
-//! A large file is shortened step by step, but only if nobody else can see that: slices of its map may be on their way to a socket,
-//! and a backup may have it open or linked.
+//! A large file is truncated step by step, but only if no one else can observe that. Slices of its memory map may be on
+//! their way to a socket, and a backup may have it open or hard-linked.
 
 use std::collections::VecDeque;
 use std::fs::{self, File};
@@ -22,7 +23,7 @@ use crate::engine::panic_guard::AbortOnPanic;
 use crate::engine::view::NodeView;
 use crate::limits;
 
-/// What the thread works with.
+/// The dependencies of the thread that frees trash.
 pub(crate) struct Freer {
     pub(crate) disk: RealDisk,
     pub(crate) data_dir: PathBuf,
@@ -32,7 +33,8 @@ pub(crate) struct Freer {
 }
 
 impl Freer {
-    /// The thread ends within a step once all senders are gone. The next start finds what is left.
+    /// Starts the thread, which exits within one step after all senders are dropped. The next start finds the remaining
+    /// trash.
     pub(crate) fn spawn(self) -> io::Result<(mpsc::Sender<Trash<RealDisk>>, JoinHandle<()>)> {
         let (sender, receiver) = mpsc::channel();
         let thread =
@@ -57,14 +59,15 @@ impl Freer {
             let now = self.clock.monotonic();
             match received {
                 Ok(Trash::Named(path)) => queue.paths.push_back(TrashPath::new(path, now)),
-                // It holds a descriptor, so it cannot wait.
+                // The file holds a descriptor, so close it at once.
                 Ok(Trash::Nameless(file)) => drop(file),
                 Err(RecvTimeoutError::Disconnected) => return,
                 Err(RecvTimeoutError::Timeout) => {
                     let room =
                         self.disk.free_bytes(&self.data_dir).unwrap_or(0).saturating_sub(self.reserve_bytes);
                     if let Err(error) = queue.step(&self.disk, now) {
-                        // The kernel tells it once: the log's own next sync of that directory would pass.
+                        // The kernel reports the error only once, so the log's next fsync of that directory would
+                        // wrongly succeed.
                         tracing::error!(%error, "a sync failed: the broker stops at once. Check the disk");
                         std::process::abort();
                     }
@@ -78,20 +81,20 @@ impl Freer {
 
 #[derive(Default)]
 struct TrashQueue {
-    /// The first is being freed.
+    /// The paths to free. The first is in progress.
     paths: VecDeque<TrashPath>,
-    /// Files that somebody had open, and directories that hold one, each with when it is tried again. Ascending in that.
+    /// Files that were open elsewhere, and directories that contain one, in ascending order of their retry time.
     in_use: VecDeque<(Monotonic, TrashPath)>,
-    /// The node's count of appended bytes at the last step.
+    /// The broker's total of appended bytes at the last step.
     appended: u64,
-    /// So much is freed before the next rest.
+    /// The bytes to free before the next pause.
     owed_bytes: u64,
 }
 
 struct TrashPath {
     path: PathBuf,
     since: Monotonic,
-    /// A directory's files are queued; a file's old name is durably gone.
+    /// True once a directory's files are queued, or once the removal of a file's old name is durable.
     is_prepared: bool,
 }
 
@@ -101,11 +104,11 @@ impl TrashPath {
     }
 }
 
-/// What became of a try to shorten a file.
+/// The result of an attempt to truncate a file.
 enum Shrinking {
     Done,
     InUse,
-    /// It has to go as a whole.
+    /// The file must be removed in one step.
     Refused,
 }
 
@@ -114,7 +117,7 @@ impl TrashQueue {
         self.paths.is_empty() && self.in_use.is_empty()
     }
 
-    /// Lists one directory, or shortens or removes one file. The error is that of a sync.
+    /// Lists one directory, or truncates or removes one file. Fails only if an fsync fails.
     fn step(&mut self, disk: &RealDisk, now: Monotonic) -> io::Result<()> {
         let due = self.in_use.partition_point(|(at, _)| *at <= now);
         self.paths.extend(self.in_use.drain(..due).map(|(_, trash)| trash));
@@ -136,7 +139,8 @@ impl TrashQueue {
                 self.owed_bytes = self.owed_bytes.saturating_sub(limits::FREE_STEP_BYTES);
                 self.paths.push_front(trash);
             }
-            // Without its name, it would be freed by whoever closes it: a checkpoint, or a socket's thread.
+            // If the file were unlinked now, the thread that closes it would free it: a checkpoint, or a socket's
+            // thread.
             Shrinking::InUse if now < trash.since + limits::FREE_IN_USE_WAIT_MAX => {
                 self.in_use.push_back((now + limits::FREE_REST_MAX, trash));
             }
@@ -148,7 +152,7 @@ impl TrashQueue {
         Ok(())
     }
 
-    /// Puts a directory first, behind its files.
+    /// Puts a directory's files at the front of the queue, followed by the directory.
     fn queue_files(&mut self, disk: &RealDisk, TrashPath { path, since, .. }: TrashPath) {
         self.paths.push_front(TrashPath { path: path.clone(), since, is_prepared: true });
         for name in disk.list(&path).unwrap_or_default() {
@@ -156,9 +160,11 @@ impl TrashQueue {
         }
     }
 
-    /// How long to wait after a step that `took` so long, with so many bytes `appended` by now and so much `room` above the reserve.
+    /// Returns the pause after a step that lasted `took`. `appended` is the broker's total of appended bytes, and
+    /// `room` is the free space above the reserve.
     fn rest(&mut self, now: Monotonic, took: Duration, appended: u64, room: u64) -> Duration {
-        // Twice, so that the queue gets shorter though retention lets go of all that is written.
+        // Free twice the appended bytes, so that the queue shrinks even if retention deletes as fast as producers
+        // write.
         self.owed_bytes += 2 * (appended - std::mem::replace(&mut self.appended, appended));
         let Some(next) = self.paths.front() else {
             self.owed_bytes = 0;
@@ -173,9 +179,9 @@ impl TrashQueue {
     }
 }
 
-/// The error is that of a sync.
+/// Truncates a trash file to `len`. Fails only if an fsync fails.
 fn shrink(trash: &mut TrashPath, len: u64) -> io::Result<Shrinking> {
-    // Else a power cut could bring the shortened file back into its log.
+    // Make the rename durable first, or a power cut could put the truncated file back into its log.
     if !trash.is_prepared
         && let Some(origin) = origin_of(&trash.path)
     {
@@ -203,7 +209,7 @@ mod tests {
 
     const STEP: u64 = limits::FREE_STEP_BYTES;
 
-    /// A queue with the first part of `name`, and that file: two steps and four bytes long.
+    /// Creates the file `name`, two steps and four bytes long, and a queue with the first component of that path.
     fn trash(name: &str) -> (tempfile::TempDir, RealDisk, TrashQueue, PathBuf) {
         let dir = tempfile::tempdir().unwrap();
         let (disk, file) = (RealDisk::new(dir.path()).unwrap(), dir.path().join(name));
@@ -214,7 +220,7 @@ mod tests {
         (dir, disk, TrashQueue { paths: [first].into(), ..TrashQueue::default() }, file)
     }
 
-    /// Frees all, and gives the lengths that the file had on the way.
+    /// Frees everything, and returns the file's successive lengths.
     fn lengths(disk: &RealDisk, mut queue: TrashQueue, file: &Path) -> Vec<u64> {
         let (mut now, mut lengths) = (Monotonic::ZERO, Vec::new());
         while !queue.is_empty() {
@@ -228,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn files_and_directories_go_step_by_step() {
+    fn files_and_directories_are_freed_in_steps() {
         for name in ["7.1.deleted", "7.1.deleted/1.segment"] {
             let (dir, disk, queue, file) = trash(name);
             assert_eq!(lengths(&disk, queue, &file), [2 * STEP + 4, STEP + 4, 4]);
@@ -237,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_is_mapped_or_linked_keeps_its_bytes() {
+    fn mapped_or_linked_file_is_not_truncated() {
         let (_dir, disk, queue, file) = trash("7.1.deleted/1.segment");
         let slice = disk.open(&file).unwrap().read_in_memory(2 * STEP, 2 * STEP + 4).unwrap().unwrap();
         assert_eq!(lengths(&disk, queue, &file), [2 * STEP + 4]);
@@ -248,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_no_rest_while_room_is_short_or_writers_are_ahead() {
+    fn freeing_does_not_pause_while_space_is_low_or_writers_are_ahead() {
         let (_dir, disk, mut queue, _) = trash("7.1.deleted");
         let (now, took) = (Monotonic::ZERO, Duration::from_millis(1));
         assert_eq!(queue.rest(now, took, 0, 0), Duration::ZERO);

@@ -1,7 +1,7 @@
-//! How tokio tasks reach the shards.
+//! The handle through which Tokio tasks submit events to the shards.
 //!
-//! A task submits an event and goes on; a request carries a [`ReplySink`], through which its one answer comes back.
-//! A full inbox answers [`Busy`] at the door: nothing queues without bound behind it.
+//! Submitting does not wait for the shard. A request carries a [`ReplySink`], which receives its one response. A full
+//! inbox returns [`Busy`] at once, so no queue grows without bound.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,21 +19,21 @@ use crate::engine::sinks::{Kind, Sinks};
 pub use crate::engine::sinks::{Permits, ReplySink};
 use crate::engine::trace::Trace;
 
-/// The shard cannot take it now (its inbox is full) or not any more (the process is stopping). Nothing was done:
-/// trying again is safe.
+/// The error returned when the shard's inbox is full or the process is stopping. The event had no effect, so a retry is
+/// safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the broker is busy: nothing was done, try again")]
 pub struct Busy;
 
-/// What travels through a shard's ring.
+/// One item in a shard's inbox.
 #[derive(Debug)]
 pub(crate) struct Submission {
     pub(crate) event: Event<Payload>,
     pub(crate) trace: Option<Arc<Trace>>,
 }
 
-/// The way to all shards of this node. Cheap to clone; a long-lived task should have its own clone, so that tasks
-/// publish side by side.
+/// A handle to all shards of this broker. Cloning is cheap, and each long-lived task should have its own clone, so that
+/// tasks submit in parallel.
 #[derive(Clone)]
 pub struct Shards {
     senders: Vec<Sender<Submission, Completion>>,
@@ -48,28 +48,28 @@ impl Shards {
         Self { senders, sinks, next_request: Arc::new(AtomicU64::new(1)) }
     }
 
-    /// How many shards there are.
+    /// Returns the number of shards.
     #[must_use]
     pub fn count(&self) -> usize {
         self.senders.len()
     }
 
-    /// Of each shard, whether its thread has something to take.
+    /// Returns whether each shard's inbox has work.
     pub(crate) fn have_work(&self) -> impl Iterator<Item = bool> {
         self.senders.iter().map(Sender::has_queued)
     }
 
-    /// Of each shard, how much waits for its thread.
+    /// Returns the number of events in each shard's inbox.
     pub(crate) fn queued(&self) -> impl Iterator<Item = usize> {
         self.senders.iter().map(Sender::queued)
     }
 
-    /// Of payloads, in all inboxes.
+    /// Returns the payload bytes in all inboxes.
     pub(crate) fn queued_bytes(&self) -> usize {
         self.senders.iter().map(Sender::queued_bytes).sum()
     }
 
-    /// Asks each shard that goes on.
+    /// Collects the sizes from every shard that is not stuck.
     pub(crate) async fn sizes(&self) -> Vec<ShardSizes> {
         let mut sizes = Vec::new();
         for shard in (0..self.count()).filter(|shard| !self.sinks.is_stuck(*shard)) {
@@ -80,18 +80,18 @@ impl Shards {
         sizes
     }
 
-    /// Has a log examine a place where a scrub stopped. Returns true if the log is open and has no corruption there.
+    /// Checks the position at which a scrub stopped. Returns true if the log is open and intact there.
     pub(crate) async fn is_intact_at(&self, suspect: Suspect) -> bool {
         let (sender, verdict) = oneshot::channel();
         self.notify(self.shard_of(suspect.group), Completion::Examine(suspect, sender));
         verdict.await.unwrap_or(false)
     }
 
-    /// Submits an event that wants no answer. Goes to the shard of its group; node-level events go to shard 0, and
-    /// [`Event::Drain`], [`Event::DiskSpace`] and [`Event::Liveness`] to all. Those are never refused.
+    /// Submits an event that has no response. A group's event goes to the group's shard, and a node-level event to
+    /// shard 0. [`Event::Drain`], [`Event::DiskSpace`] and [`Event::Liveness`] go to all shards and are never rejected.
     ///
     /// # Errors
-    /// [`Busy`] if the inbox is full.
+    /// Returns [`Busy`] if the inbox is full.
     pub fn submit(&self, event: Event<Payload>) -> Result<(), Busy> {
         match route(&event) {
             Route::Group(group) => self.push(self.shard_of(group), event),
@@ -105,11 +105,12 @@ impl Shards {
         }
     }
 
-    /// Like [`Shards::submit`], but waits for room: for a peer's stream, which is then not read on. What is for a shard that
-    /// does not go on is lost, as on a network: it must not keep the stream from the others.
+    /// Submits like [`Shards::submit`], but waits for space in the inbox, which applies backpressure to a peer's
+    /// connection. An event for a stuck shard is dropped like a lost message, so that it does not block the events for
+    /// other shards.
     ///
     /// # Errors
-    /// [`Busy`] if the process is stopping.
+    /// Returns [`Busy`] if the process is stopping.
     pub async fn submit_when_room(&self, event: Event<Payload>) -> Result<(), Busy> {
         let shard = match route(&event) {
             Route::Group(group) => self.shard_of(group),
@@ -126,7 +127,8 @@ impl Shards {
         }
     }
 
-    /// Submits a group's event if its shard goes on and has room; else gives it back, for [`Shards::submit_when_room`].
+    /// Submits a group's event if its shard has space and is not stuck. Otherwise returns the event, for
+    /// [`Shards::submit_when_room`].
     pub(crate) fn offer(&self, event: Event<Payload>) -> Option<Event<Payload>> {
         let shard = match route(&event) {
             Route::Group(group) if !self.sinks.is_stuck(self.shard_of(group)) => self.shard_of(group),
@@ -139,12 +141,11 @@ impl Shards {
             .map(|refused| refused.event)
     }
 
-    /// Submits a request whose answer goes into `sink`. `make` gets the request's id, for the event; it is returned, to
-    /// name the request later. If the shard does not go on, be it now or while it holds the request, the answer is what one
-    /// gets of a leader that was deposed.
+    /// Submits a request whose response goes to `sink`, and returns its id. `make` builds the event from that id. If
+    /// the shard is stuck, now or while it holds the request, the response is that of a deposed leader.
     ///
     /// # Errors
-    /// [`Busy`] if the inbox is full; the sink is dropped.
+    /// Returns [`Busy`] and drops the sink if the inbox is full.
     pub fn request(
         &self,
         sink: ReplySink,
@@ -160,10 +161,11 @@ impl Shards {
         Ok(request)
     }
 
-    /// Like [`Shards::request`], but waits for room: for a producer's stream, which is then not read on.
+    /// Submits like [`Shards::request`], but waits for space in the inbox, which applies backpressure to a producer's
+    /// connection.
     ///
     /// # Errors
-    /// [`Busy`] if the process is stopping; the sink is dropped.
+    /// Returns [`Busy`] and drops the sink if the process is stopping.
     pub async fn request_when_room(
         &self,
         sink: ReplySink,
@@ -172,7 +174,7 @@ impl Shards {
         self.request_traced(sink, None, make).await
     }
 
-    /// The same for a batch that may be traced.
+    /// Submits like `request_when_room`, with an optional trace.
     pub(crate) async fn request_traced(
         &self,
         sink: ReplySink,
@@ -192,24 +194,25 @@ impl Shards {
         let mut unsent = UnsentRequest { sinks: &self.sinks, shard, request: Some(request) };
         tokio::select! {
             pushed = self.senders[shard].push_when_room(Submission { event, trace }, bytes, class) => pushed.map_err(|_| Busy)?,
-            // The sink is answered.
+            // The sink has already received an error.
             () = self.sinks.until_stuck(shard) => {}
         }
         unsent.request.take();
         Ok(())
     }
 
-    /// Submits a request and waits for its answer.
+    /// Submits a request and waits for its response.
     ///
     /// # Errors
-    /// [`Busy`] if the inbox is full or the process is stopping.
+    /// Returns [`Busy`] if the inbox is full or the process is stopping.
     pub async fn ask(&self, make: impl FnOnce(RequestId) -> Event<Payload>) -> Result<OutReply, Busy> {
         let (sender, receiver) = oneshot::channel();
         self.request(ReplySink::One(sender), make)?;
         receiver.await.map_err(|_| Busy)
     }
 
-    /// Submits a request for each group, and only then waits for the answers, in their order: one turn of a shard gives many.
+    /// Submits one request per group and returns the responses in order. All are submitted before the first wait, so
+    /// that one turn can answer many.
     pub(crate) async fn ask_each(
         &self,
         groups: &[GroupId],
@@ -228,11 +231,11 @@ impl Shards {
         replies
     }
 
-    /// Submits a request to every shard and waits for all answers, in the shards' order: for what concerns no one
-    /// group, like handing over all leaderships.
+    /// Submits a request to every shard and returns the responses in shard order. This suits requests without a group,
+    /// such as transferring all leaderships.
     ///
     /// # Errors
-    /// [`Busy`] if an inbox is full or the process is stopping.
+    /// Returns [`Busy`] if an inbox is full or the process is stopping.
     pub async fn ask_all(&self, make: impl Fn(RequestId) -> Event<Payload>) -> Result<Vec<OutReply>, Busy> {
         let mut receivers = Vec::with_capacity(self.senders.len());
         for shard in 0..self.senders.len() {
@@ -248,7 +251,7 @@ impl Shards {
         Ok(replies)
     }
 
-    /// Completions for all shards but `except`: what one shard found out for all of them.
+    /// Sends an event to every shard but `except`. The event is never rejected.
     pub(crate) fn tell_others(&self, except: usize, make: impl Fn() -> Event<Payload>) {
         for (shard, sender) in self.senders.iter().enumerate() {
             if shard != except {
@@ -257,7 +260,7 @@ impl Shards {
         }
     }
 
-    /// Has a shard open replicas that had lost their votes.
+    /// Asks a shard to open replicas that had lost their votes.
     pub(crate) fn readmit(&self, shard: u32, readmitted: Readmitted) {
         self.notify(shard as usize, Completion::Readmitted(readmitted));
     }
@@ -266,7 +269,7 @@ impl Shards {
         self.senders[shard].notify(completion);
     }
 
-    /// See [`Sender::note`].
+    /// Queues a completion without waking the shard. See [`Sender::note`].
     pub(crate) fn note(&self, shard: usize, completion: Completion) {
         self.senders[shard].note(completion);
     }
@@ -298,19 +301,20 @@ impl Shards {
         self.push(shard, event).inspect_err(|_| drop(self.sinks.take(shard, request)))
     }
 
-    /// `false` if the request is answered already.
+    /// Registers the request's sink. Returns false if the shard is stuck and the sink has received an error.
     fn park(&self, shard: usize, request: RequestId, event: &Event<Payload>, sink: ReplySink) -> bool {
         let kind = Kind::of(event).expect("a request");
         self.sinks.park(shard, request, sink, kind)
     }
 
-    /// Where answers go.
+    /// Returns the sinks of the pending requests.
     pub(crate) fn sinks(&self) -> &Sinks {
         &self.sinks
     }
 }
 
-/// Drops the sink of a request that no shard will see: its client went while it waited for room, or the process stops.
+/// A guard that drops the sink of a request which no shard will see, because its client left while it waited or the
+/// process is stopping.
 struct UnsentRequest<'a> {
     sinks: &'a Sinks,
     shard: usize,
@@ -323,12 +327,12 @@ impl Drop for UnsentRequest<'_> {
     }
 }
 
-/// Where an event goes.
+/// The destination of an event.
 enum Route {
     Group(GroupId),
-    /// Shard 0, refusable.
+    /// Shard 0, which may reject the event.
     First,
-    /// Every shard, never refused.
+    /// Every shard. The event is never rejected.
     All,
 }
 
@@ -373,7 +377,7 @@ fn route(event: &Event<Payload>) -> Route {
     }
 }
 
-/// The class and payload bytes of an event.
+/// Returns the inbox class and payload size of an event.
 fn weigh(event: &Event<Payload>) -> (Class, usize) {
     match event {
         Event::Produce { payload, .. } => (Class::Client, payload.bytes().len()),
@@ -402,7 +406,7 @@ mod tests {
     use tokio::sync::mpsc;
 
     #[test]
-    fn fetches_that_end_keep_no_producer_waiting() {
+    fn fetch_completions_do_not_block_producers() {
         let (sender, _inbox) = inbox(InboxBounds { backlog_max: 1, ..InboxBounds::default() });
         let shards = Shards::new(vec![sender.clone()]);
         shards.submit(Event::CompleteFetch { group: GroupId(1), request: RequestId(1) }).unwrap();
@@ -410,7 +414,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn permits_come_back_with_an_unread_answer_or_when_the_request_is_given_up() {
+    async fn permits_are_released_by_an_unread_response_or_a_cancelled_request() {
         let (sender, _inbox) = inbox(InboxBounds { backlog_max: 1, ..InboxBounds::default() });
         let (shards, permits) = (Shards::new(vec![sender]), Arc::new(()));
         let (replies, _unread) = mpsc::unbounded_channel();

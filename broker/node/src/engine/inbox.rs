@@ -1,18 +1,18 @@
-//! A shard's inbox: a bounded ring that many threads publish into and one thread at a time takes from.
+//! A shard's inbox: a bounded ring buffer with many producers and one consumer at a time.
 //!
-//! Two ways in. [`Sender::push`] goes through the ring and is refused when the ring's permits are used up: that is
-//! the back-pressure at the door. [`Sender::notify`] is for the few things that must never be lost (a finished
-//! sync, a broken connection, a new image); whoever uses it bounds them by their nature, at most one sync a shard,
-//! a connection change a peer, and so on.
+//! [`Sender::push`] uses the ring and fails when the ring's permits are used up, which gives the APIs backpressure.
+//! [`Sender::notify`] is for the few messages that must never be lost, such as a finished fsync, a broken connection or
+//! a new image. These are bounded by their nature: one sync round per shard, one connection change per peer, and so on.
 //!
-//! The ring is the disruptor crate's multi-producer one, read through its `EventPoller`. Three traps, and why they
-//! cannot spring here:
+//! The ring is the disruptor crate's multi-producer ring, read through its `EventPoller`. This module avoids three
+//! pitfalls:
 //!
-//! * *A full ring makes `publish` spin.* Only `try_publish` is used, and only by the holder of a permit. There are
-//!   fewer permits than slots, and a permit comes back after its slot was given back, so it finds a slot.
-//! * *A slot keeps its value after it was read*, and with it every byte that hangs on it. Values are moved out: a
-//!   slot is a mutex around an option. The lock is never contended, as the ring hands a slot to one side at a time.
-//! * *A parked consumer can miss a wake-up.* See [`Seat`].
+//! - *A full ring makes `publish` spin.* Only `try_publish` is used, and only with a permit. There are fewer permits
+//!   than slots, and a permit is returned after its slot, so a permit always finds a slot.
+//! - *A slot keeps its value after it is read,* along with all memory that the value owns. Each slot is therefore a
+//!   mutex around an option, and values are moved out. The lock is never contended, because the ring gives a slot to
+//!   one side at a time.
+//! - *A parked consumer can miss a wake-up.* See [`Seat`].
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, fence};
@@ -28,18 +28,18 @@ use tokio::sync::Notify;
 use crate::engine::seat::Seat;
 use crate::limits;
 
-/// What an inbox can hold.
+/// The capacity limits of an inbox.
 #[derive(Clone, Copy, Debug)]
 pub struct InboxBounds {
     /// The ring's size: a power of two, at least 64.
     pub slots: usize,
-    /// Values queued at once. Invariant: less than `slots`.
+    /// The maximum number of queued values. Invariant: less than `slots`.
     pub queued_max: usize,
-    /// Values queued at once up to which clients get in. Invariant: at most `queued_max`.
+    /// The queue length at which clients are rejected. Invariant: at most `queued_max`.
     pub queued_by_clients_max: usize,
-    /// Values of producers and peers up to which producers get in. At least 1.
+    /// The number of queued producer and peer values at which producers are rejected. At least 1.
     pub backlog_max: usize,
-    /// Payload bytes queued at once.
+    /// The maximum of queued payload bytes.
     pub bytes_max: usize,
 }
 
@@ -55,35 +55,36 @@ impl Default for InboxBounds {
     }
 }
 
-/// Who publishes, and so how full the inbox may be for it.
+/// The source of a value, which determines how full the inbox may be when it arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Class {
-    /// A batch whose producer can wait until the shard has caught up with what it has begun.
+    /// A produced batch, which can wait until the shard has worked off its backlog.
     Producer,
-    /// Any other request of a client: refused before a peer's message is.
+    /// Any other client request. It is rejected earlier than a peer's message.
     Client,
     /// A peer's message.
     Peer,
-    /// What this node tells a shard, like the end of a fetch's wait: refused as late as a peer's message.
+    /// A local notice, such as the end of a fetch's wait. It has the same limit as a peer's message.
     Notice,
 }
 
 impl Class {
-    /// Fetches do not count: consumers of many partitions would keep producers out for good.
+    /// Returns 1 if the class counts toward the backlog. Fetches do not, or consumers of many partitions would starve
+    /// producers.
     fn backlog(self) -> usize {
         usize::from(matches!(self, Self::Producer | Self::Peer))
     }
 }
 
-/// Makes an inbox for values `T` and completions `N`.
+/// Creates an inbox for values `T` and completions `N`.
 ///
 /// # Panics
-/// If the bounds contradict each other.
+/// Panics if the bounds violate their invariants.
 #[must_use]
 pub fn inbox<T: Send + 'static, N: Send + 'static>(bounds: InboxBounds) -> (Sender<T, N>, Receiver<T, N>) {
     assert!(bounds.queued_max < bounds.slots, "there must be fewer permits than slots");
     assert!(bounds.queued_by_clients_max <= bounds.queued_max);
-    // The wait strategy is for the crate's managed threads only; a poller never waits.
+    // The wait strategy applies only to the crate's managed threads. A poller never waits.
     let builder = disruptor::build_multi_producer(bounds.slots, || Mutex::new(None), BusySpin);
     let (poller, builder) = builder.new_event_poller();
     let shared = Arc::new(InboxState {
@@ -104,7 +105,7 @@ pub fn inbox<T: Send + 'static, N: Send + 'static>(bounds: InboxBounds) -> (Send
     (sender, Receiver { poller, shared })
 }
 
-/// The way in. Clones publish side by side; sharing one clone between threads works but takes turns.
+/// The sending end of an inbox. Clones publish in parallel, while threads that share one clone contend for its lock.
 pub struct Sender<T, N> {
     producer: Mutex<MultiProducer<Slot<T>, SingleConsumerBarrier>>,
     shared: Arc<InboxState<N>>,
@@ -117,10 +118,10 @@ impl<T, N> Clone for Sender<T, N> {
 }
 
 impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
-    /// Queues a value that holds `bytes` of payload, and wakes the consumer if it is parked.
+    /// Queues a value with `bytes` of payload, and wakes the consumer if it is parked.
     ///
     /// # Errors
-    /// Gives the value back if the inbox is full for this class, or its consumer is gone.
+    /// Returns the value if the inbox is full for this class, or the receiver was dropped.
     pub fn push(&self, value: T, bytes: usize, class: Class) -> Result<(), T> {
         if !self.shared.take_permit(bytes, class) {
             return Err(value);
@@ -143,10 +144,11 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         }
     }
 
-    /// Queues a value as soon as there is room: back-pressure for senders that can wait, like a peer's stream.
+    /// Queues a value as soon as there is space. This gives backpressure to senders that can wait, such as a peer's
+    /// connection.
     ///
     /// # Errors
-    /// Gives the value back if the consumer is gone.
+    /// Returns the value if the receiver was dropped.
     pub async fn push_when_room(&self, value: T, bytes: usize, class: Class) -> Result<(), T> {
         let Err(mut value) = self.push(value, bytes, class) else { return Ok(()) };
         let _first = match class {
@@ -159,7 +161,7 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
             }
             let room = self.shared.room.notified();
             tokio::pin!(room);
-            // Registered before looking again, else the consumer could make room and call nobody in between.
+            // Register before retrying, or the consumer could free space in between and wake no one.
             room.as_mut().enable();
             let _waiting = WaiterCount::new(&self.shared.waiting_for_room);
             fence(Ordering::SeqCst);
@@ -173,19 +175,20 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         }
     }
 
-    /// Queues a completion, which is never refused, and wakes the consumer if it is parked.
+    /// Queues a completion, which is never rejected, and wakes the consumer if it is parked.
     pub fn notify(&self, completion: N) {
         self.note(completion);
         self.shared.seat.call();
     }
 
-    /// The same for a consumer's own thread, which tries to take the seat next: it wakes nobody.
+    /// Queues a completion without waking a thread. The caller must be a consumer thread that tries to take the inbox
+    /// lock next.
     pub(crate) fn note(&self, completion: N) {
         self.shared.completions.lock().push(completion);
         self.shared.noticed.store(true, Ordering::Release);
     }
 
-    /// Whether something is there for the consumer to take.
+    /// Returns true if a value or completion is waiting for the consumer.
     #[must_use]
     pub fn has_queued(&self) -> bool {
         let shared = &self.shared;
@@ -193,7 +196,7 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         is_there && !self.is_closed()
     }
 
-    /// How many values wait for the consumer.
+    /// Returns the number of queued values.
     pub(crate) fn queued(&self) -> usize {
         self.shared.queued.load(Ordering::Relaxed)
     }
@@ -202,21 +205,21 @@ impl<T: Send + 'static, N: Send + 'static> Sender<T, N> {
         self.shared.bytes.load(Ordering::Relaxed)
     }
 
-    /// Whether the consumer is gone.
+    /// Returns true if the receiver was dropped.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.shared.closed.load(Ordering::Acquire)
     }
 }
 
-/// The consumer's end.
+/// The receiving end of an inbox.
 pub struct Receiver<T, N> {
     poller: EventPoller<Slot<T>, MultiProducerBarrier>,
     shared: Arc<InboxState<N>>,
 }
 
 impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
-    /// Takes up to `count_max` values out, in the order in which they were published, and all completions.
+    /// Takes all completions, and up to `count_max` values in the order of their publication.
     pub fn take(&mut self, count_max: usize, values: &mut Vec<T>, completions: &mut Vec<N>) {
         if self.shared.noticed.swap(false, Ordering::AcqRel) {
             completions.append(&mut self.shared.completions.lock());
@@ -232,35 +235,37 @@ impl<T: Send + 'static, N: Send + 'static> Receiver<T, N> {
                 count += 1;
             }
         }
-        // The guard is gone, so the slots are free: only now may their permits go to others.
+        // Return the permits only now, after dropping the guard has freed their slots.
         if count > 0 {
             self.shared.give_back(count, backlog, bytes);
         }
     }
 
-    /// For threads that take turns at this inbox.
+    /// Returns the inbox lock, for threads that share this receiver.
     pub(crate) fn seat(&self) -> Arc<Seat> {
         Arc::clone(&self.shared.seat)
     }
 
-    /// Gives the seat up: `next` is woken by what comes from now on. Says whether something is there already, which has woken nobody.
+    /// Releases the inbox lock, so that new values wake `next`. Returns true if work is already queued, which has woken
+    /// no thread.
     #[must_use]
     pub(crate) fn leave(&self, next: Thread) -> bool {
         self.shared.seat.leave(next);
         self.poller.has_available() || self.shared.noticed.load(Ordering::Relaxed)
     }
 
-    /// For the only consumer: parks until something is queued or `at_most` has passed. Returns at once if something is there already.
+    /// Parks the only consumer thread until work is queued or `at_most` has passed. Returns at once if work is already
+    /// queued.
     pub fn park(&self, at_most: Duration) {
         if !self.leave(std::thread::current()) {
             std::thread::park_timeout(at_most);
             self.shared.wakes.fetch_add(1, Ordering::Relaxed);
         }
-        // Nobody else wants it.
+        // No other thread competes for the lock.
         let _ = self.shared.seat.take();
     }
 
-    /// How often [`Receiver::park`] has slept: an idle inbox keeps this still.
+    /// Returns how often [`Receiver::park`] has slept. The count stays constant while the inbox is idle.
     #[must_use]
     pub fn wakes(&self) -> usize {
         self.shared.wakes.load(Ordering::Relaxed)
@@ -274,14 +279,14 @@ impl<T, N> Drop for Receiver<T, N> {
     }
 }
 
-/// A value and its payload bytes, until it is taken.
+/// A queued value with its payload size and class, or `None` once it is taken.
 type Slot<T> = Mutex<Option<(T, usize, Class)>>;
 
 struct InboxState<N> {
     bounds: InboxBounds,
-    /// Permits taken. Invariant: values in the ring never exceed `bounds.queued_max`.
+    /// The number of permits taken. Invariant: the ring never holds more than `bounds.queued_max` values.
     queued: AtomicUsize,
-    /// Those of producers and peers among them.
+    /// The number of those permits that producers and peers hold.
     backlog: AtomicUsize,
     bytes: AtomicUsize,
     closed: AtomicBool,
@@ -289,7 +294,7 @@ struct InboxState<N> {
     completions: Mutex<Vec<N>>,
     noticed: AtomicBool,
     room: Notify,
-    /// Producers that wait get in by turns, and only the first is woken for room.
+    /// The queue of waiting producers. Only the lock's holder is woken when space is freed.
     first_producer: tokio::sync::Mutex<()>,
     waiting_for_room: AtomicUsize,
     wakes: AtomicUsize,
@@ -304,7 +309,7 @@ impl<N> InboxState<N> {
             Class::Producer | Class::Client => self.bounds.queued_by_clients_max,
             Class::Peer | Class::Notice => self.bounds.queued_max,
         };
-        // A refused attempt counts for a moment, which can refuse another one beside it: harmless.
+        // A rejected attempt is counted briefly, and may harmlessly cause a concurrent one to be rejected.
         if self.closed.load(Ordering::Acquire) {
             return false;
         }
@@ -333,7 +338,7 @@ impl<N> InboxState<N> {
     }
 }
 
-/// Counts one waiter for room, also when its future is dropped.
+/// A guard that counts one waiting sender, and uncounts it even if its future is dropped.
 struct WaiterCount<'a>(&'a AtomicUsize);
 
 impl<'a> WaiterCount<'a> {
@@ -400,7 +405,7 @@ mod tests {
         while next.iter().sum::<u64>() < PRODUCERS * EACH {
             receiver.take(17, &mut values, &mut completions);
             if values.is_empty() {
-                // An hour: a lost wake-up would hang the test.
+                // With this timeout, a lost wake-up hangs the test.
                 receiver.park(HOUR);
             }
             for (producer, number) in values.drain(..) {
@@ -435,13 +440,13 @@ mod tests {
             wait_until_parked(&sender);
             sender.push(number, 0, Class::Client).unwrap();
         }
-        // One more for the park of zero length at the end.
+        // The final park of zero length adds one wake-up.
         let wakes = consumer.join().unwrap();
         assert!(wakes <= PUSHES + 1, "{wakes} wake-ups for {PUSHES} pushes");
     }
 
     #[test]
-    fn clients_are_refused_before_peers_and_both_before_the_ring_is_full() {
+    fn clients_are_rejected_before_peers_and_both_before_the_ring_is_full() {
         let (sender, mut receiver) = inbox::<usize, ()>(SMALL);
         for number in 0..SMALL.queued_by_clients_max {
             sender.push(number, 0, Class::Client).unwrap();
@@ -460,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn producers_wait_by_turns_for_what_the_shard_has_begun_but_not_for_consumers() {
+    fn producers_wait_in_order_for_the_backlog_but_not_for_fetches() {
         let (sender, mut receiver) = inbox::<u8, ()>(SMALL);
         for class in [Class::Client, Class::Client, Class::Peer, Class::Producer] {
             sender.push(0, 0, class).unwrap();
@@ -476,7 +481,7 @@ mod tests {
     }
 
     #[test]
-    fn payload_bytes_are_bounded_but_one_large_value_gets_in_alone() {
+    fn payload_bytes_are_bounded_but_one_oversized_value_is_accepted() {
         let (sender, mut receiver) = inbox::<u8, ()>(SMALL);
         sender.push(1, 5000, Class::Client).unwrap();
         assert_eq!(sender.push(2, 1, Class::Client), Err(2));
@@ -499,7 +504,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_inbox_gives_values_back() {
+    fn closed_inbox_returns_pushed_values() {
         let (sender, receiver) = inbox::<u8, ()>(SMALL);
         drop(receiver);
         assert!(sender.is_closed());
@@ -509,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn senders_that_wait_for_room_get_in_one_after_the_other() {
+    fn all_senders_that_wait_for_space_eventually_succeed() {
         const WAITERS: u64 = 200;
         let (sender, mut receiver) = inbox::<u64, ()>(SMALL);
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).build().unwrap();

@@ -1,4 +1,4 @@
-//! How long batches take from their arrival to their acknowledgement, and to the first consumer.
+//! Measures the latency of batches from their arrival to their acknowledgement, and to their first fetch.
 
 use super::counts::Distribution;
 use super::payload::OutReply;
@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-/// A partition remembers so many arrivals. If more batches wait to be fetched, each stands for a run of them.
+/// The number of unfetched arrivals that a partition tracks. With more batches, each arrival represents a run of them.
 const UNFETCHED_MAX: usize = 16;
 
 #[derive(Debug, Default)]
@@ -30,11 +30,12 @@ pub(crate) struct PartitionLatency {
 #[derive(Debug, Default)]
 struct UnfetchedBatches {
     arrivals: VecDeque<BatchRun>,
-    /// The base offset of the latest batch that was fetched: a consumer may get it a moment before its producer hears.
+    /// The base offset of the latest fetched batch. A consumer may get a batch just before its producer is
+    /// acknowledged.
     fetched_through: Option<Offset>,
 }
 
-/// Neighbours, of which the first is timed.
+/// Consecutive batches that share the arrival time of the first.
 #[derive(Clone, Copy, Debug)]
 struct BatchRun {
     offset: Offset,
@@ -50,7 +51,7 @@ impl UnfetchedBatches {
                 runs[UNFETCHED_MAX - 1].batches += 1;
                 return;
             }
-            // The shortest two become one, so that all stay about as long.
+            // Merge the shortest adjacent pair, so that all runs stay about equally long.
             let first =
                 (0..UNFETCHED_MAX - 1).min_by_key(|at| runs[*at].batches + runs[at + 1].batches).unwrap_or(0);
             runs[first].batches += runs.remove(first + 1).map_or(0, |second| second.batches);
@@ -59,7 +60,7 @@ impl UnfetchedBatches {
     }
 }
 
-/// Goes with a batch until it is answered.
+/// A timer that accompanies a batch until its response is sent.
 #[derive(Debug)]
 pub struct BatchTimer {
     pub(crate) partition: Arc<PartitionLatency>,
@@ -93,7 +94,7 @@ impl PartitionLatency {
         }
     }
 
-    /// A consumer gets the batches with these base offsets. Those that it has skipped are not measured.
+    /// Records a fetch of the batches with these base offsets. Batches that the consumer skipped are not measured.
     pub(crate) fn fetched(&self, offsets: RangeInclusive<Offset>) {
         let mut unfetched = self.unfetched.lock();
         unfetched.fetched_through = unfetched.fetched_through.max(Some(*offsets.end()));
@@ -112,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_fetch_of_a_batch_counts_in_whichever_order_it_is_told() {
+    fn only_the_first_fetch_of_a_batch_counts_even_before_its_commit_is_recorded() {
         let partition = PartitionLatency::new(Arc::default(), Clock::start());
         let commit = |offset| partition.committed(Offset(offset), Monotonic::ZERO, None);
         let fetch = |first, last| {

@@ -1,5 +1,5 @@
-//! What the log says of changed leaders: what changes within a moment is one line, however many partitions it is. A node's
-//! death moves all that it led.
+//! Combines the leader changes of one second into a single log line, because a broker's failure moves all of its
+//! leaderships at once.
 
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Monotonic;
@@ -8,34 +8,34 @@ use std::fmt::Write as _;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// Changes that have not been told yet.
+/// The leader changes that have not been logged yet.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderLines(Mutex<GatheredChanges>);
 
 #[derive(Debug, Default)]
 struct GatheredChanges {
-    /// When the first of them came.
+    /// The time of the first change.
     since: Option<Monotonic>,
-    /// Who leads each group now.
+    /// The new leader of each group.
     leaders: BTreeMap<GroupId, NodeId>,
 }
 
-/// Changes are gathered for so long: elections after a death take about as long.
+/// How long changes are collected. The elections after a broker's failure take about as long.
 const GATHERED: Duration = Duration::from_millis(1000);
 
-/// So many partitions of each leader are named, the others counted.
+/// The number of partitions that are named per leader. The rest are only counted.
 const NAMED: usize = 3;
 
 impl LeaderLines {
-    /// Another leader leads the group.
+    /// Records that a group has a new leader.
     pub(crate) fn note(&self, group: GroupId, leader: NodeId, now: Monotonic) {
-        // Right after every step: a panic elsewhere has broken nothing.
+        // The state is valid after every step, so a poisoned lock is harmless.
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         waiting.since.get_or_insert(now);
         waiting.leaders.insert(group, leader);
     }
 
-    /// What is to be told now.
+    /// Takes the collected changes if they are due to be logged.
     pub(crate) fn due(&self, now: Monotonic) -> Option<BTreeMap<GroupId, NodeId>> {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if waiting.since.is_none_or(|since| now.since(since) < GATHERED) {
@@ -46,7 +46,7 @@ impl LeaderLines {
     }
 }
 
-/// `node 2 leads t/0, t/1 and 12 more; node 3 leads u/4`.
+/// Formats the changes, for example as `node 2 leads t/0, t/1 and 12 more; node 3 leads u/4`.
 pub(crate) fn line(leaders: &BTreeMap<GroupId, NodeId>, names: &HashMap<GroupId, String>) -> String {
     let mut led: BTreeMap<NodeId, Vec<String>> = BTreeMap::new();
     for (group, leader) in leaders {
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_changes_within_a_moment_is_one_line() {
+    fn changes_within_a_second_are_logged_as_one_line() {
         let lines = LeaderLines::default();
         let at = |ms| Monotonic::ZERO + Duration::from_millis(ms);
         for group in 1..=5 {

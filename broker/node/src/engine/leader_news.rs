@@ -1,12 +1,13 @@
-//! Tells the other brokers who leads what and which replicas are in sync, so that whichever broker a client asks knows, and
-//! which replicas here are closed, and through which entry the metadata is known here: a change of it is answered when all
-//! know it.
+//! Broadcasts this broker's leaderships and their in-sync replicas, so that any broker can answer a client's metadata
+//! request. It also broadcasts the closed replicas and the applied metadata index, which the controller waits for
+//! before it acknowledges a change.
 //!
-//! A leader says so to every peer, and again when that or the replicas in sync change. Replicas that follow know who leads
-//! from Raft, but not who is in sync; one that is closed, and a node without a replica, know nothing else. What a peer missed
-//! while it was not heard is said again when it comes back, and with it what is known here of partitions whose leader is out
-//! of reach: it may have been restarted, and must not tell its clients of an earlier term than before. And what it is taken to lead itself,
-//! so that it can deny that: nobody else can, where no successor is elected.
+//! A leader announces itself to every peer, and again when its leadership or in-sync replicas change. Followers learn
+//! the leader from Raft, but not the in-sync replicas. Brokers with a closed replica or none have no other source.
+//!
+//! A peer that reconnects gets everything again. It also gets the known state of partitions whose leader is
+//! unreachable, because after a restart it must not report an older term to its clients. Finally it gets the groups
+//! that it is believed to lead, so that it can deny them. No other broker can do that while no successor is elected.
 
 use crate::engine::payload::{PeerBody, PeerMessage, PeerSender, SendOutcome};
 use crate::engine::view::NodeView;
@@ -15,7 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Tells the peers until it is dropped.
+/// Broadcasts changes to the peers until the future is dropped.
 pub(crate) async fn tell(view: Arc<NodeView>, own: NodeId, mut peers: impl PeerSender) {
     let mut changes = view.changes();
     let mut told = Announced::default();
@@ -34,29 +35,29 @@ pub(crate) async fn tell(view: Arc<NodeView>, own: NodeId, mut peers: impl PeerS
     }
 }
 
-/// What was said to whom.
+/// The announcements made to each peer.
 #[derive(Default)]
 struct Announced {
     peers: BTreeMap<NodeId, AnnouncedPeer>,
-    /// The peers that answered the last time.
+    /// The peers that were reachable at the last broadcast, with their connection epochs.
     visits: BTreeMap<NodeId, u64>,
 }
 
 struct AnnouncedPeer {
-    /// Which of the peer's coming backs it was said in.
+    /// The peer's connection epoch when these announcements were made.
     visit: u64,
-    /// Every change of what is led here was told through this one.
+    /// The number of the last local leadership change that was announced.
     through: u64,
-    /// What is still to be said of what others lead.
+    /// The groups led by other brokers that are still to be announced.
     of_others: Vec<GroupId>,
-    /// The closed replicas as they were told; `None` if nothing was said yet.
+    /// The closed replicas that were last announced, or `None` before the first announcement.
     closed: Option<Vec<GroupId>>,
-    /// Through which entry the metadata is known here, as it was told.
+    /// The applied metadata index that was last announced.
     applied: Option<Index>,
 }
 
 impl Announced {
-    /// Says what is new; returns whether all could be said.
+    /// Sends all pending announcements. Returns false if some did not fit into a peer's queue.
     fn tell(&mut self, view: &NodeView, own: NodeId, sender: &mut impl PeerSender) -> bool {
         let visits = view.visits();
         self.peers.retain(|peer, _| visits.contains_key(peer));
@@ -84,7 +85,8 @@ impl Announced {
         all
     }
 
-    /// A node is out of reach that came at `visit`. Peers that came later may not have been told by it what it leads.
+    /// Forwards the leaderships of a broker that became unreachable. It may not have announced them to peers that
+    /// connected after its epoch `visit`.
     fn pass_on(&mut self, view: &NodeView, gone: NodeId, visit: u64) {
         let later = self.peers.values_mut().filter(|told| told.visit > visit);
         let leaderships = view.leaderships();
@@ -96,7 +98,7 @@ impl Announced {
 }
 
 impl AnnouncedPeer {
-    /// A peer that has just come: nothing was said yet.
+    /// Creates the state for a peer that has just connected.
     fn new(
         (peer, visit): (NodeId, u64),
         view: &NodeView,
@@ -113,7 +115,7 @@ impl AnnouncedPeer {
         Self { visit, through: 0, of_others, closed: None, applied: None }
     }
 
-    /// Says what is new to this peer, as far as its queue takes it.
+    /// Sends this peer's pending announcements, as many as its queue accepts. Returns true if all were sent.
     fn tell(
         &mut self,
         view: &NodeView,
@@ -128,7 +130,7 @@ impl AnnouncedPeer {
             }
             self.closed = Some(closed.to_vec());
         }
-        // Somebody may be waiting for it.
+        // Send the index before the leaderships, because a client may be waiting for it.
         if self.applied != Some(applied) {
             if !send(GroupId::COORDINATOR, PeerBody::Applied(applied)) {
                 return false;
@@ -156,10 +158,10 @@ impl AnnouncedPeer {
     }
 }
 
-/// So much is said to a peer at a time: votes go the same way, and must find room.
+/// The maximum number of announcements to one peer at a time. Votes share the queue and must still fit.
 const NEWS_MAX: usize = 4096;
 
-/// When to try again where a queue was full.
+/// The delay before a retry after a full queue.
 const AGAIN: Duration = Duration::from_millis(200);
 
 #[cfg(test)]
@@ -177,7 +179,7 @@ mod tests {
 
     #[derive(Default)]
     struct Sent {
-        /// To whom, of which group, the term and the leader.
+        /// The recipient, group, term and leader of each announcement.
         news: Vec<(u32, u64, u64, Option<u32>)>,
         closed: Vec<(u32, Vec<u64>)>,
         applied: Vec<(u32, u64)>,
@@ -236,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn every_peer_is_told_once_of_each_change() {
+    fn each_change_is_announced_once_to_every_peer() {
         let (view, mut told) = (view(), Announced::default());
         let mut news = |full| {
             let (all, sent) = tell(&mut told, &view, full);
@@ -252,19 +254,19 @@ mod tests {
         leads(&view, 1, 6);
         assert_eq!(news(false), (true, vec![(2, 1, 6, Some(1)), (3, 1, 6, Some(1))]), "a new term");
         view.set_in_sync(GroupId(2), Term(5), vec![OWN]);
-        assert_eq!(news(false).1.len(), 2, "who is in sync");
+        assert_eq!(news(false).1.len(), 2, "the in-sync replicas changed");
         let deposed = GroupLeader { term: Term(6), leader: None, role: Role::Follower };
         view.set_leader(GroupId(1), deposed);
-        assert_eq!(news(false).1, [(2, 1, 6, None), (3, 1, 6, None)], "it leads no more");
+        assert_eq!(news(false).1, [(2, 1, 6, None), (3, 1, 6, None)], "the leader resigned");
         view.set_liveness(NodeId(3), &LivenessChange::Down, Monotonic::ZERO);
         view.set_liveness(NodeId(3), &LivenessChange::Up, Monotonic::ZERO);
         let again: Vec<u64> =
             news(false).1.iter().map(|(to, group, ..)| u64::from(*to) * 100 + group).collect();
-        assert_eq!(again, [302, 301, 301], "who was away is told again");
+        assert_eq!(again, [302, 301, 301], "a reconnected peer gets everything again");
     }
 
     #[test]
-    fn who_comes_back_is_told_of_leaders_out_of_reach() {
+    fn reconnected_peer_learns_of_unreachable_leaders() {
         let (view, mut told) = (view(), Announced::default());
         let news = |leader| LeaderNews { term: Term(9), leader: Some(NodeId(leader)), in_sync: Vec::new() };
         view.heard_of_leader(GroupId(5), news(4), NodeId(4));
@@ -272,22 +274,30 @@ mod tests {
         let mut all = tell(&mut told, &view, false).1.news;
         all.sort_unstable();
         let of_4 = |to| (to, 5, 9, Some(4));
-        assert_eq!(all, [of_4(2), of_4(3), (3, 6, 9, Some(3))], "node 3 speaks for itself, and may deny it");
+        assert_eq!(
+            all,
+            [of_4(2), of_4(3), (3, 6, 9, Some(3))],
+            "node 3 gets its own leadership so that it can deny it"
+        );
         view.heard_of_leader(GroupId(7), news(4), NodeId(4));
-        assert_eq!(tell(&mut told, &view, false).1.news, [], "only when they come");
+        assert_eq!(tell(&mut told, &view, false).1.news, [], "only on reconnection");
         view.set_liveness(NodeId(2), &LivenessChange::Down, Monotonic::ZERO);
         assert_eq!(tell(&mut told, &view, false).1.news, []);
         view.set_liveness(NodeId(2), &LivenessChange::Up, Monotonic::ZERO);
         tell(&mut told, &view, false);
         view.set_liveness(NodeId(3), &LivenessChange::Down, Monotonic::ZERO);
         let passed_on = tell(&mut told, &view, false).1.news;
-        assert_eq!(passed_on, [(2, 6, 9, Some(3))], "node 3 may have gone before it told node 2");
+        assert_eq!(passed_on, [(2, 6, 9, Some(3))], "node 3 may have failed before announcing to node 2");
     }
 
     #[test]
-    fn what_is_closed_is_told_whole_and_again_when_it_changes() {
+    fn closed_replicas_are_announced_in_full_on_each_change() {
         let (view, mut told) = (view(), Announced::default());
-        assert_eq!(tell(&mut told, &view, false).1.closed, [(2, vec![]), (3, vec![])], "that nothing is");
+        assert_eq!(
+            tell(&mut told, &view, false).1.closed,
+            [(2, vec![]), (3, vec![])],
+            "an empty list is announced too"
+        );
         view.set_closed(GroupId(8), "its log is damaged".to_owned());
         assert_eq!(tell(&mut told, &view, true).1.closed, []);
         assert_eq!(tell(&mut told, &view, false).1.closed, [(2, vec![8]), (3, vec![8])]);
@@ -295,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn through_which_entry_the_metadata_is_known_is_told_when_it_changes() {
+    fn applied_index_is_announced_when_it_changes() {
         let (view, mut told) = (view(), Announced::default());
         assert_eq!(tell(&mut told, &view, false).1.applied, [(2, 0), (3, 0)]);
         let image = MetadataImage { applied: Index(4), ..MetadataImage::default() };

@@ -1,8 +1,8 @@
-//! Who leads what, as far as this node knows: what its own replicas say, and what the peers tell.
+//! Tracks the leader of each group, from this broker's own replicas and from its peers' announcements.
 //!
-//! Of two that speak of one group, the later term is right. Within a term, a leader that says that it leads no more is
-//! right, for none leads twice in one. So what is told here of a group never goes back to an earlier term for as long as
-//! the process runs.
+//! When two sources disagree, the later term wins. Within a term, a leader's statement that it has stepped down wins,
+//! because no replica leads twice in one term. The term reported for a group therefore never decreases while the
+//! process runs.
 
 use crate::engine::payload::LeaderNews;
 use foldhash::HashMap;
@@ -10,37 +10,37 @@ use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_raft::types::Role;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What is known, by where it comes from.
+/// The known leaders of all groups, by source.
 #[derive(Debug, Default)]
 pub(crate) struct Leaderships {
-    /// Of groups with a replica here, as that replica knows.
+    /// The leader according to each local replica.
     own: HashMap<GroupId, GroupLeader>,
-    /// The last term in which that replica has heard its leader.
+    /// The last term in which each local replica knew a leader.
     heard_itself: HashMap<GroupId, Term>,
-    /// As the peers told.
+    /// The leaders that peers have announced.
     heard: HashMap<GroupId, LeaderNews>,
-    /// The replicas in sync of what is led here, and the term in which that was found.
+    /// The in-sync replicas of groups led here, with the term in which they were determined.
     in_sync: HashMap<GroupId, (Term, Vec<NodeId>)>,
-    /// What the peers are to be told of: for each group that is or was led here, the number of its last change.
+    /// The number of the last change of each group that is or was led here, for the broadcast to peers.
     changed_at: HashMap<GroupId, u64>,
     changes: BTreeMap<u64, GroupId>,
     change: u64,
-    /// Groups that have had a leader since they are here, or that were waited for long enough.
+    /// Groups whose first leader is no longer awaited, because they have had one or the wait timed out.
     settled: BTreeSet<GroupId>,
 }
 
-/// What this node knows of a group's leader.
+/// This broker's knowledge of a group's leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GroupLeader {
     pub term: Term,
     /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// This node's role in the group.
+    /// This broker's role in the group.
     pub role: Role,
 }
 
 impl Leaderships {
-    /// What is known of the group's leader; `None` if nothing was heard since the start.
+    /// Returns the group's known leader, or `None` if no information has arrived since the start.
     pub fn leader(&self, group: GroupId) -> Option<GroupLeader> {
         let heard = self.heard.get(&group).map(|news| GroupLeader {
             term: news.term,
@@ -49,11 +49,11 @@ impl Leaderships {
         });
         match (self.own.get(&group).copied(), heard) {
             (Some(own), Some(heard)) if heard.term > own.term => Some(heard),
-            // A replica that has lost the leader of its term knows more than what was told before: that one is silent. One that
-            // has not heard that leader yet knows less:
-            // 1. It votes for the first leader of a new group, which tells all brokers that it leads.
-            // 2. Its first append to this replica is still on its way.
-            // 3. A client that asks now would be told of a group without a leader.
+            // A replica that has lost its term's leader overrides an earlier announcement, because that leader is
+            // unresponsive. A replica that has not heard from the leader yet must not:
+            // 1. The replica votes for the first leader of a new group, which announces itself to all brokers.
+            // 2. The leader's first append to this replica is still in transit.
+            // 3. A client that asked now would see a group without a leader.
             (Some(own), Some(heard))
                 if heard.term == own.term
                     && own.leader.is_none()
@@ -70,41 +70,42 @@ impl Leaderships {
         self.own.contains_key(&group)
     }
 
-    /// The latest term that is known to have had a leader: all that others are told. A later one may be a candidate's alone:
-    /// 1. a replica campaigns for term 3, and a client hears of that term;
-    /// 2. its broker stops before any other replica has heard of it, and the leader of term 2 goes on;
-    /// 3. the client takes all news of term 2 for stale, and never finds a leader.
+    /// Returns the latest term known to have had a leader, which is the only term reported to others. A later term may
+    /// exist on one candidate alone:
+    /// 1. A replica campaigns for term 3, and a client learns that term.
+    /// 2. Its broker stops before any other replica learns it, and the leader of term 2 continues.
+    /// 3. The client treats all metadata of term 2 as stale, and never finds a leader.
     pub fn led_term(&self, group: GroupId) -> Term {
         let own = self.heard_itself.get(&group).copied();
         own.max(self.heard.get(&group).map(|news| news.term)).unwrap_or_default()
     }
 
-    /// The last one that said it leads the group, and its term, although it may be silent now.
+    /// Returns the last announced leader, which may be unreachable now, unless the local replica knows a later term.
     pub fn last_leader(&self, group: GroupId) -> Option<NodeId> {
         let heard = self.heard.get(&group)?;
         heard.leader.filter(|_| self.own.get(&group).is_none_or(|own| own.term <= heard.term))
     }
 
-    /// The replicas in sync, as the last leader that is known of saw them. `None` if none has said so yet.
+    /// Returns the in-sync replicas according to the latest known leader, or `None` if no leader has reported them.
     pub fn in_sync(&self, group: GroupId) -> Option<&[NodeId]> {
         let own = self.in_sync.get(&group).map(|(term, nodes)| (*term, nodes.as_slice()));
         let heard = self.heard.get(&group).map(|news| (news.term, news.in_sync.as_slice()));
-        // Of one term the last counts: what the leader finds itself, not what a peer repeated to it.
+        // On equal terms the last element wins, so the leader's own list overrides one that a peer forwarded.
         let known = heard.into_iter().chain(own).filter(|(_, nodes)| !nodes.is_empty());
         known.max_by_key(|(term, _)| *term).map(|(_, nodes)| nodes)
     }
 
-    /// Whether the group may get its first leader any moment: it has had none that was heard of since it is here.
+    /// Returns true if the group's first leader is still awaited.
     pub fn may_get_first(&self, group: GroupId) -> bool {
         !self.settled.contains(&group)
     }
 
-    /// The group was waited for long enough: it may have no leader for long.
+    /// Stops waiting for the group's first leader, which may not appear for a long time.
     pub fn waited_for(&mut self, group: GroupId) {
         self.settled.insert(group);
     }
 
-    /// The replica here found something out.
+    /// Records the local replica's view of its leader.
     pub fn set_own(&mut self, group: GroupId, found: GroupLeader) {
         let before = self.own.insert(group, found);
         if found.leader.is_some() {
@@ -117,28 +118,29 @@ impl Leaderships {
         }
     }
 
-    /// The replica here was closed: it hears nothing any more.
+    /// Records that the local replica is closed and gets no more updates.
     pub fn close_own(&mut self, group: GroupId) {
         let term = self.heard_itself.remove(&group).unwrap_or_default();
         if self.own.remove(&group).is_some() {
-            // What it knew is kept as if it had been told, for the sake of the term.
+            // Keep the replica's term as if a peer had announced it.
             let news = LeaderNews { term, leader: None, in_sync: Vec::new() };
             self.take_in(group, news, None);
         }
     }
 
-    /// The replica here leads in this term, and these are in sync.
+    /// Records the in-sync replicas of a group that this broker leads in `term`.
     pub fn set_in_sync(&mut self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
         self.in_sync.insert(group, (term, nodes));
         self.note_change(group);
     }
 
-    /// A peer told; returns whether anything is new.
+    /// Records a peer's announcement. Returns true if it contained new information.
     pub fn hear(&mut self, group: GroupId, news: LeaderNews, from: NodeId) -> bool {
         self.take_in(group, news, Some(from))
     }
 
-    /// A peer takes this node for the leader in a term. Unless it is, that was an earlier process, and all are told that it is over.
+    /// Handles a peer's belief that this broker leads the group. If it does not, the leader was an earlier process, and
+    /// the end of that leadership is broadcast.
     pub fn hear_of_itself(&mut self, group: GroupId, news: LeaderNews) {
         let is_known = |own: &GroupLeader| own.role == Role::Leader && own.term >= news.term;
         if !self.own.get(&group).is_some_and(is_known) {
@@ -165,7 +167,7 @@ impl Leaderships {
         true
     }
 
-    /// A broker's disk is struck off: its next one leads and holds nothing of that.
+    /// Forgets a removed broker's leaderships and in-sync replicas, which its replacement disk does not have.
     pub fn forget_node(&mut self, node: NodeId) {
         for news in self.heard.values_mut() {
             news.leader.take_if(|leader| *leader == node);
@@ -173,19 +175,19 @@ impl Leaderships {
         }
     }
 
-    /// How many groups peers told of.
+    /// Returns the number of groups that peers have announced.
     pub fn heard_count(&self) -> usize {
         self.heard.len()
     }
 
-    /// Forgets what was told of all other groups.
+    /// Forgets the announcements for all groups that are not in `there`.
     pub fn retain_heard(&mut self, there: &BTreeSet<GroupId>) {
         self.heard.retain(|group, _| there.contains(group));
         self.settled.retain(|group| there.contains(group) || self.own.contains_key(group));
     }
 
-    /// The replica here is gone: with its topic, or to another broker. In that case others will go on to lead the group, and have
-    /// told so already: what was heard stays.
+    /// Forgets a local replica that was deleted or moved. Announcements are kept, because the new leader of a moved
+    /// group has already announced itself.
     pub fn remove(&mut self, group: GroupId) {
         self.close_own(group);
         self.in_sync.remove(&group);
@@ -197,21 +199,20 @@ impl Leaderships {
         }
     }
 
-    /// What peers are to be told that know everything through change `after`: each with the number of its change, in
-    /// their order.
+    /// Returns the announcements that follow change number `after`, in order and each with its change number.
     pub fn news(&self, after: u64) -> impl Iterator<Item = (u64, GroupId, LeaderNews)> + '_ {
         let later = self.changes.range(after.saturating_add(1)..);
         later.filter_map(|(change, group)| Some((*change, *group, self.news_of(*group)?)))
     }
 
-    /// What this node can tell of a group.
+    /// Returns this broker's announcement for a group.
     pub fn news_of(&self, group: GroupId) -> Option<LeaderNews> {
         let known = self.leader(group)?;
         let in_sync = self.in_sync(group).unwrap_or_default().to_vec();
         Some(LeaderNews { term: self.led_term(group), leader: known.leader, in_sync })
     }
 
-    /// The groups of which something is known.
+    /// Returns all groups with any known state.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         let heard = self.heard.keys().filter(|group| !self.own.contains_key(group));
         self.own.keys().chain(heard).copied()
@@ -241,7 +242,7 @@ mod tests {
         LeaderNews { term: Term(term), leader: leader.map(NodeId), in_sync }
     }
 
-    /// The term, the leader and the replicas in sync that are told of.
+    /// Returns the reported term, leader and in-sync replicas.
     fn told(known: &Leaderships) -> (u64, Option<u32>, Vec<u32>) {
         let leader = known.leader(GROUP).unwrap();
         let in_sync = known.in_sync(GROUP).unwrap_or_default();
@@ -259,13 +260,13 @@ mod tests {
         known.set_own(GROUP, own(3, None, Role::Follower));
         assert_eq!(told(&known).0, 4, "a replica that is behind");
         known.set_own(GROUP, own(5, None, Role::Follower));
-        assert_eq!(told(&known), (5, None, vec![2, 3]), "who was in sync is kept");
+        assert_eq!(told(&known), (5, None, vec![2, 3]), "the in-sync replicas are kept");
         known.hear(GROUP, news(6, Some(3), &[3]), NodeId(3));
         assert_eq!(told(&known), (6, Some(3), vec![3]));
     }
 
     #[test]
-    fn a_term_without_a_leader_is_told_to_nobody() {
+    fn term_without_a_leader_is_never_reported() {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(2, Some(2), Role::Follower));
         known.set_own(GROUP, own(3, None, Role::Candidate));
@@ -274,9 +275,9 @@ mod tests {
         assert_eq!(known.led_term(GROUP), Term(2));
     }
 
-    /// A peer that told of a new leader first repeated what that had found then, and nobody took it back.
+    /// A peer may forward an early in-sync list of the new leader, and never retracts it.
     #[test]
-    fn a_leader_knows_best_who_is_in_sync() {
+    fn leaders_own_in_sync_list_overrides_a_forwarded_one() {
         let mut known = Leaderships::default();
         assert!(known.hear(GROUP, news(2, Some(1), &[1, 3]), NodeId(3)));
         known.set_own(GROUP, own(2, Some(1), Role::Leader));
@@ -286,17 +287,20 @@ mod tests {
     }
 
     #[test]
-    fn who_leads_no_more_is_believed_and_nobody_else_about_it() {
+    fn only_the_leader_itself_can_announce_its_resignation() {
         let mut known = Leaderships::default();
         known.hear(GROUP, news(4, Some(2), &[2]), NodeId(2));
-        assert!(!known.hear(GROUP, news(4, None, &[]), NodeId(3)), "it may not know");
+        assert!(
+            !known.hear(GROUP, news(4, None, &[]), NodeId(3)),
+            "another peer cannot announce the resignation"
+        );
         assert!(known.hear(GROUP, news(4, None, &[]), NodeId(2)));
         assert_eq!(told(&known), (4, None, vec![2]));
-        assert!(!known.hear(GROUP, news(4, Some(2), &[2]), NodeId(3)), "what another one heard before");
+        assert!(!known.hear(GROUP, news(4, Some(2), &[2]), NodeId(3)), "a forwarded announcement is stale");
     }
 
     #[test]
-    fn a_leader_that_the_own_replica_has_not_heard_yet_is_believed_until_it_is_lost() {
+    fn announced_leader_is_used_until_the_local_replica_loses_it() {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(1, None, Role::Follower));
         known.hear(GROUP, news(1, Some(2), &[2]), NodeId(2));
@@ -307,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_earlier_process_has_led_is_denied() {
+    fn leadership_of_an_earlier_process_is_denied() {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(4, None, Role::Follower));
         known.hear_of_itself(GROUP, news(4, Some(1), &[1, 2]));
@@ -318,21 +322,18 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_replica_is_told_by_others_and_keeps_its_term() {
+    fn closed_replica_keeps_its_term_and_follows_announcements() {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(8, Some(1), Role::Leader));
         known.close_own(GROUP);
         assert_eq!(told(&known), (8, None, vec![]));
-        assert!(!known.hear(GROUP, news(7, Some(3), &[]), NodeId(3)), "from before");
-        assert!(
-            known.hear(GROUP, news(8, Some(2), &[2]), NodeId(2)),
-            "it took part in the term of another one"
-        );
+        assert!(!known.hear(GROUP, news(7, Some(3), &[]), NodeId(3)), "the term is stale");
+        assert!(known.hear(GROUP, news(8, Some(2), &[2]), NodeId(2)), "another broker led this term");
         assert_eq!(told(&known), (8, Some(2), vec![2]));
     }
 
     #[test]
-    fn the_leader_of_a_group_is_known_after_its_replica_here_has_gone() {
+    fn leader_stays_known_after_the_local_replica_is_removed() {
         let mut known = Leaderships::default();
         known.set_own(GROUP, own(2, Some(1), Role::Leader));
         known.set_own(GROUP, own(3, Some(3), Role::Follower));
@@ -342,14 +343,14 @@ mod tests {
         assert!(!known.may_get_first(GROUP));
         known.set_own(GROUP, own(5, Some(2), Role::Follower));
         known.remove(GROUP);
-        assert_eq!(told(&known), (5, None, vec![2, 3]), "that one has yet to tell");
-        assert!(!known.hear(GROUP, news(4, Some(3), &[]), NodeId(3)), "from before");
+        assert_eq!(told(&known), (5, None, vec![2, 3]), "the new leader has not announced itself");
+        assert!(!known.hear(GROUP, news(4, Some(3), &[]), NodeId(3)), "the term is stale");
         assert!(known.hear(GROUP, news(5, Some(2), &[2]), NodeId(2)));
         assert_eq!(told(&known), (5, Some(2), vec![2]));
     }
 
     #[test]
-    fn each_change_is_news_once_and_in_order() {
+    fn each_change_is_announced_once_and_in_order() {
         let mut known = Leaderships::default();
         let news_after = |known: &Leaderships, after| {
             known
@@ -358,15 +359,15 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         known.set_own(GROUP, own(1, Some(2), Role::Follower));
-        assert_eq!(news_after(&known, 0), [], "others speak for what they lead");
+        assert_eq!(news_after(&known, 0), [], "only local leaderships are announced");
         known.set_own(GROUP, own(2, Some(1), Role::Leader));
         known.set_own(GroupId(8), own(2, Some(1), Role::Leader));
         assert_eq!(news_after(&known, 0), [(1, 7, Some(1)), (2, 8, Some(1))]);
         known.set_in_sync(GROUP, Term(2), vec![NodeId(1)]);
         assert_eq!(news_after(&known, 1), [(2, 8, Some(1)), (3, 7, Some(1))]);
         known.set_own(GROUP, own(2, None, Role::Follower));
-        assert_eq!(news_after(&known, 3), [(4, 7, None)], "that it leads no more");
+        assert_eq!(news_after(&known, 3), [(4, 7, None)], "the resignation is announced");
         known.remove(GROUP);
-        assert_eq!(news_after(&known, 0), [(2, 8, Some(1))], "it is for others to tell");
+        assert_eq!(news_after(&known, 0), [(2, 8, Some(1))], "a removed replica is not announced");
     }
 }

@@ -1,4 +1,5 @@
-//! What the runtime of a state machine asks its log, as events of the shard that has it, and the answers.
+//! Translates between a state machine's runtime and the shard that holds its log: requests become events, and replies
+//! become runtime calls.
 
 use crate::engine::payload::{FetchedBatches, OutReply, Payload};
 use crate::limits;
@@ -16,13 +17,13 @@ use raftline_shard::types::{
 };
 use std::collections::BTreeMap;
 
-/// An event, but for the name of its request.
+/// A function that builds an event once its request id is known.
 pub type Unnamed = Box<dyn FnOnce(RequestId) -> Event<Payload> + Send>;
 
-/// What asks the log of `group`, led in `term`.
+/// Converts a runtime's request into an event for the log of `group`, which this broker leads in `term`.
 ///
 /// # Errors
-/// The records are in no batch that a log takes: [`Runtime::appended`] is to hear of it.
+/// Fails if the records do not fit into a valid batch. Pass the error to [`Runtime::appended`].
 pub fn event(
     question: LogQuestion,
     (group, term): (GroupId, Term),
@@ -93,10 +94,10 @@ fn batch_of(records: &[KeyValue], now: Timestamp) -> Result<bytes::Bytes, BatchE
     Ok(builder.build())
 }
 
-/// Brings the log's answer to the runtime.
+/// Passes the log's reply to the runtime.
 ///
 /// # Errors
-/// The runtime cannot go on.
+/// Fails if the runtime cannot continue.
 pub fn answered<M: Machine>(
     runtime: &mut Runtime<M>,
     now: Now,
@@ -120,7 +121,7 @@ pub fn answered<M: Machine>(
             runtime.confirmed(now, &outcome.map(drop), actions);
             Ok(())
         }
-        // The replica is closed here, or gone.
+        // The local replica is closed or deleted.
         OutReply::Shard(_) | OutReply::EndOfTerm { .. } | OutReply::FoundOffset { .. } => Err(Halt::Deposed),
     }
 }
@@ -146,14 +147,14 @@ fn read<M: Machine>(
             let record = record.map_err(|error| Halt::Log(error.to_string()))?;
             runtime.record(record.key.unwrap_or_default(), record.value)?;
         }
-        // Not after its last record: compaction may have left none.
+        // Use the batch header, because compaction may have removed all of its records.
         next = Some(view.header().next_offset());
     }
     runtime.read(now, next, actions);
     Ok(())
 }
 
-/// What became of topics, by their names; `None`: gone.
+/// Returns the topics that changed, by name. `None` marks a deleted topic.
 #[must_use]
 pub fn changed_topics(before: &Topics, now: &Topics) -> BTreeMap<String, Option<TopicFacts>> {
     let ids = now.changed_since(before);

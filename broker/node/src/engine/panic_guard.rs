@@ -1,7 +1,7 @@
 //! Turns a panic on one of the engine's threads into an abort of the process.
 
-/// Aborts the process if its thread panics: a broker that goes on without one of its threads would hang its clients
-/// and hold its leaderships for ever.
+/// A guard that aborts the process if its thread panics. A broker that continued without one of its threads would hang
+/// its clients and keep its leaderships forever.
 pub(crate) struct AbortOnPanic;
 
 impl Drop for AbortOnPanic {

@@ -1,4 +1,4 @@
-//! What the shards' payload parameter is here, and what leaves for peers and clients.
+//! The payload type of the shards, and the messages and replies that leave them for peers and clients.
 
 use bytes::Bytes;
 use raftline_proto::ids::{GroupId, Index, NodeId, Offset, Term};
@@ -8,17 +8,17 @@ use raftline_shard::pulse::Sign;
 use raftline_shard::types::{ReplicaDescription, Reply, SideMessage};
 use std::sync::Arc;
 
-/// Record bytes on their way through a shard, which never looks at them.
+/// Record bytes that pass through a shard, which never reads them.
 #[derive(Clone, Debug)]
 pub enum Payload {
     /// A client's record batch, not yet stamped with its offset and leader epoch.
     Batch(Bytes),
-    /// A leader's encoded entries, back to back, checksums verified.
+    /// A leader's encoded entries, concatenated, with verified checksums.
     Entries(Bytes),
 }
 
 impl Payload {
-    /// The bytes, whichever they are.
+    /// Returns the bytes of either variant.
     #[must_use]
     pub const fn bytes(&self) -> &Bytes {
         match self {
@@ -27,51 +27,51 @@ impl Payload {
     }
 }
 
-/// A message to another node.
+/// A message to another broker.
 #[derive(Clone, Debug)]
 pub struct PeerMessage {
-    /// The group it is about; [`GroupId::COORDINATOR`] for node-level messages.
+    /// The group that the message concerns, or [`GroupId::COORDINATOR`] for a node-level message.
     pub group: GroupId,
-    /// What it says.
+    /// The content of the message.
     pub body: PeerBody,
 }
 
-/// What a node knows of who leads a group.
+/// A broker's announcement of a group's leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaderNews {
     pub term: Term,
-    /// The leader; `None` for nobody that is known.
+    /// The leader, or `None` if no leader is known.
     pub leader: Option<NodeId>,
-    /// The replicas in sync, as the last known leader saw them; empty if that is not known.
+    /// The in-sync replicas according to the last known leader. Empty if unknown.
     pub in_sync: Vec<NodeId>,
 }
 
-/// What a [`PeerMessage`] says.
+/// The content of a [`PeerMessage`].
 #[derive(Clone, Debug)]
 pub enum PeerBody {
-    /// The node-level sign of life. The transport adds this process's boot id.
+    /// A broker's heartbeat. The transport adds this process's boot id.
     Alive(Sign),
-    /// What the sender knows of who leads the group.
+    /// The sender's knowledge of the group's leader.
     Leads(LeaderNews),
-    /// Every replica of the sender that is closed.
+    /// The complete list of the sender's closed replicas.
     Closed {
-        /// Their groups.
+        /// The groups of the closed replicas.
         groups: Vec<GroupId>,
     },
-    /// The sender's doors know the metadata through this entry of the coordinator group.
+    /// The metadata index through which the sender's APIs serve the metadata.
     Applied(Index),
-    /// What replicas ask each other beside Raft, and the entries that go with it.
+    /// A repair or shipping message between replicas, with its entries.
     Side { message: SideMessage, entries: Vec<Bytes> },
     /// A Raft message.
     Raft {
         message: Message,
-        /// The entries of an append: whole ones, back to back over the parts.
+        /// The entries of an append: whole entries, concatenated across the parts.
         entries: Vec<Bytes>,
     },
 }
 
 impl PeerMessage {
-    /// The entries' size: what a queue that is bounded by bytes should count, beside its own overhead.
+    /// Returns the size of the message's entries. A queue with a byte limit should count this, plus its own overhead.
     #[must_use]
     pub fn entry_bytes(&self) -> u64 {
         match &self.body {
@@ -84,65 +84,66 @@ impl PeerMessage {
     }
 }
 
-/// What became of a message handed to the transport.
+/// The result of handing a message to the transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SendOutcome {
-    /// It is in the peer's queue.
+    /// The message is in the peer's queue.
     Sent,
-    /// The queue is full, or there is no connection: dropped.
+    /// The message was dropped, because the queue is full or there is no connection.
     Busy,
 }
 
-/// The way out to the peers, as a shard thread sees it. Implemented by the peer transport.
+/// A shard thread's interface for sending to peers, which the peer transport implements.
 pub trait PeerSender: Send + 'static {
     /// Queues a message. Never blocks.
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome;
-    /// Queues a message that leaves with the next one on its connection, or at `due`.
+    /// Queues a message that is sent with the next one on its connection, or at `due` at the latest.
     fn send_by(&mut self, due: Monotonic, to: NodeId, message: PeerMessage) -> SendOutcome;
-    /// What is due by `now` leaves with the next flush.
+    /// Releases the delayed messages that are due by `now`, for the next flush.
     fn flush_unhurried(&mut self, now: Monotonic);
-    /// When the first message is due that waits.
+    /// Returns when the first delayed message is due.
     fn deadline(&self) -> Option<Monotonic>;
-    /// The turn is over: what was queued leaves now. Never blocks.
+    /// Sends the queued messages at the end of a turn. Never blocks.
     fn flush(&mut self);
 }
 
-/// An answer to a client's request.
+/// The response to a client's request.
 #[derive(Clone, Debug)]
 pub enum OutReply {
-    /// As the shard gave it.
+    /// The shard's own reply, unchanged.
     Shard(Reply),
-    /// Records, to a fetch.
+    /// The records for a fetch.
     Fetched(FetchedBatches),
-    /// A group's state on this node, if it is open here.
+    /// The state of a group's replica on this broker.
     Described {
-        /// As the shard sees it.
+        /// The shard's description of the replica.
         description: Box<ReplicaDescription>,
-        /// What its log takes on the disk: whole segments, without the room that is kept ready behind them.
+        /// The size of the log's segments on disk, without their preallocated space.
         log_bytes: u64,
     },
-    /// A part of a machine's snapshot.
+    /// One part of a state machine's snapshot.
     Snapshot {
-        /// As the machine has it.
+        /// The part's bytes, in the machine's own encoding.
         state: Arc<[u8]>,
-        /// The offset of the first record after it.
+        /// The offset of the first record after the part.
         offset: Offset,
-        /// Whether the snapshot ends with it.
+        /// True for the last part of the snapshot.
         is_last: bool,
     },
-    /// To a query for the end of a term.
+    /// The result of a query for the end of a term.
     EndOfTerm {
-        /// The term, or the last one before it, and the offset after its last record; `None` if the log begins later.
+        /// The requested term or the latest earlier one, and the offset after its last record. `None` if the log starts
+        /// later.
         found: Option<(Term, Offset)>,
-        /// Where the log begins.
+        /// The log start offset.
         start: Offset,
     },
-    /// To a query for the offset at a timestamp.
+    /// The result of a query for the offset at a timestamp.
     FoundOffset {
-        /// The first record with that timestamp or a later one, its offset and its timestamp; `None` if every record
-        /// is older.
+        /// The offset and timestamp of the first record at or after the requested timestamp. `None` if every record is
+        /// older.
         found: Option<(Offset, Timestamp)>,
-        /// The high watermark, below which was looked.
+        /// The high watermark that bounded the search.
         high_watermark: Offset,
     },
 }
@@ -150,9 +151,9 @@ pub enum OutReply {
 /// The records of a fetch.
 #[derive(Clone, Debug)]
 pub struct FetchedBatches {
-    /// Whole record batches. The first may begin before the offset asked for.
+    /// Whole record batches. The first may start before the requested offset.
     pub batches: Vec<Bytes>,
-    /// The first offset still there.
+    /// The log start offset.
     pub start_offset: Offset,
     pub high_watermark: Offset,
 }

@@ -1,8 +1,9 @@
-//! Two threads that make room for the logs. One zero-fills segments ahead, which is slow and can wait, and watches the free
-//! space. The other makes new files and takes room that entries may be waiting for.
+//! Two threads that preallocate disk space for the logs. One zero-fills segments ahead of the writes, which is slow but
+//! not urgent, and monitors the free space. The other creates files and allocates the space that entries may be waiting
+//! for.
 //!
-//! Space is looked at once a second, and whenever the shards have appended a good part of what was left above the
-//! reserve: a fast writer fills a quarter of a gigabyte in less than a second.
+//! Free space is checked once a second, and whenever the shards have appended a quarter of the space left above the
+//! reserve. A fast writer fills 256 MB in less than a second.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,36 +19,36 @@ use raftline_storage::{Allocation, Disk};
 use crate::engine::panic_guard::AbortOnPanic;
 use crate::limits;
 
-/// What the thread tells the shards.
+/// A report from the preallocator threads.
 pub enum Finding<D: Disk> {
-    /// An allocation was run.
+    /// A preallocation has finished.
     Allocated {
-        /// The shard that asked.
+        /// The shard that requested it.
         shard: usize,
         group: GroupId,
-        /// What was asked.
+        /// The completed request.
         allocation: Allocation<D>,
-        /// How it went.
+        /// The outcome of its I/O.
         result: io::Result<()>,
     },
     /// Free space crossed the reserve.
     Space(DiskSpace),
-    /// What has to be written finds no room.
+    /// An essential write has failed for lack of disk space.
     NoRoom,
 }
 
-/// The handle of the threads.
+/// The handle of the preallocator threads.
 pub struct Preallocator<D: Disk> {
     allocations: Allocations<D>,
     threads: [JoinHandle<()>; 2],
 }
 
-/// How the shards reach the threads. There are at most two allocations a group and one look at once, so the queues are
-/// bounded by what is open.
+/// The handle through which shards submit work to the preallocator. At most two allocations per group and one space
+/// check are pending, so the number of open logs bounds the queues.
 pub struct Allocations<D: Disk> {
     jobs: mpsc::Sender<PreallocatorJob<D>>,
     awaited: mpsc::Sender<ShardAllocation<D>>,
-    /// What may still be appended before free space is looked at again.
+    /// The bytes that may be appended before the next check of free space.
     until_look: Arc<AtomicI64>,
 }
 
@@ -58,7 +59,7 @@ impl<D: Disk> Clone for Allocations<D> {
     }
 }
 
-/// An allocation, and who asked for it.
+/// A preallocation, and the shard and group that requested it.
 struct ShardAllocation<D: Disk> {
     shard: usize,
     group: GroupId,
@@ -80,10 +81,10 @@ enum PreallocatorJob<D: Disk> {
 }
 
 impl<D: Disk> Preallocator<D> {
-    /// Starts the threads. `reserve_bytes` are to be kept free where `dir` is.
+    /// Starts the threads. `reserve_bytes` is the space to keep free on the file system of `dir`.
     ///
     /// # Errors
-    /// If no thread can be started.
+    /// Fails if a thread cannot be spawned.
     pub fn start(
         disk: D,
         dir: PathBuf,
@@ -116,13 +117,13 @@ impl<D: Disk> Preallocator<D> {
         Ok(Self { allocations: Allocations { jobs, awaited, until_look }, threads: [filler, taker] })
     }
 
-    /// A way to the threads.
+    /// Returns a new handle for submitting work.
     #[must_use]
     pub fn allocations(&self) -> Allocations<D> {
         self.allocations.clone()
     }
 
-    /// Waits for the threads to end, once every other [`Allocations`] is gone.
+    /// Waits for the threads to exit, which they do once every other [`Allocations`] is dropped.
     pub fn stop(self) {
         drop(self.allocations);
         self.threads.into_iter().for_each(|thread| drop(thread.join()));
@@ -136,33 +137,33 @@ impl<D: Disk> Allocations<D> {
         if asked.allocation.can_wait() {
             self.send(PreallocatorJob::Allocate(asked));
         } else {
-            // As in `send`.
+            // Sending fails only while the process is stopping.
             drop(self.awaited.send(asked));
         }
     }
 
-    /// What has to be written finds no room.
+    /// Reports that an essential write has failed for lack of disk space.
     pub fn make_room(&self) {
         self.send(PreallocatorJob::MakeRoom);
     }
 
-    /// So many bytes were appended.
+    /// Counts appended bytes toward the next check of free space.
     pub fn spent(&self, bytes: u64) {
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
         let before = self.until_look.fetch_sub(bytes, Ordering::Relaxed);
-        // Only whoever crosses zero asks for a look.
+        // Only the call that crosses zero requests a check.
         if before > 0 && before <= bytes {
             self.send(PreallocatorJob::Look);
         }
     }
 
     fn send(&self, job: PreallocatorJob<D>) {
-        // When the thread has ended the process is stopping: then nothing has to be done.
+        // Sending fails only while the process is stopping, when the job no longer matters.
         drop(self.jobs.send(job));
     }
 }
 
-/// What the thread works with.
+/// The state of the thread that zero-fills segments and monitors free space.
 struct Worker<D: Disk, F> {
     disk: D,
     dir: PathBuf,
@@ -194,13 +195,15 @@ impl<D: Disk, F: Fn(Finding<D>)> Worker<D, F> {
                     (self.tell)(Finding::Space(space));
                 }
             }
-            Err(error) => tracing::warn!(dir = %self.dir.display(), %error, "free space is not known"),
+            Err(error) => {
+                tracing::warn!(dir = %self.dir.display(), %error, "failed to read the free disk space")
+            }
         }
     }
 }
 
-/// Tells when free space crosses the reserve, and half of it. There is a gap between the thresholds of either way, so that a
-/// disk that is just full does not flicker.
+/// A detector for free space crossing the reserve, or half of it. The thresholds have hysteresis, so that a nearly full
+/// disk does not flap.
 #[derive(Debug)]
 pub struct SpaceWatch {
     reserve_bytes: u64,
@@ -212,18 +215,18 @@ enum Level {
     Enough,
     /// Below the reserve.
     Low,
-    /// Below half of it.
+    /// Below half of the reserve.
     Half,
 }
 
 impl SpaceWatch {
-    /// A watch that starts out believing that there is enough.
+    /// Creates a watch that initially assumes enough free space.
     #[must_use]
     pub const fn new(reserve_bytes: u64) -> Self {
         Self { reserve_bytes, level: Level::Enough }
     }
 
-    /// Takes a reading; gives the news, if it is any.
+    /// Records a reading, and returns the new state if a threshold was crossed.
     pub fn observe(&mut self, free_bytes: u64) -> Option<DiskSpace> {
         let reserve_bytes = self.reserve_bytes;
         let (half, gap) = (reserve_bytes / 2, reserve_bytes / 8);
@@ -243,8 +246,8 @@ impl SpaceWatch {
         })
     }
 
-    /// How much may be appended before the next look: a part of what is left, since segments grow by more than what
-    /// is written into them.
+    /// Returns the bytes that may be appended before the next check. This is only part of the remaining space, because
+    /// preallocation grows segments by more than their data.
     #[must_use]
     pub fn until_look(&self, free_bytes: u64) -> i64 {
         let left = free_bytes.saturating_sub(self.reserve_bytes) / 4;
@@ -258,7 +261,7 @@ mod tests {
     use raftline_storage::SimDisk;
 
     #[test]
-    fn crossings_are_told_once_and_do_not_flicker() {
+    fn threshold_crossings_are_reported_once_without_flapping() {
         let mut watch = SpaceWatch::new(800);
         assert_eq!(watch.observe(801), None);
         let low = |free_bytes| Some(DiskSpace::Low { free_bytes, reserve_bytes: 800 });
@@ -276,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fast_writer_is_looked_after_before_the_next_second() {
+    fn fast_writer_triggers_an_early_space_check() {
         const MIB: u64 = 1 << 20;
         let disk = SimDisk::new();
         disk.set_capacity(Some(100 * MIB));
@@ -288,7 +291,7 @@ mod tests {
         };
         let preallocator = Preallocator::start(disk.clone(), "/".into(), 10 * MIB, tell).unwrap();
         let allocations = preallocator.allocations();
-        // The first look is the thread's own.
+        // Wait for the thread's initial check.
         while allocations.until_look.load(Ordering::Relaxed) <= 0 {
             std::thread::yield_now();
         }

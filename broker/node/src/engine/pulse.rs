@@ -1,7 +1,7 @@
-//! The pulse's thread: hears of peers, tells them that this node lives, and tells the shards who does not.
+//! The heartbeat thread, which exchanges heartbeats with peers and reports changes of their liveness to the shards.
 //!
-//! It is beside the shards' threads, does no I/O of its own and waits for nobody: neither a long turn nor a disk that hangs
-//! keeps signs of life from being sent, or from being heard.
+//! It is separate from the shard threads, does no I/O and never waits for another thread. Neither a long turn nor a
+//! hung disk can therefore delay sending or receiving heartbeats.
 
 use std::io;
 use std::sync::Arc;
@@ -23,49 +23,50 @@ use crate::engine::view::NodeView;
 use crate::identity::Recorded;
 use crate::limits;
 
-/// What the pulse is told.
+/// An input of the heartbeat thread.
 #[derive(Debug)]
 pub(crate) enum PulseEvent {
-    /// A sign of life came.
+    /// A heartbeat has arrived.
     Sign { from: NodeId, boot: BootId, sign: Sign, at: Now },
-    /// There is another node to keep in touch with.
+    /// A new peer has joined the cluster.
     Joined { peer: NodeId },
-    /// The connection to a peer stands.
+    /// The connection to a peer is established.
     Connected { peer: NodeId, at: Monotonic },
-    /// It broke.
+    /// The connection to a peer has broken.
     Disconnected { peer: NodeId, at: Monotonic },
-    /// The peer's host says that nothing listens there.
+    /// The peer's host refused the connection.
     Refused { peer: NodeId },
-    /// The disk takes no records, or does again.
+    /// The disk has become too full for records, or has space again.
     Full(bool),
-    /// Whoever looks after this node has set its wall clock right.
+    /// An operator has declared this broker's wall clock correct.
     TrustClock { at: Now },
-    /// The process hands its leaderships over.
+    /// The process is transferring its leaderships.
     Draining,
-    /// The process stops.
+    /// The process is stopping.
     Stop,
 }
 
-/// The way to the pulse. Cheap to clone.
+/// The sender of events to the heartbeat thread. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct PulseLine(SyncSender<PulseEvent>);
 
-/// The pulse's end of it.
+/// The heartbeat thread's receiver of events.
 pub(crate) struct PulseInbox(pub(crate) Receiver<PulseEvent>);
 
-/// A way to the pulse.
+/// Creates the heartbeat thread's event channel.
 pub(crate) fn line() -> (PulseLine, PulseInbox) {
     let (sender, receiver) = sync_channel(limits::PULSE_NEWS_MAX);
     (PulseLine(sender), PulseInbox(receiver))
 }
 
 impl PulseLine {
-    /// Whoever looks after this node has set its wall clock right.
+    /// Reports that an operator has declared this broker's wall clock correct.
     pub(crate) fn trust_clock(&self, at: Now) {
         self.tell(PulseEvent::TrustClock { at });
     }
 
-    /// Never waits. What finds no room is lost, as on a network: the next sign of life says it again.
+    /// Sends an event without blocking. If the channel is full, the event is dropped like a lost message, and the next
+    /// heartbeat repeats its information.
     pub(crate) fn tell(&self, news: PulseEvent) {
         if let Err(TrySendError::Full(news)) = self.0.try_send(news) {
             tracing::warn!(?news, "the heartbeat thread is falling behind");
@@ -73,11 +74,11 @@ impl PulseLine {
     }
 }
 
-/// What the shards are at, and what their disk is asked: written by their threads, and by the one that asks it.
+/// The current turns, fsyncs and disk probe, which the shard and probe threads record for the heartbeat thread.
 #[derive(Debug)]
 pub(crate) struct ShardActivity {
     shards: Vec<ShardBusy>,
-    /// When a sync was done last, and since when there has been a probe: as a [`Moment`] each.
+    /// The time of the last completed fsync or probe. `probe` is the start of the running probe.
     synced: Moment,
     probe: Moment,
 }
@@ -89,7 +90,7 @@ struct ShardBusy {
     sync: Moment,
 }
 
-/// A moment, or none: microseconds and one, or 0.
+/// An atomic optional time, stored as microseconds plus one, or 0 for none.
 #[derive(Debug, Default)]
 struct Moment(AtomicU64);
 
@@ -113,7 +114,7 @@ impl ShardActivity {
         Self { shards, synced: Moment::default(), probe: Moment::default() }
     }
 
-    /// The shard begins a turn.
+    /// Records the start of a shard's turn.
     pub(crate) fn begin_turn(&self, shard: usize, now: Monotonic) {
         let busy = &self.shards[shard];
         busy.turns.fetch_add(1, Ordering::Relaxed);
@@ -124,7 +125,7 @@ impl ShardActivity {
         self.shards[shard].turn.clear();
     }
 
-    /// The shard has something synced.
+    /// Records the start of a shard's sync round.
     pub(crate) fn begin_sync(&self, shard: usize, now: Monotonic) {
         self.shards[shard].sync.set(now);
     }
@@ -134,13 +135,13 @@ impl ShardActivity {
         self.synced.set(now);
     }
 
-    /// Whether the disk has shown by itself since `then` whether it goes on, or is about to.
+    /// Returns true if an fsync has completed since `then` or is running, so that no probe is needed.
     pub(crate) fn is_disk_known(&self, then: Monotonic) -> bool {
         self.synced.get().is_some_and(|synced| synced >= then)
             || self.shards.iter().any(|shard| shard.sync.get().is_some())
     }
 
-    /// The disk is asked whether it goes on.
+    /// Records the start of a disk probe.
     pub(crate) fn begin_probe(&self, now: Monotonic) {
         self.probe.set(now);
     }
@@ -150,11 +151,11 @@ impl ShardActivity {
         self.synced.set(now);
     }
 
-    /// What the pulse is to know of the shards; of each, whether it `has_work`.
+    /// Returns each shard's vitals. `has_work` says for each shard whether its inbox has work.
     fn shards(&self, has_work: impl Iterator<Item = bool>) -> Vec<ShardVitals> {
         let vitals = |(busy, has_work): (&ShardBusy, bool)| {
             let turns = busy.turns.load(Ordering::Relaxed);
-            // Before its first turn it is being started.
+            // A shard that has had no turn is still starting, not stuck.
             let has_work = has_work && turns > 0;
             ShardVitals { turns, turn: busy.turn.get(), sync: busy.sync.get(), has_work }
         };
@@ -162,10 +163,10 @@ impl ShardActivity {
     }
 }
 
-/// The pulse and what it is told by and tells.
+/// The heartbeat state machine, with its inputs and outputs.
 pub(crate) struct PulseThread<S: PeerSender> {
     pub(crate) own: NodeId,
-    /// How this node was, as last logged.
+    /// This broker's condition when it was last logged.
     pub(crate) said: Condition,
     pub(crate) pulse: Pulse,
     pub(crate) inbox: PulseInbox,
@@ -219,7 +220,7 @@ impl<S: PeerSender> PulseThread<S> {
                 match beat {
                     Beat::Send { to, sign } => {
                         let body = PeerBody::Alive(sign);
-                        // A full queue is as good as a lost message.
+                        // A message that does not fit into the queue counts as lost.
                         let _ = self.peers.send(to, PeerMessage { group: GroupId::COORDINATOR, body });
                     }
                     Beat::RoundTrip { peer, took } => self.view.counts.note_round_trip(peer, took),
@@ -232,7 +233,7 @@ impl<S: PeerSender> PulseThread<S> {
                             self.said.clone_from(condition);
                         }
                         self.view.set_liveness(peer, &change, now.monotonic);
-                        // Never refused: see `Shards::submit`.
+                        // Node-level broadcasts are never rejected: see `Shards::submit`.
                         let _ = self.shards.submit(Event::Liveness { peer, change });
                     }
                 }
@@ -256,23 +257,23 @@ impl<S: PeerSender> PulseThread<S> {
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. })
                 if stuck.is_empty() && !full && !slow && !clock_off =>
             {
-                tracing::info!(%peer, "peer is well");
+                tracing::info!(%peer, "peer is healthy");
             }
             LivenessChange::Condition(Condition { stuck, full, slow, clock_off, .. }) => {
                 let ills = [
-                    (!stuck.is_empty()).then_some("shards, or the disk under them, hang"),
+                    (!stuck.is_empty()).then_some("its shards or their disk are stalled"),
                     full.then_some("its disk is full"),
                     slow.then_some("its disk is slow"),
                     clock_off.then_some("its clock is off"),
                 ];
                 let ills: Vec<&str> = ills.into_iter().flatten().collect();
-                tracing::warn!(%peer, "peer is not well: {}", ills.join("; "));
+                tracing::warn!(%peer, "peer is unhealthy: {}", ills.join("; "));
             }
         }
     }
 }
 
-/// That the disk is full is told where it is found out.
+/// Logs changes of this broker's own condition. A full disk is logged where it is detected.
 fn log_own(before: &Condition, now: &Condition) {
     match (now.stuck.as_slice(), before.stuck == now.stuck) {
         (_, true) => {}
@@ -300,7 +301,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shards_and_their_disk_are_seen_as_they_are() {
+    fn shard_activity_tracks_turns_fsyncs_and_probes() {
         let busy = ShardActivity::new(2);
         let see = || busy.shards([false, true].into_iter());
         let idle = ShardVitals::default();
@@ -310,7 +311,7 @@ mod tests {
         busy.begin_turn(1, Monotonic(7));
         let (turn, sync) = (Some(Monotonic(7)), Some(Monotonic(0)));
         assert_eq!(see()[1], ShardVitals { turns: 1, turn, sync, has_work: true });
-        assert!(busy.is_disk_known(Monotonic(9)), "the sync will tell");
+        assert!(busy.is_disk_known(Monotonic(9)), "a running fsync replaces the probe");
         busy.end_sync(1, Monotonic(8));
         busy.end_turn(1);
         assert_eq!(see()[1], ShardVitals { turns: 1, has_work: true, ..idle });
@@ -322,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_that_nobody_reads_loses_news_and_waits_for_nobody() {
+    fn full_channel_drops_events_without_blocking() {
         let (line, _inbox) = line();
         for _ in 0..=limits::PULSE_NEWS_MAX {
             line.tell(PulseEvent::Full(true));

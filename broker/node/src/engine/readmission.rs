@@ -1,4 +1,4 @@
-//! The state file that takes the place of a damaged one (docs/decisions/0024).
+//! Readmission: rebuilds a lost or corrupt state file from the terms that other brokers report (docs/decisions/0024).
 
 use raftline_proto::ids::{EntryId, GroupId, HardState, Index, Membership, NodeId, Offset, Position, Term};
 use raftline_proto::metadata::PartitionRecord;
@@ -14,23 +14,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
-/// Why a replica is closed until it is readmitted.
+/// The failure reason of a replica that is closed until it is readmitted.
 pub const VOTES_LOST: &str = "its votes were lost with a state file. It opens by itself once the brokers with the other replicas have \
                               told their terms: start those, or see `raftline partition recover`";
 
-/// A state file has less on record than this many times its generation or its directory's next start, whichever is higher.
+/// A state file's record count is less than this step times the higher of its generation and the number of its
+/// directory's next start.
 pub(super) const RECORDED_STEP: u64 = 1 << 40;
 
-/// What the other brokers have told of their open replicas, since the node stopped.
+/// The replica states that other brokers have reported since this broker stopped.
 #[derive(Debug, Default)]
 pub struct Survey {
-    /// By group, and by who told it.
+    /// The reported terms, by group and broker.
     terms: BTreeMap<GroupId, BTreeMap<NodeId, Term>>,
-    /// Where one of them and one other are the only voters: that other one.
+    /// The other voter of each reported replica whose group has exactly two voters.
     partners: BTreeMap<(GroupId, NodeId), NodeId>,
     voteless: BTreeSet<(GroupId, NodeId)>,
     ends: BTreeMap<(GroupId, NodeId), EntryId>,
-    /// By group, and by the term that somebody leads: who votes there.
+    /// The voters according to each leader, by group and by that leader's term.
     led: BTreeMap<(GroupId, Term), Membership>,
 }
 
@@ -38,33 +39,34 @@ pub struct Survey {
 #[derive(Debug, Default)]
 pub struct ReplicaTerms {
     pub terms: Vec<(GroupId, Term)>,
-    /// Of the groups in which this broker and one other are the only voters: that other one.
+    /// The other voter of each group whose only voters are this broker and one other.
     pub partners: Vec<(GroupId, NodeId)>,
-    /// The groups in which it has lost its votes, too.
+    /// The groups in which this broker has also lost its votes.
     pub voteless: Vec<GroupId>,
-    /// The last entry of each log that is open.
+    /// The last entry of each open log.
     pub ends: Vec<(GroupId, EntryId)>,
-    /// Who votes in the groups that it leads.
+    /// The voters of each group that this broker leads.
     pub led: Vec<(GroupId, Membership)>,
-    /// The groups in which it tells a term, and cannot vote: its replica is closed, or has lost its votes.
+    /// The groups for which this broker reports a term but cannot vote, because its replica is closed or has lost its
+    /// votes.
     pub abstaining: Vec<GroupId>,
 }
 
 impl ReplicaTerms {
-    /// The groups in which the broker can vote.
+    /// Returns the groups in which the broker can vote.
     #[must_use]
     pub fn voting(&self) -> BTreeSet<GroupId> {
         let abstaining: BTreeSet<&GroupId> = self.abstaining.iter().collect();
         self.terms.iter().map(|(group, _)| *group).filter(|group| !abstaining.contains(group)).collect()
     }
 
-    /// Takes in a replica of broker `own`.
+    /// Adds a replica of broker `own`.
     pub fn add(&mut self, own: NodeId, group: GroupId, replica: &ReplicaDescription) {
         if replica.failure.as_deref() == Some(VOTES_LOST) {
             return self.voteless.push(group);
         }
         self.terms.push((group, replica.term));
-        // One that is being opened has its term, but no entries yet.
+        // A replica that is being opened has its term, but no entries yet.
         let abstains = replica.is_joining || replica.failure.is_some() || replica.last.term == Term::ZERO;
         self.abstaining.extend(abstains.then_some(group));
         self.ends.extend(replica.failure.is_none().then_some((group, replica.last)));
@@ -79,7 +81,7 @@ impl ReplicaTerms {
 }
 
 impl Survey {
-    /// Takes in a broker's answer.
+    /// Adds one broker's report.
     pub fn add(&mut self, from: NodeId, told: ReplicaTerms) {
         self.partners.extend(told.partners.into_iter().map(|(group, partner)| ((group, from), partner)));
         self.voteless.extend(told.voteless.into_iter().map(|group| (group, from)));
@@ -93,34 +95,34 @@ impl Survey {
         }
     }
 
-    /// A broker without whose term the replica on `own` cannot be readmitted.
-    /// The coordinator group needs its leader's term alone, since a majority has confirmed that.
+    /// Returns a broker whose term is still needed to readmit the replica on `own`. The metadata group needs only its
+    /// leader's term, because a majority has confirmed that.
     #[must_use]
     pub fn awaited(&self, partition: &PartitionRecord, own: NodeId) -> Option<NodeId> {
         let spared = match partition.replicas.len() {
             _ if !partition.replicas.contains(&own) => return None,
-            // It is to begin a new epoch, above all terms that there were.
+            // A survivor starts a new epoch, above all earlier terms.
             _ if is_survivor(partition, own) => return None,
             _ if self.has_sound_majority(partition, own) => return None,
             _ if partition.is_moving() || !partition.witnesses().is_empty() => 0,
             ..=2 => 0,
-            // Nobody is elected without this node but by all others: that leader's term is above the silent one's, too. And one that
-            // was elected before, in a term that nobody has told, is the silent one itself.
+            // Without this broker, an election needs all the others, so the winner's term also exceeds the silent
+            // broker's. A leader elected earlier, in an unreported term, can only be the silent broker itself.
             3 | 4 => 1,
-            // A majority has told of every term that had a leader.
+            // Reports from a majority cover every term that had a leader.
             voters => voters - 1 - (voters / 2 + 1),
         };
         self.silent(partition, own).nth(spared)
     }
 
-    /// Whether [`Survey::is_led_without`] says that no later term has had a leader. Not after a recovery: it may be the majority that was
-    /// given up.
+    /// Returns true if [`Survey::is_led_without`] proves that no later term had a leader. It proves nothing after an
+    /// unsafe recovery, because the majority may be the abandoned one.
     fn has_sound_majority(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         partition.recovery().is_none() && self.is_led_without(partition.group, own)
     }
 
-    /// Whether a majority without `absent` is in the highest term that was told, by the voters that its leader knows. No later term has had
-    /// a leader then, so that one holds all that is committed.
+    /// Returns true if a majority without `absent` is in the highest reported term, counted by the voters that its
+    /// leader knows. No later term has then had a leader, so this leader holds all committed entries.
     #[must_use]
     pub fn is_led_without(&self, group: GroupId, absent: NodeId) -> bool {
         let term = self.highest(group);
@@ -129,20 +131,20 @@ impl Survey {
         self.led.get(&(group, term)).is_some_and(|voters| voters.is_majority(follows))
     }
 
-    /// Whether all other replicas of the partition have told their terms.
+    /// Returns true if all other replicas of the partition have reported their terms.
     #[must_use]
     pub fn covers(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         self.silent(partition, own).next().is_none()
     }
 
-    /// Whether a log that ends with `last` is known to be as up to date as all others of the partition (Raft §5.4.1). Then it holds whatever
-    /// was committed on one of them.
+    /// Returns true if a log that ends with `last` is known to be at least as up to date as all other replicas (Raft
+    /// §5.4.1). It then holds every entry committed on any of them.
     fn is_up_to_date(&self, partition: &PartitionRecord, own: NodeId, last: EntryId) -> bool {
         let mut others = partition.replicas.iter().filter(|node| **node != own);
         others.all(|node| self.ends.get(&(partition.group, *node)).is_some_and(|end| *end <= last))
     }
 
-    /// Whether nobody is left to wait for: who tells no term has forgotten it.
+    /// Returns true if waiting is pointless, because every broker that reported no term has lost its votes too.
     fn is_in_vain(&self, partition: &PartitionRecord, own: NodeId) -> bool {
         self.silent(partition, own).all(|node| self.voteless.contains(&(partition.group, node)))
     }
@@ -161,25 +163,28 @@ impl Survey {
     }
 }
 
-/// What replicas of a shard begin with. One for which too few have answered has [`GroupState::VOTES_UNKNOWN`].
+/// The initial states of a shard's readmitted replicas. A replica with too few reports has
+/// [`GroupState::VOTES_UNKNOWN`].
 #[derive(Clone, Debug)]
 pub struct Readmitted {
     pub groups: BTreeMap<GroupId, GroupState>,
-    /// The entry of the coordinator's log by which these are all.
+    /// The metadata index as of which `groups` is complete.
     pub followed: Index,
 }
 
 impl Readmitted {
-    /// Before anybody has answered: the shard opens nothing. Not for the first one, which has the metadata.
+    /// Returns the state before any report, in which the shard opens no replica. Not valid for shard 0, which holds the
+    /// metadata.
     #[must_use]
     pub const fn nothing() -> Self {
         Self { groups: BTreeMap::new(), followed: GROUPS_UNKNOWN }
     }
 
-    /// Writes a shard's state file anew, durably. The directory's identity has its `generation`, and how many `starts` there were.
+    /// Durably replaces a shard's state file. `generation` and the number of `starts` come from the directory's
+    /// identity.
     ///
     /// # Errors
-    /// As the disk says. It may be done again.
+    /// Returns the disk's I/O error. The call may be repeated.
     pub fn replace_state(
         self,
         disk: &impl Disk,
@@ -187,7 +192,8 @@ impl Readmitted {
         shard: u32,
         (generation, starts): (u64, u64),
     ) -> Result<(), StateError> {
-        // Logs may stay closed for long. Without their floors, a tail that a power cut tears meanwhile would look like damage.
+        // The logs may stay closed for a long time. Without their floors, a tail torn by a power cut meanwhile would
+        // look like corruption.
         sync_logs(disk, data_dir).map_err(|source| StateError::Io { file: logs_dir(data_dir), source })?;
         let Self { mut groups, followed } = self;
         for (group, floor) in missed_floors(disk, data_dir, shard) {
@@ -198,34 +204,35 @@ impl Readmitted {
             }
             groups.entry(group).and_modify(|state| state.floor = state.floor.max(floor));
         }
-        // More than peers can have heard of, whatever the file held: they would take the directory for an old copy.
+        // Exceed any count that peers may have seen, or they would reject the directory as an old copy.
         let recorded = starts.max(generation).saturating_mul(RECORDED_STEP).min(u64::MAX >> 8);
         let replacement = Replacement { groups, followed, generation, recorded };
         StateFile::replace(disk.clone(), &data_dir.join(format!("shard-{shard}")), shard, replacement)
     }
 }
 
-/// What a shard has yet to learn.
+/// The information that a shard still lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Unknown {
-    /// In which groups it has voted.
+    /// The groups in which the shard has voted.
     Groups,
-    /// Its terms in these.
+    /// The shard's terms in these groups.
     Terms(BTreeSet<GroupId>),
 }
 
 impl Unknown {
-    /// What is unknown by a shard's state file, while no engine runs; `None` if nothing is.
+    /// Reads the missing information from a shard's state file, or returns `None` if it is complete. No engine may be
+    /// running.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// Fails if the file cannot be read.
     pub fn on_disk(disk: &impl Disk, data_dir: &Path, shard: u32) -> Result<Option<Self>, StateError> {
         let (groups, followed) =
             StateFile::inspect_all(disk, &data_dir.join(format!("shard-{shard}")), shard)?;
         Ok(Self::after(&Readmitted { groups, followed }))
     }
 
-    /// What is unknown still.
+    /// Returns the information that is still missing after a readmission.
     #[must_use]
     pub fn after(Readmitted { groups, followed }: &Readmitted) -> Option<Self> {
         if *followed == GROUPS_UNKNOWN {
@@ -238,17 +245,17 @@ impl Unknown {
     }
 }
 
-/// What a node that has lost its votes has found out.
+/// The information that a broker has collected after losing its votes.
 pub struct Readmission<'a> {
     pub node: NodeId,
     pub shards: u32,
-    /// As a majority has confirmed it since the node stopped.
+    /// The metadata, confirmed by a majority since this broker stopped.
     pub image: &'a MetadataImage,
     pub survey: &'a Survey,
 }
 
 impl Readmission<'_> {
-    /// What follows from it for a shard. Reads logs, which must not be open.
+    /// Computes the initial states of one shard's replicas. Reads their logs, which must not be open.
     #[must_use]
     pub fn of_shard(&self, shard: u32, unknown: &Unknown, disk: &impl Disk, data_dir: &Path) -> Readmitted {
         let Self { node, image, survey, shards } = *self;
@@ -256,7 +263,7 @@ impl Readmission<'_> {
         let is_unknown = |it: &&PartitionRecord| match unknown {
             Unknown::Terms(groups) => groups.contains(&it.group),
             Unknown::Groups if it.group.0 % u64::from(shards) != u64::from(shard) => false,
-            // A replica that is to go may be wanted again before the node has deleted it.
+            // A replica that is being removed may be assigned again before this broker has deleted it.
             Unknown::Groups => {
                 it.replicas.contains(&node)
                     || it.changes.as_ref().is_some_and(|it| it.former.contains(&node))
@@ -275,7 +282,7 @@ impl Readmission<'_> {
         Readmitted { groups, followed: image.applied }
     }
 
-    /// What the node's replica of a partition begins with, whose log is in `dir`.
+    /// Computes the initial state of this broker's replica of a partition, whose log is in `dir`.
     fn state_of(&self, partition: &PartitionRecord, disk: &impl Disk, dir: &Path) -> GroupState {
         let (own, group, changes) = (self.node, partition.group, partition.changes.as_deref());
         let lacks_terms = self.survey.awaited(partition, own).is_some();
@@ -284,22 +291,24 @@ impl Readmission<'_> {
         }
         let is_held = partition.replicas.contains(&own);
         let is_one_of_two = partition.quorums().any(|voters| voters.len() <= 2 && voters.contains(&own))
-            // Beside a witness a copy becomes a learner, of which the metadata say nothing.
+            // With a witness, a full replica can become a learner, which the metadata does not show.
             || is_held && !partition.witnesses().is_empty()
                 && partition.replicas.iter().any(|other| self.survey.partners.get(&(group, *other)) == Some(&own));
-        // Nobody is elected without one of two, so it counts at once. But only with all of its log, which has the members, too:
-        // 1. a partition begins on this node alone, and gets a second replica;
-        // 2. the log here is lost, cut, or half copied, and says that this node is the only voter;
-        // 3. it would elect itself, and give the offsets out again.
-        // No floor proves a log whole: it may be an old one, or that of such a copy.
+        // With two voters no election can succeed without this replica, so it votes at once. That requires its complete
+        // log, which also holds the membership:
+        // 1. A partition starts on this broker alone, and later gets a second replica.
+        // 2. The log here is lost, truncated or half copied, and lists this broker as the only voter.
+        // 3. The replica would elect itself and assign the same offsets again.
+        // A floor cannot prove that a log is complete, because the floor may be old or belong to such a copy.
         let may_count = is_one_of_two && !lacks_terms;
         let log = may_count.then(|| Log::inspect(disk.clone(), dir, group, Position::ZERO).ok()).flatten();
         let last = log.as_ref().map_or(EntryId::ZERO, Log::last);
         let is_whole = is_survivor(partition, own) || self.survey.is_up_to_date(partition, own, last);
-        // Else it counts for nothing, as where terms are lost for good, and an operator may have to recover the partition.
+        // Otherwise the replica does not vote, as when terms are lost permanently, and an operator may have to recover
+        // the partition.
         let joining = !(may_count && is_whole);
-        // An only copy that is gone stays closed: it would give out its offsets again. Nothing here tells it from one that was made
-        // a moment ago: the node's own metadata may be lost too, or end before it.
+        // A sole replica whose log is missing stays closed, or it would assign its offsets again. It cannot be
+        // distinguished from a new replica here, because this broker's metadata may be lost too, or too old.
         let is_only_copy = !joining && partition.quorums().any(|voters| voters == [own]);
         let floor = log
             .filter(|_| !joining)
@@ -314,7 +323,7 @@ impl Readmission<'_> {
     }
 }
 
-/// What the log of a replica holds that waits for terms: an operator may have to recover its partition from it.
+/// The extent of a log whose replica awaits readmission. An operator may have to recover the partition from it.
 #[derive(Clone, Debug)]
 pub struct WaitingLog {
     pub last: EntryId,
@@ -322,7 +331,8 @@ pub struct WaitingLog {
 }
 
 impl WaitingLog {
-    /// Reads all of the log, which must not be open. `None` if it would not open: it ends below its `floor`, or has none and is torn.
+    /// Reads the whole log, which must not be open. Returns `None` if opening it would fail: it ends below its `floor`,
+    /// or it has no floor and is torn.
     #[must_use]
     pub fn read(disk: &impl Disk, data_dir: &Path, group: GroupId, floor: Option<Position>) -> Option<Self> {
         let log =
@@ -334,13 +344,13 @@ impl WaitingLog {
     }
 }
 
-/// How far the logs of a shard were durable, as far as that is still known.
+/// Returns the durable floors of a shard's logs, as far as they are still known.
 pub fn floors_of(disk: &impl Disk, data_dir: &Path, shard: u32) -> BTreeMap<GroupId, Position> {
     StateFile::floors(disk, &data_dir.join(format!("shard-{shard}")))
 }
 
-/// Where only the file of floors is lost, the state file still has some: those that their logs do not reach. The others lag, and would make
-/// damage above them look like a torn tail.
+/// Returns the floors in the state file that their logs do not reach, for when only the floors file is lost. The state
+/// file's other floors lag, and would make corruption above them look like a torn tail.
 fn missed_floors(disk: &impl Disk, data_dir: &Path, shard: u32) -> Vec<(GroupId, Position)> {
     let told = floors_of(disk, data_dir, shard);
     let states =
@@ -360,15 +370,16 @@ fn partitions(image: &MetadataImage) -> impl Iterator<Item = &PartitionRecord> {
     image.topics.iter().flat_map(|topic| &topic.partitions)
 }
 
-/// The floor of a log that counts at once, should its own be lost too. Damage cannot be told from a torn tail then, so nothing is cut.
-/// `None` without a log that holds something.
+/// Returns a floor for a log that votes at once, in case its own floor is lost. Corruption then cannot be distinguished
+/// from a torn tail, so nothing may be truncated. Returns `None` for an empty log.
 fn cautious_floor<D: Disk>(log: &Log<D>) -> Option<Position> {
     let is_used = log.recovery().segments.iter().any(|segment| !segment.blank);
-    // A sound log gets none: its end may be in the page cache alone, and opening syncs only what is above the floor.
+    // An intact log gets a zero floor: its end may be only in the page cache, and opening fsyncs only the data above
+    // the floor.
     if goes_on(log) { Some(log.durable_position() + 1) } else { is_used.then_some(Position::ZERO) }
 }
 
-/// Whether the files have more than could be read.
+/// Returns true if the log's files contain data beyond the last readable entry.
 fn goes_on<D: Disk>(log: &Log<D>) -> bool {
     let last_used = log.recovery().segments.iter().rfind(|segment| !segment.blank);
     log.recovery().torn || matches!(last_used, Some(SegmentFacts { live: false, .. }))
@@ -378,7 +389,7 @@ fn goes_on<D: Disk>(log: &Log<D>) -> bool {
 mod tests {
     use super::*;
 
-    /// Whom node 1 waits for, with a partition on the first so many nodes.
+    /// Returns the broker that node 1 waits for, with a partition on nodes 1 to `replicas`.
     fn awaited(replicas: u32, answering: &[u32]) -> Option<u32> {
         let partition = PartitionRecord {
             group: GroupId(1),
@@ -394,12 +405,12 @@ mod tests {
     }
 
     #[test]
-    fn a_log_is_whole_only_if_no_other_is_known_to_have_more() {
+    fn log_is_up_to_date_only_if_all_others_report_no_later_end() {
         let (group, id) = (GroupId(1), |term, index| EntryId::new(Term(term), Index(index)));
         let partition = PartitionRecord { group, replicas: [1, 2, 3].map(NodeId).into(), changes: None };
         let mut survey = Survey::default();
         survey.add(NodeId(2), ReplicaTerms { ends: vec![(group, id(2, 5))], ..ReplicaTerms::default() });
-        assert!(!survey.is_up_to_date(&partition, NodeId(1), id(9, 9)), "one has told nothing");
+        assert!(!survey.is_up_to_date(&partition, NodeId(1), id(9, 9)), "node 3 has not reported");
         survey.add(NodeId(3), ReplicaTerms { ends: vec![(group, id(1, 7))], ..ReplicaTerms::default() });
         let judged = [id(2, 5), id(3, 5), id(2, 4), id(1, 9)]
             .map(|last| survey.is_up_to_date(&partition, NodeId(1), last));
@@ -407,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_that_follows_its_leader_is_enough_whatever_the_metadata_say() {
+    fn majority_in_its_leaders_term_suffices_regardless_of_the_metadata() {
         use raftline_proto::metadata::ReplicaChanges;
         let group = GroupId(1);
         let changes = ReplicaChanges { witnesses: vec![NodeId(4)], ..ReplicaChanges::default() };
@@ -427,13 +438,13 @@ mod tests {
             survey.awaited(&partition, NodeId(1)).is_none()
         };
         assert!(is_enough(&[3, 3, 3], &[]));
-        assert!(!is_enough(&[3, 3], &[]), "only with the one that has lost its votes");
-        assert!(!is_enough(&[3, 3, 4], &[]), "that one may have been elected");
-        assert!(!is_enough(&[3, 3, 3], &[1, 2, 5]), "those of before are no majority");
+        assert!(!is_enough(&[3, 3], &[]), "a majority would need the broker that lost its votes");
+        assert!(!is_enough(&[3, 3, 4], &[]), "the broker in term 4 may have been elected");
+        assert!(!is_enough(&[3, 3, 3], &[1, 2, 5]), "the outgoing voters have no majority");
     }
 
     #[test]
-    fn a_broker_votes_where_its_replica_is_open_and_has_its_votes() {
+    fn broker_votes_only_where_its_replica_is_open_and_has_its_votes() {
         let open = ReplicaDescription {
             group: GroupId(1),
             partition: None,
@@ -463,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_broker_is_waited_for_only_where_a_forgotten_vote_could_elect_it_unseen() {
+    fn silent_broker_is_awaited_only_if_a_lost_vote_could_have_elected_it() {
         assert_eq!(awaited(3, &[2, 3]), None, "nothing is shared with 4 and 5");
         assert_eq!(awaited(3, &[2, 4, 5]), None, "one of three");
         assert_eq!(awaited(3, &[4, 5]), Some(3), "two of three");

@@ -1,15 +1,15 @@
-//! The log lines for recoveries without a majority.
+//! Logs a warning for each unsafe recovery, which continues a group without its majority.
 
 use raftline_proto::metadata::UnsafeRecovery;
 use raftline_shard::image::MetadataImage;
 
-/// Logs the recoveries that `image` has and `before` has not. A broker that was down logs them when it catches up, and every start logs the
-/// last one of each group.
+/// Logs the recoveries that are in `image` but not in `before`. A broker that was down logs them when it catches up,
+/// and every start logs the latest one of each group.
 pub(super) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
     if image.recoveries > before.recoveries {
         tracing::warn!(
             epoch = image.recoveries,
-            "unsafe recovery: the metadata went on without a majority, and changes may be lost"
+            "unsafe recovery: the metadata continued without a majority, and changes may be lost"
         );
     }
     for topic in image.topics.changed_since(&before.topics).into_iter().filter_map(|id| image.topics.get(id))
@@ -22,7 +22,7 @@ pub(super) fn log_recoveries(before: &MetadataImage, image: &MetadataImage) {
                 tracing::warn!(
                     partition,
                     epoch,
-                    "unsafe recovery: the partition went on without a majority, and records may be lost"
+                    "unsafe recovery: the partition continued without a majority, and records may be lost"
                 );
             }
         }

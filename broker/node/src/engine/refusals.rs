@@ -1,9 +1,9 @@
-//! What partitions refuse whoever asks them, counted by reason.
+//! Counts the requests that partitions reject, by reason.
 
 use crate::engine::counts::Count;
 use raftline_shard::types::{DeleteError, FetchError, ProduceError, Reply};
 
-/// How often each of [`REASONS`] was given since the process began.
+/// The number of rejections for each of [`REASONS`] since the process started.
 #[derive(Debug, Default)]
 pub(crate) struct Refusals([Count; REASONS.len()]);
 
@@ -23,23 +23,23 @@ const REASONS: [&str; 12] = [
 ];
 
 impl Refusals {
-    /// Counts an answer, if it is a refusal.
+    /// Counts the reply if it is a rejection.
     pub(crate) fn count(&self, reply: &Reply) {
         let Some(reason) = reason(reply) else { return };
         let known = REASONS.iter().zip(&self.0).find(|(known, _)| **known == reason);
-        debug_assert!(known.is_some(), "{reason} is in the list");
+        debug_assert!(known.is_some(), "{reason} is missing from REASONS");
         if let Some((_, count)) = known {
             count.add(1);
         }
     }
 
-    /// Each reason with its count.
+    /// Returns each reason with its count.
     pub(crate) fn told(&self) -> impl Iterator<Item = (&'static str, u64)> + '_ {
         REASONS.into_iter().zip(self.0.iter().map(Count::get))
     }
 }
 
-/// `None` if it is no refusal, or one that is asked again by itself.
+/// Returns the reason for a rejection, or `None` for a success or an error that is retried automatically.
 fn reason(reply: &Reply) -> Option<&'static str> {
     Some(match reply {
         Reply::Produced(Err(error)) => match error {
@@ -80,7 +80,7 @@ mod tests {
     use raftline_proto::ids::Offset;
 
     #[test]
-    fn refusals_are_counted_by_reason_and_answers_are_not() {
+    fn only_rejections_are_counted_by_reason() {
         let refusals = Refusals::default();
         refusals.count(&Reply::Produced(Err(ProduceError::TimedOut)));
         refusals.count(&Reply::RecordsDeleted(Err(DeleteError::LeadershipLost { leader: None })));

@@ -1,5 +1,6 @@
-//! The two threads of a shard (docs/decisions/0032). The one whose turn has begun a round of one file syncs it, and takes the next turn
-//! as well: neither wakes anybody. What comes in meanwhile wakes the other, so no turn waits for the disk.
+//! Passes a shard between its two threads (docs/decisions/0032). When a turn starts a sync round of one file, the same
+//! thread runs the fsync and then takes the next turn, so neither step wakes another thread. An event that arrives
+//! meanwhile wakes the second thread, so no turn waits for the disk.
 
 use crate::engine::panic_guard::AbortOnPanic;
 use crate::engine::seat::Seat;
@@ -10,29 +11,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::{self, Builder, Thread};
 use std::time::Duration;
 
-/// What the threads take turns at.
+/// The work that the two threads share.
 pub(super) trait Turns: Send {
-    /// Work that waits for the disk, and publishes its outcome in the inbox without waking anybody.
+    /// A job that blocks on the disk, and publishes its result in the inbox without waking a thread.
     type Errand: FnOnce();
 
-    /// Takes one turn or more.
+    /// Runs one or more turns.
     fn turns(&mut self) -> After<Self::Errand>;
 
-    /// As [`super::inbox::Receiver::leave`].
+    /// Releases the inbox lock, like [`super::inbox::Receiver::leave`].
     fn leave(&self, next: Thread) -> bool;
 }
 
-/// What follows some turns. The time is that until the next one is due though nothing comes in.
+/// The thread's next step after its turns. The duration is the time until the next turn is due without any event.
 pub(super) enum After<E> {
     Wait(Duration),
     Errand(E, Duration),
     End,
 }
 
-/// Runs `turns` on this thread, which has the seat, and on one more of the same name, until they end.
+/// Runs `turns` to their end on this thread, which must hold the inbox lock, and on a second thread of the same name.
 ///
 /// # Errors
-/// If that thread cannot be started. No turn was taken then.
+/// Fails before the first turn if the second thread cannot be spawned.
 pub(super) fn run<T: Turns>(turns: T, seat: &Seat) -> io::Result<T> {
     let baton = Baton { turns, is_asleep_long: [false; 2], calm_for: 0 };
     let relay = Relay { baton: Mutex::new(baton), seat, has_ended: AtomicBool::new(false) };
@@ -43,7 +44,7 @@ pub(super) fn run<T: Turns>(turns: T, seat: &Seat) -> io::Result<T> {
                 let _guard = AbortOnPanic;
                 relay.run(1, &first, false);
             })?;
-        // Unwinding would wait for the other thread.
+        // Unwinding would block until the second thread exits.
         let _guard = AbortOnPanic;
         relay.run(0, second.thread(), true);
         io::Result::Ok(())
@@ -52,7 +53,7 @@ pub(super) fn run<T: Turns>(turns: T, seat: &Seat) -> io::Result<T> {
 }
 
 struct Relay<'a, T> {
-    /// Locked by whoever has the seat.
+    /// The shared state, locked by the thread that holds the inbox lock.
     baton: Mutex<Baton<T>>,
     seat: &'a Seat,
     has_ended: AtomicBool,
@@ -60,9 +61,10 @@ struct Relay<'a, T> {
 
 struct Baton<T> {
     turns: T,
-    /// Of each thread, whether it may sleep for longer than [`limits::STANDBY_MAX`]: it would miss deadlines while the other one's errand hangs.
+    /// Whether each thread may sleep longer than [`limits::STANDBY_MAX`]. It would then miss deadlines while the other
+    /// thread's job hangs.
     is_asleep_long: [bool; 2],
-    /// How often a thread has gone to sleep since the last errand.
+    /// The number of sleeps since the last blocking job.
     calm_for: u32,
 }
 
@@ -78,14 +80,15 @@ impl<T: Turns> Relay<'_, T> {
         }
     }
 
-    /// Takes turns, gives the seat up, and sleeps or runs an errand.
+    /// Runs turns, releases the inbox lock, and then sleeps or runs a blocking job.
     fn sit(&self, own: usize, other: &Thread) {
         let mut baton = self.baton.lock();
         match baton.turns.turns() {
             After::Wait(Duration::ZERO) => drop(baton.turns.leave(thread::current())),
             After::Wait(wait) => {
                 baton.calm_for = baton.calm_for.saturating_add(1);
-                // Errands come in rows: to be woken for each would cost what they save.
+                // Blocking jobs come in bursts. Keep sleeps short during one, because a wake-up per job would cancel
+                // the saving.
                 let is_calm = baton.calm_for > limits::STANDBY_SLEEPS;
                 let wait = if is_calm { wait } else { wait.min(limits::STANDBY_MAX) };
                 baton.is_asleep_long[own] = wait > limits::STANDBY_MAX;
@@ -123,7 +126,7 @@ mod tests {
 
     type Errand = Box<dyn FnOnce() + Send>;
 
-    /// Each turn is given the values that have come, and how many errands have ended.
+    /// A test script whose turns receive the new values and the number of finished jobs.
     struct Scripted<F> {
         inbox: Receiver<u64, ()>,
         turn: F,
@@ -152,7 +155,7 @@ mod tests {
         (sender, threads.unwrap())
     }
 
-    /// An errand that goes on until it is released.
+    /// Returns a job that blocks until it is released.
     fn hanging(sender: &Sender<u64, ()>) -> (Option<Errand>, mpsc::Sender<()>) {
         let ((release, released), sender) = (mpsc::channel(), sender.clone());
         let errand = move || {
@@ -163,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_in_the_inbox_whoever_has_the_seat() {
+    fn no_wake_up_is_lost_during_handoffs() {
         const VALUES: u64 = 20_000;
         let (took, taken) = mpsc::channel();
         let (sender, threads) = start(|sender| {
@@ -185,14 +188,15 @@ mod tests {
         });
         for value in 0..VALUES {
             sender.push(value, 0, Class::Peer).unwrap();
-            // A wake-up that was lost is made up for by the standby alone, which would take a quarter of an hour for them all.
+            // Only the standby timeout makes up for a lost wake-up, which would take a quarter of an hour for all
+            // values.
             taken.recv().unwrap();
         }
         threads.join().unwrap();
     }
 
     #[test]
-    fn turns_go_on_while_an_errand_hangs() {
+    fn turns_continue_while_a_blocking_job_hangs() {
         let (sender, threads) = start(|sender| {
             let (mut errand, release) = hanging(&sender);
             move |values: Vec<u64>, ended: usize| {
@@ -211,14 +215,14 @@ mod tests {
     }
 
     #[test]
-    fn deadlines_are_kept_while_an_errand_hangs_after_a_long_calm() {
+    fn deadlines_are_met_while_a_job_hangs_after_a_long_idle_period() {
         let (_sender, threads) = start(|sender| {
             let (mut errand, release) = hanging(&sender);
             let (mut first, mut turns_of_first) = (None, 0);
             move |_: Vec<u64>, ended: usize| {
                 let is_first = *first.get_or_insert(thread::current().id()) == thread::current().id();
                 match (&errand, is_first) {
-                    // The second thread is to go to sleep for an hour, once it is calm.
+                    // Get the second thread to sleep for an hour, once the shard counts as idle.
                     (Some(_), true) if turns_of_first != u32::MAX => {
                         turns_of_first += 1;
                         After::Wait(Duration::from_millis(1))

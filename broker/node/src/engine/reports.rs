@@ -22,7 +22,7 @@ impl<T> Reports<T> {
         self.news.notify_one();
     }
 
-    /// Waits for an item, and takes all.
+    /// Waits until there is an item, and takes all items.
     pub(crate) async fn take(&self) -> Vec<T> {
         loop {
             let taken = std::mem::take(&mut *self.waiting.lock());

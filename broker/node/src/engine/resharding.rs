@@ -1,9 +1,10 @@
-//! A start with another number of shards moves each group's state to its new shard (docs/decisions/0033).
+//! Moves each group's state to its new shard when a broker starts with a different number of shards
+//! (docs/decisions/0033).
 //!
-//! 1. The journals are written back, and keep their records.
-//! 2. The new shards' folders are staged beside the old ones, as `shard-N.of-M`.
-//! 3. The identity promises M state files. This one write decides which folders count.
-//! 4. [`settle`] removes the old folders, and gives the staged ones their names.
+//! 1. The journals are replayed into the segments, and keep their records.
+//! 2. The new shards' directories are staged beside the old ones, as `shard-N.of-M`.
+//! 3. The identity records M state files. This single write decides which directories are valid.
+//! 4. [`settle`] removes the old directories and renames the staged ones.
 
 use super::readmission::RECORDED_STEP;
 use super::shard_dirs::{self, ShardDirsError, is_on, shard_dir, staged_dir, torn_by};
@@ -13,30 +14,30 @@ use raftline_storage::{Disk, GROUPS_UNKNOWN, Replacement, StateError, StateFile,
 use std::io;
 use std::path::Path;
 
-/// A data directory that is settled, and on which no engine runs.
+/// A data directory to reshard. `settle` must have run on it, and no engine may be running.
 pub(crate) struct Resharding<'a, D> {
     pub(crate) disk: &'a D,
     pub(crate) data_dir: &'a Path,
     pub(crate) owner: Incarnation,
-    /// See [`shard_dirs::check_promised`].
+    /// The state file generations that the identity records. See [`shard_dirs::check_promised`].
     pub(crate) promised: &'a [u64],
     pub(crate) copies: Copies,
 }
 
-/// What the old shards hold together.
+/// The combined state of the old shards.
 #[derive(Default)]
 struct OldShards {
     state: Replacement,
-    /// Whether a journal may have lost entries that were vouched for.
+    /// True if a journal may have lost acknowledged entries.
     is_torn: bool,
 }
 
 impl<D: Disk> Resharding<'_, D> {
-    /// Returns how many shards are to start: `wanted`, or as many as before where the change has to wait for another start.
-    /// `promise` puts the new generations, and how much is on record, durably into the identity.
+    /// Returns the number of shards to start: `wanted`, or the old number if the change must wait for a later start.
+    /// `promise` must durably write the new generations and the record count to the identity.
     ///
     /// # Errors
-    /// Whatever refuses a start with the old number, too. The next start may have any number.
+    /// Fails on any error that would also prevent a start with the old number. The next start may use any number.
     pub(crate) fn run<E: From<ShardDirsError>>(
         &self,
         wanted: u32,
@@ -48,7 +49,7 @@ impl<D: Disk> Resharding<'_, D> {
         }
         let old_shards = self.gather()?;
         let obstacle = if old_shards.state.followed == GROUPS_UNKNOWN {
-            // Each new shard would inherit that, and the first one cannot start so.
+            // Every new shard would inherit the unknown groups, and shard 0 cannot start in that state.
             "a shard has lost its votes, and is yet to be readmitted"
         } else {
             match self.stage(&old_shards, wanted) {
@@ -58,7 +59,7 @@ impl<D: Disk> Resharding<'_, D> {
                     tracing::info!(before, shards = wanted, "the number of shards has changed");
                     return Ok(wanted);
                 }
-                // Only a broker that runs can make room.
+                // Only a running broker can free disk space.
                 Err(StateError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
                     settle(self.disk, self.data_dir, self.promised)?;
                     "the disk has no space for the new state files"
@@ -76,14 +77,15 @@ impl<D: Disk> Resharding<'_, D> {
 
     fn gather(&self) -> Result<OldShards, ShardDirsError> {
         let Self { disk, data_dir, owner, promised, copies } = *self;
-        // New files would hide that the old ones were copies, or missing.
+        // Check first, because new files would hide that the old ones were copies or missing.
         shard_dirs::check_promised(disk, data_dir, promised, copies)?;
         shard_dirs::check(disk, data_dir, promised.len())?;
         let OldShards { mut state, mut is_torn } = OldShards::default();
         let shards = shard_dirs::count(promised);
         for shard in 0..shards {
             let dir = shard_dir(data_dir, shard);
-            // Not only read: what is counted as recorded has to be durable here too, should the change not come about.
+            // Open the file instead of only reading it, so that the counted records are durable even if the resharding
+            // is abandoned.
             let old = StateFile::open(disk.clone(), &dir, shard)?;
             let file = journal::path(&dir);
             let replayed = journal::replay_and_keep(disk, data_dir, &dir, owner)
@@ -100,15 +102,16 @@ impl<D: Disk> Resharding<'_, D> {
         Ok(OldShards { state, is_torn })
     }
 
-    /// Returns the generations of the new state files, which are durable. They are above those of all old ones.
+    /// Durably writes the new state files, and returns their generations, which exceed all old ones.
     fn stage(&self, OldShards { state, is_torn }: &OldShards, shards: u32) -> Result<Vec<u64>, StateError> {
         let stage_one = |shard| {
             let dir = staged_dir(self.data_dir, shard, shards);
             let groups = state.groups.iter().filter(|(group, _)| is_on(**group, shard, shards));
             let groups = groups.map(|(group, state)| (*group, *state)).collect();
-            // The sum stays exactly. With less, peers refuse the directory; with more, they let in one that was set back.
+            // Keep the sum exact. With a lower sum, peers would reject the directory. With a higher one, they would
+            // accept a rolled-back directory.
             let recorded = (state.recorded + u64::from(shard)) / u64::from(shards);
-            // Should this file be lost, its generation tells how much it may have had on record.
+            // If this file is lost, its generation bounds the number of records that it may have had.
             let generation = state.generation.max(recorded.div_ceil(RECORDED_STEP));
             let replacement = Replacement { groups, followed: state.followed, generation, recorded };
             StateFile::replace(self.disk.clone(), &dir, shard, replacement)?;
@@ -121,16 +124,17 @@ impl<D: Disk> Resharding<'_, D> {
     }
 }
 
-/// Finishes a change that the identity has `promised`, and removes what was staged for any other. Comes first at each start, and takes no room.
+/// Finishes the resharding that the identity has `promised`, and removes directories staged for any other. Runs first
+/// at every start, and needs no disk space.
 ///
 /// # Errors
-/// As the disk says. It may be done again.
+/// Returns the disk's I/O error. The call may be repeated.
 pub(crate) fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Result<(), ShardDirsError> {
     let shards = shard_dirs::count(promised);
     let mut due = Vec::new();
     for (shard, generation) in (0..).zip(promised) {
         let (staged, dir) = (staged_dir(data_dir, shard, shards), shard_dir(data_dir, shard));
-        // A staged folder that somebody has put back must not replace the one that has voted since.
+        // A staged directory that was restored later must not replace one that has voted since.
         let is_in_place =
             || StateFile::generation_of(disk, &dir, shard).is_ok_and(|it| it >= Some(*generation));
         if shard_dirs::is_staged(disk, data_dir, shard, shards)? && !is_in_place() {
@@ -140,7 +144,7 @@ pub(crate) fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Res
     for name in disk.list(data_dir)? {
         let path = data_dir.join(&name);
         let is_void = match name.strip_prefix("shard-").map(str::parse::<u32>) {
-            // Outside a change, a folder too many is refused: it may hold votes.
+            // Outside a resharding, an extra directory is kept and fails the start, because it may hold votes.
             Some(Ok(shard)) if shard >= shards => !due.is_empty(),
             Some(Ok(_)) => due.iter().any(|(_, dir)| *dir == path),
             Some(Err(_)) => {
@@ -153,7 +157,7 @@ pub(crate) fn settle(disk: &impl Disk, data_dir: &Path, promised: &[u64]) -> Res
         }
     }
     if !due.is_empty() {
-        // The staged names are all that says that the old folders are void.
+        // Make the removals durable first, because only the staged names mark the old directories as obsolete.
         disk.sync_dir(data_dir)?;
         due.iter().try_for_each(|(staged, dir)| disk.rename(staged, dir))?;
         disk.sync_dir(data_dir)?;

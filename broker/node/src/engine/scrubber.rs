@@ -1,4 +1,4 @@
-//! The thread that looks at what nobody reads, at a bounded rate.
+//! The scrubber thread, which verifies the checksums of stored data at a bounded rate.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -13,25 +13,25 @@ use raftline_storage::{Disk, Listing, Scrub, Suspect};
 use crate::engine::panic_guard::AbortOnPanic;
 use crate::limits;
 
-/// What the thread has seen, for the logs to judge.
+/// An observation of the scrubber, for the logs to check.
 pub enum Sighting {
-    /// A place that the log itself has to examine: the end of each file, too.
+    /// A position that the log must check itself. The end of each file is also reported this way.
     Suspect(Suspect),
-    /// The files that there are.
+    /// A listing of the existing log files.
     Files(Arc<Listing>),
 }
 
-/// The handle of the thread.
+/// The handle of the scrubber thread.
 pub struct Scrubber {
     stop: mpsc::Sender<()>,
     thread: JoinHandle<()>,
 }
 
 impl Scrubber {
-    /// Starts the thread, which tells what it sees.
+    /// Starts the thread, which passes its observations to `tell`.
     ///
     /// # Errors
-    /// If no thread can be started.
+    /// Fails if the thread cannot be spawned.
     pub fn start<D: Disk>(
         disk: D,
         groups_dir: PathBuf,
@@ -68,14 +68,14 @@ impl Scrubber {
         Ok(Self { stop, thread })
     }
 
-    /// Ends the thread.
+    /// Stops the thread and waits for it.
     pub fn stop(self) {
         drop(self.stop);
         drop(self.thread.join());
     }
 }
 
-/// Looks at as much as an interval may take, and says how much that was; breaks at the end of a pass.
+/// Scrubs up to `bytes_max` and returns the bytes read, or breaks at the end of a pass.
 fn some<D: Disk>(scrub: &mut Scrub<D>, bytes_max: u64, tell: &impl Fn(Sighting)) -> ControlFlow<(), u64> {
     let mut bytes_left = bytes_max;
     for _ in 0..limits::SCRUB_STEP_FILES {
@@ -86,7 +86,7 @@ fn some<D: Disk>(scrub: &mut Scrub<D>, bytes_max: u64, tell: &impl Fn(Sighting))
                 bytes_left = bytes_left.saturating_sub(seen.bytes);
             }
             Err(error) => {
-                tracing::debug!(%error, "the scrub waits: a directory cannot be listed");
+                tracing::debug!(%error, "the scrub is postponed: failed to list a directory");
                 return ControlFlow::Break(());
             }
         }
@@ -97,17 +97,18 @@ fn some<D: Disk>(scrub: &mut Scrub<D>, bytes_max: u64, tell: &impl Fn(Sighting))
     ControlFlow::Continue(bytes_max - bytes_left)
 }
 
-/// The pace of one pass over all logs. Where no more than [`limits::SCRUB_FAST_BYTES`] are stored, damage is found and healed within a minute.
+/// The pacing of one pass over all logs. With at most [`limits::SCRUB_FAST_BYTES`] stored, corruption is found and
+/// repaired within a minute.
 struct Pass {
     fast_bytes_left: u64,
-    /// The time of the steps that read at the fast rate.
+    /// The time spent in steps at the fast rate.
     fast: Duration,
-    /// Of those that were slow, or had many small files to open.
+    /// The time spent in steps that were slow or opened many small files.
     slow: Duration,
 }
 
 impl Pass {
-    /// Fast to its end: a start has not read the segments that have footers.
+    /// Returns the first pass, which is fast throughout because startup has not read the segments that have footers.
     const fn first() -> Self {
         Self { fast_bytes_left: u64::MAX, fast: Duration::ZERO, slow: Duration::ZERO }
     }
@@ -116,7 +117,7 @@ impl Pass {
         if self.fast_bytes_left > 0 { limits::SCRUB_FAST_STEP_BYTES } else { limits::SCRUB_STEP_BYTES }
     }
 
-    /// The wait after a step that has read so much.
+    /// Records a step that read `bytes`, and returns the pause after it.
     fn stepped(&mut self, bytes: u64) -> Duration {
         let was_fast = self.fast_bytes_left > 0 && bytes >= limits::SCRUB_FAST_STEP_BYTES;
         *if was_fast { &mut self.fast } else { &mut self.slow } += limits::SCRUB_INTERVAL;
@@ -124,7 +125,7 @@ impl Pass {
         limits::SCRUB_INTERVAL
     }
 
-    /// The rest before the next pass, which this is from now on.
+    /// Resets the state for the next pass, and returns the pause before it.
     fn ended(&mut self) -> Duration {
         let rest = (self.slow * 4).clamp(limits::SCRUB_PERIOD_MIN, limits::SCRUB_REST_MAX);
         let rest = rest.saturating_sub(self.fast).max(limits::SCRUB_INTERVAL);
@@ -139,7 +140,7 @@ mod tests {
     use crate::engine::test_rounds::rounds;
     use raftline_storage::SimDisk;
 
-    /// From the beginning of a pass to that of the next.
+    /// Returns the time from the start of one pass to the start of the next.
     fn period(pass: &mut Pass, mut stored: u64) -> Duration {
         let mut took = Duration::ZERO;
         while stored > 0 {
@@ -151,9 +152,9 @@ mod tests {
     }
 
     #[test]
-    fn a_gibibyte_is_read_every_forty_seconds_and_much_more_slowly() {
+    fn one_gibibyte_is_scrubbed_every_forty_seconds_and_more_data_at_a_low_rate() {
         let mut pass = Pass::first();
-        assert!(period(&mut pass, 20 << 30) < Duration::from_secs(520), "the first pass is fast to its end");
+        assert!(period(&mut pass, 20 << 30) < Duration::from_secs(520), "the first pass is fast throughout");
         for stored in [1 << 20, 100 << 20, 1 << 30, (1 << 30) + (16 << 20)] {
             let seconds = period(&mut pass, stored).as_secs();
             assert!((40..=41).contains(&seconds), "{stored} bytes: {seconds} s");
@@ -163,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn it_comes_by_all_groups_and_stops_when_told() {
+    fn scrubber_visits_all_groups_and_stops_on_request() {
         let disk = SimDisk::new();
         let round = rounds(&disk, 0, 20);
         round.run().expect("the simulated disk works");

@@ -1,7 +1,8 @@
-//! The right to take from an inbox, which one thread has at a time (docs/decisions/0032).
+//! The lock that lets one thread at a time consume an inbox (docs/decisions/0032).
 //!
-//! Nobody sleeps in the seat. Who leaves it names the thread that is to be woken, and looks into the inbox once more. No wake-up is lost:
-//! the consumer stores "vacant", fences and looks; a producer publishes, fences and reads "vacant". Whichever fence comes second sees the other's store.
+//! No thread sleeps while it holds the lock. The releasing thread names the thread to wake, and then checks the inbox
+//! once more. No wake-up is lost: the consumer stores "vacant", fences and checks, while a producer publishes, fences
+//! and reads "vacant". Whichever fence comes second sees the other thread's store.
 
 use parking_lot::Mutex;
 use std::cell::RefCell;
@@ -9,17 +10,17 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
 use std::thread::Thread;
 
-/// It begins taken, by whoever has the inbox's receiver.
+/// The consumer lock of an inbox. The owner of the inbox's receiver holds it initially.
 #[derive(Debug, Default)]
 pub struct Seat {
     is_vacant: AtomicBool,
-    /// A thread has been woken for it: later producers need not wake one again.
+    /// True if a thread has been woken to take the lock, so later producers need not wake one.
     is_offered: AtomicBool,
     next: Mutex<Option<Thread>>,
 }
 
 impl Seat {
-    /// Something was published: wakes a thread if nobody has the seat.
+    /// Wakes a thread if the lock is free. Call this after publishing.
     pub fn call(&self) {
         fence(Ordering::SeqCst);
         if self.is_vacant() && self.is_vacant.swap(false, Ordering::AcqRel) {
@@ -29,7 +30,7 @@ impl Seat {
         }
     }
 
-    /// The same, but within [`calling_once`] not before that has published all it has.
+    /// Wakes a thread like `call`, but inside [`calling_once`] only at the end of the current poll.
     pub(super) fn call_soon(self: &Arc<Self>) {
         OWED.with_borrow_mut(|owed| match owed {
             Some(seats) if seats.iter().any(|seat| Arc::ptr_eq(seat, self)) => {}
@@ -38,14 +39,15 @@ impl Seat {
         });
     }
 
-    /// Takes the seat. If that fails, another thread has it or is being woken for it, and will see what this one has published.
+    /// Tries to take the lock. On failure, another thread holds it or is being woken, and will see everything that this
+    /// thread has published.
     #[must_use]
     pub fn take(&self) -> bool {
         fence(Ordering::SeqCst);
         self.is_vacant.swap(false, Ordering::AcqRel) || self.is_offered.swap(false, Ordering::AcqRel)
     }
 
-    /// Gives it up. `next` must try to [`Seat::take`] it whenever it is unparked.
+    /// Releases the lock. `next` must try [`Seat::take`] whenever it is unparked.
     pub(super) fn leave(&self, next: Thread) {
         *self.next.lock() = Some(next);
         self.is_vacant.store(true, Ordering::Release);
@@ -57,8 +59,8 @@ impl Seat {
     }
 }
 
-/// Runs the reader of a socket, which wakes each shard once for all small messages that one poll has found. A shard that was woken for the first
-/// would take a turn, and begin a sync, for that alone.
+/// Wraps a socket's reader so that each shard is woken once for all small messages of one poll. A shard woken by the
+/// first message would run a turn and an fsync for that message alone.
 pub(crate) fn calling_once<F: Future>(reader: F) -> impl Future<Output = F::Output> {
     let mut reader = Box::pin(reader);
     std::future::poll_fn(move |context| {
@@ -69,7 +71,7 @@ pub(crate) fn calling_once<F: Future>(reader: F) -> impl Future<Output = F::Outp
 
 thread_local!(static OWED: RefCell<Option<Vec<Arc<Seat>>>> = const { RefCell::new(None) });
 
-/// Makes the calls, however a poll ends.
+/// A guard that performs the deferred wake-ups, however the poll ends.
 struct OwedCalls {
     outer: Option<Vec<Arc<Seat>>>,
 }
@@ -86,7 +88,7 @@ mod tests {
     use std::task::{Context, Waker};
 
     #[test]
-    fn a_reader_calls_each_shard_when_it_has_to_wait_and_not_before() {
+    fn reader_wakes_each_shard_only_at_the_end_of_its_poll() {
         let seats = [(); 3].map(|()| Arc::new(Seat::default()));
         seats.iter().for_each(|seat| seat.leave(std::thread::current()));
         let called = || seats.each_ref().map(|seat| !seat.is_vacant());
@@ -98,6 +100,6 @@ mod tests {
         assert!(reader.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
         assert_eq!(called(), [true, true, false]);
         seats[2].call_soon();
-        assert_eq!(called(), [true; 3], "anybody else calls at once");
+        assert_eq!(called(), [true; 3], "other callers wake at once");
     }
 }

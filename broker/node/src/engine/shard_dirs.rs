@@ -1,10 +1,10 @@
-//! Whether the directory's state files are those of the shards that are about to start.
+//! Checks that a data directory's state files match the shards that are about to start.
 //!
-//! A group's vote and durable floor stand in its shard's state file. With another number of shards, and without
-//! `resharding`, a group would find an empty file:
-//! 1. group 1 votes in term 5; the vote is in `shard-0/state`;
-//! 2. the broker restarts with two shards, and group 1 now looks into `shard-1/state`;
-//! 3. it votes in term 5 again, for somebody else: two leaders.
+//! A group's vote and durable floor are stored in its shard's state file. If the number of shards changed without
+//! `resharding`, a group would not find them:
+//! 1. Group 1 votes in term 5, and the vote is stored in `shard-0/state`.
+//! 2. The broker restarts with two shards, and group 1 now reads `shard-1/state`.
+//! 3. The group votes again in term 5 for another candidate, so the term has two leaders.
 
 use crate::identity::Copies;
 use raftline_proto::ids::{GroupId, Position, Term};
@@ -14,42 +14,42 @@ use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Why the shards must not start.
+/// The reason why the shards must not start.
 #[derive(Debug, thiserror::Error)]
 pub enum ShardDirsError {
-    /// The groups were kept by another number of shards, of which the identity does not know.
+    /// The directory was written by a number of shards that its identity does not record.
     #[error(
         "{data_dir} was written by {found} shard(s), not {configured}, and its identity does not say so. If a part of it was \
          put back or added, undo that. Otherwise start it once with --shards {found}"
     )]
     Count {
         data_dir: PathBuf,
-        /// How many shards it was written by.
+        /// The number of shards that wrote the directory.
         found: usize,
-        /// How many are to start.
+        /// The number of shards to start.
         configured: usize,
     },
-    /// A vote stands where its group would not look for it.
+    /// A vote is stored in a shard that does not own its group.
     #[error(
         "{file} has the vote of group {group}, which is another shard's: this file and the identity file \
          were written with different numbers of shards. Restore the newer version of both"
     )]
     Misplaced { file: PathBuf, group: GroupId },
-    /// The votes of one shard's groups are gone.
+    /// A shard's state file, with its votes, is missing.
     #[error(
         "{file} is missing, and with it the votes of this directory's groups. The broker must not vote \
          without them: restore the file. If it is lost, start the broker while the other brokers form a \
          majority, and it is readmitted"
     )]
     Missing { file: PathBuf },
-    /// All logs are gone, too: it may be the wrong directory, so nothing is made up for.
+    /// All logs are missing too. This may be the wrong directory, so no readmission is attempted.
     #[error(
         "{file} is missing, and so are all logs: this data directory has been emptied. Restore its \
          contents. If they are lost, run `raftline cluster replace NODE`. Only if that succeeds, empty the \
          directory completely and start this broker with --join"
     )]
     Emptied { file: PathBuf },
-    /// The floors of one shard's groups are gone.
+    /// A shard's durable floors are lost.
     #[error(
         "{file} is {what}. The broker needs this file to detect missing log data. Restore the file, or \
          start the broker while the other brokers form a majority, and it is readmitted. If there are no \
@@ -57,7 +57,7 @@ pub enum ShardDirsError {
     )]
     Floors {
         file: PathBuf,
-        /// Missing or damaged.
+        /// Either `missing` or `damaged`.
         what: &'static str,
     },
     /// A part of the directory was replaced by a copy.
@@ -67,7 +67,7 @@ pub enum ShardDirsError {
          made, and was never started since, the copy can be adopted"
     )]
     Copied { file: PathBuf },
-    /// A state file is older than the directory's identity knows.
+    /// A state file is older than the directory's identity records.
     #[error(
         "{file} is an old copy: it was opened {found} times, but the identity file records {promised}. It \
          lacks votes, and the broker must not vote without them: put the right file back. If that is lost, \
@@ -82,15 +82,15 @@ pub enum ShardDirsError {
     /// A state file cannot be read.
     #[error(transparent)]
     State(#[from] StateError),
-    /// The directory cannot be listed, or a folder in it not be removed or renamed.
+    /// The directory cannot be listed, or a subdirectory cannot be removed or renamed.
     #[error("the data directory cannot be listed or changed: {0}")]
     Io(#[from] io::Error),
 }
 
-/// Checks that the state files are there that the directory's identity promises, and none is an older one: for each
-/// shard, `promised` has the generation that was opened last. Whoever removes `groups` and `shard-0` and keeps the identity
-/// would else get a node that votes as its former self, and has forgotten all. The floors that the last process left have to be there,
-/// too: with them a log that is missing, or older, is known for what it is.
+/// Checks that every state file that the directory's identity records exists and is not outdated. `promised` holds the
+/// last opened generation of each shard. Without this check, deleting `groups` and `shard-0` but keeping the identity
+/// would yield a broker that votes under its old identity with no memory. The floors files must also exist, because
+/// they reveal missing or outdated logs.
 ///
 /// # Errors
 /// See [`ShardDirsError`].
@@ -126,7 +126,7 @@ pub fn check_promised<D: Disk>(
     Ok(())
 }
 
-/// Checks a directory that holds groups; one without any fits every number of shards.
+/// Checks that the directory was written by `configured` shards. A directory without logs accepts any number.
 ///
 /// # Errors
 /// See [`ShardDirsError`].
@@ -135,7 +135,8 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
         return Ok(());
     }
     let number = |name: String| name.strip_prefix("shard-").and_then(|number| number.parse::<usize>().ok());
-    // One more folder with nothing in it is no shard. Had it been one, the identity would miss its state file.
+    // An extra empty directory is not a shard. If it had been one, the identity check would report its missing state
+    // file.
     let is_shard = |shard: &usize| {
         *shard < configured
             || !list(disk, &data_dir.join(format!("shard-{shard}"))).is_ok_and(|names| names.is_empty())
@@ -154,7 +155,8 @@ pub fn check<D: Disk>(disk: &D, data_dir: &Path, configured: usize) -> Result<()
     Ok(())
 }
 
-/// Where a shard's state is, if the identity promises so many `shards`. A process may have died before it gave a staged folder its name.
+/// Returns a shard's directory when the identity records `shards` shards. This is the staged directory if a process
+/// died before renaming it.
 pub fn current_dir(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> PathBuf {
     match is_staged(disk, data_dir, shard, shards) {
         Ok(true) => staged_dir(data_dir, shard, shards),
@@ -162,15 +164,15 @@ pub fn current_dir(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -
     }
 }
 
-/// Whether a change to so many `shards` has left a folder for this one.
+/// Returns true if a resharding to `shards` shards has left a staged directory for this shard.
 ///
 /// # Errors
-/// As the disk says.
+/// Returns the disk's I/O error.
 pub fn is_staged(disk: &impl Disk, data_dir: &Path, shard: u32, shards: u32) -> io::Result<bool> {
     list(disk, &staged_dir(data_dir, shard, shards)).map(|names| !names.is_empty())
 }
 
-/// How many shards an identity promises state files of.
+/// Returns the number of shards whose state files the identity records.
 #[must_use]
 pub fn count(promised: &[u64]) -> u32 {
     u32::try_from(promised.len()).unwrap_or(u32::MAX)
@@ -204,12 +206,13 @@ fn list<D: Disk>(disk: &D, folder: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// The logs that may have lost their ends with records of the journal.
+/// Returns the logs that may have lost their last entries with the journal's torn tail.
 pub(crate) fn torn_by<D: Disk>(replayed: Replayed, state: &StateFile<D>) -> BTreeSet<GroupId> {
     let Replayed { is_torn, mut homeless, .. } = replayed;
     homeless.retain(|group| state.get(*group).floor > Position::ZERO);
     if !homeless.is_empty() {
-        tracing::warn!(groups = ?homeless, "the journal had entries of logs whose directories are missing: after a power cut, these lack them if they are put back");
+        tracing::warn!(groups = ?homeless, "the journal held entries of logs whose directories are missing; after a power cut, those directories \
+         lack the entries if they are restored");
     }
     state.groups().map(|(group, _)| group).filter(|_| is_torn).collect()
 }
@@ -236,13 +239,13 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_without_groups_fits_any_number() {
+    fn directory_without_groups_accepts_any_number_of_shards() {
         assert!(verdict(&[], 2).is_ok());
         assert!(verdict(&["shard-0/state"], 2).is_ok());
     }
 
     #[test]
-    fn another_number_of_shards_is_refused_with_the_right_one() {
+    fn wrong_number_of_shards_is_rejected_with_the_correct_number() {
         let files = ["shard-0/state", "groups/7/x"];
         assert!(verdict(&files, 1).is_ok());
         let error = verdict(&files, 2).expect_err("the votes of group 7 would be forgotten");
@@ -252,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_identity_promises_must_be_there_and_no_older() {
+    fn missing_copied_or_outdated_state_files_are_rejected() {
         let folder = folder(&[]);
         let disk = RealDisk::new(folder.path()).expect("the folder is there");
         assert!(check_promised(&disk, folder.path(), &[], Copies::Refused).is_ok());
@@ -265,10 +268,10 @@ mod tests {
         assert!(check(Copies::Refused).is_ok());
         let floors = std::fs::read(shard.join("floors")).expect("it is there");
         std::fs::write(shard.join("floors"), b"").expect("it can be written");
-        let error = check(Copies::Taken).expect_err("what was durable is not known");
+        let error = check(Copies::Taken).expect_err("the durable floors are unknown");
         assert!(error.to_string().contains("shard-0/floors is damaged"), "{error}");
         std::fs::remove_file(shard.join("floors")).expect("it can be removed");
-        let error = check(Copies::Taken).expect_err("what was durable is not known");
+        let error = check(Copies::Taken).expect_err("the durable floors are unknown");
         assert!(error.to_string().contains("shard-0/floors is missing"), "{error}");
         std::fs::write(shard.join("floors"), floors).expect("it can be written");
         let error = check(Copies::Refused).expect_err("it may be an older one");
@@ -283,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_state_file_is_named() {
+    fn error_names_the_missing_state_file() {
         for files in [&["groups/7/x"][..], &["shard-1/state", "groups/7/x"], &["shard-0/other", "groups/7/x"]]
         {
             let error = verdict(files, 1).expect_err("the votes are gone");

@@ -1,8 +1,11 @@
-//! A shard's thread: the turn loop, and the world as its executor sees it.
+//! A shard's turn loop, and the production environment of its executor.
 //!
-//! A turn: a bounded batch from the inbox → read the clock once → answers of the last turn → completions → the batch → due deadlines
-//! → effects in order → one write a group, one sync round, one write a peer, one wake a client's socket → park until the inbox rings or the next
-//! deadline. If a turn gave answers, the next one follows without parking.
+//! A turn takes a bounded batch from the inbox and reads the clock once. The shard then handles the previous turn's
+//! answers, the completions, the batch and the due deadlines. The executor performs the effects in order, with one
+//! write per group and at most one new sync round. Finally there is one write per peer and one wake-up per client
+//! socket.
+//!
+//! The thread then parks until the next event or deadline, unless the turn produced answers.
 
 use std::io;
 use std::sync::Arc;
@@ -45,10 +48,11 @@ use crate::engine::view::{GroupLeader, NodeView};
 use crate::identity::Recorded;
 use crate::limits;
 
-/// The two lines between which a partition takes no records can be logged by themselves: all of a change of roles costs as much as that.
+/// The log target of the two lines that bracket a partition's downtime in a leadership transfer. They can be enabled
+/// alone, because logging every role change takes as long as the transfer.
 const HAND_OVER_TARGET: &str = "raftline_broker::hand_over";
 
-/// What connects a shard with the rest of the node.
+/// The handles that connect a shard to the rest of the broker.
 pub(crate) struct ShardLinks {
     pub(crate) shard: usize,
     pub(crate) shards: Shards,
@@ -77,7 +81,7 @@ pub(crate) struct ShardThread<S: PeerSender> {
     effects: Vec<Effect<Payload>>,
     answers: Vec<Event<Payload>>,
     stopping: bool,
-    /// What the shard had dropped when that was last passed on.
+    /// The shard's drop counters when they were last published.
     counted: Counters,
     tracer: Tracer,
     turn_times: Arc<Distribution>,
@@ -134,20 +138,22 @@ impl<S: PeerSender> ShardThread<S> {
     fn run(mut self) -> io::Result<()> {
         self.shard.start(&mut self.effects);
         let seat = self.inbox.seat();
-        // A broker that goes on without a shard would hang its clients.
+        // A broker that continued without one of its shards would hang its clients.
         let mut ended = relay::run(self, &seat).expect("a shard's second thread can be started");
         ended.world.peers.flush_unhurried(Monotonic(u64::MAX));
-        // Nobody waits for the journal's last checkpoint, and clients wait for the heirs: these may share the machine.
+        // Lower the priority of the final checkpoint. Clients are waiting for the new leaders, which may run on the
+        // same machine.
         let _ = rustix::process::nice(limits::STOP_NICENESS);
         let result = ended.executor.shutdown(&mut ended.world);
         ended.world.flush();
         result
     }
 
-    /// A turn, with its beginning and end shown to the pulse.
+    /// Runs one turn, and records its start and end for the heartbeat thread.
     fn timed_turn(&mut self) {
         self.inbox.take(limits::TURN_EVENTS_MAX, &mut self.submissions, &mut self.completions);
-        // Only now: after a pause between the two, a request would be judged by a lease that had ended before it came.
+        // Read the clock after the inbox. In the other order, a pause could let a request use a lease that expired
+        // before it arrived.
         let now = self.clock.now();
         let (shard, busy) = (self.world.links.shard, Arc::clone(&self.world.links.busy));
         busy.begin_turn(shard, now.monotonic);
@@ -242,7 +248,7 @@ impl<S: PeerSender> ShardThread<S> {
         }
     }
 
-    /// Until the next turn is due, though nothing comes in.
+    /// Returns the time until the next turn is due without any event.
     fn wait(&self) -> Duration {
         if !self.answers.is_empty() {
             return Duration::ZERO;
@@ -259,7 +265,8 @@ impl<S: PeerSender> Turns for ShardThread<S> {
 
     fn turns(&mut self) -> After<Self::Errand> {
         self.timed_turn();
-        // A leader hears what has left for its followers. That is quickly done, and would wake the other thread.
+        // Handle the answers here, such as a leader's send results. That is quick, and would otherwise wake the other
+        // thread.
         if !self.answers.is_empty() {
             self.timed_turn();
         }
@@ -289,26 +296,26 @@ impl<S: PeerSender> Turns for ShardThread<S> {
     }
 }
 
-/// The node around a shard.
+/// The executor's environment in a running broker.
 struct World<S: PeerSender> {
     links: ShardLinks,
     peers: S,
     clock: Clock,
     replies: TurnReplies,
-    /// A round that the thread which began it runs itself, and where it says so.
+    /// A round that the shard's thread runs itself. Its result goes to `own_inbox`.
     own_round: Option<SyncRound<RealDisk>>,
     own_inbox: Arc<Shards>,
-    /// When the last sync began.
+    /// The start of the last sync round.
     sync_began: Monotonic,
-    /// Of the entries that it covers, and of those that were appended since.
+    /// The entry bytes that the last round covers. `bytes_gathered` counts those appended since.
     bytes_in_sync: u64,
     bytes_gathered: u64,
-    /// Whether leaderships have changed in this turn.
+    /// True if a leadership changed in this turn.
     has_news: bool,
 }
 
 impl<S: PeerSender> World<S> {
-    /// The sync in flight is done.
+    /// Records the end of the sync round in flight.
     fn synced(&mut self) {
         let now = self.clock.monotonic();
         self.links.busy.end_sync(self.links.shard, now);
@@ -421,7 +428,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         self.links.shards.tell_others(self.links.shard, || Event::Image(Arc::clone(&image)));
         let before = self.links.view.image();
         if image.applied < before.applied {
-            // Others have told more, and clients hear of it.
+            // Clients already see a newer image, which came from another broker.
             return;
         }
         for id in image.topics.changed_since(&before.topics) {
@@ -531,12 +538,12 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
         let partition = self.links.view.place_of(group);
         match reason {
             Some(reason) => tracing::info!(partition, %from, %up_to, bytes, %reason, "deleted old records"),
-            None => tracing::info!(partition, bytes, "the log begins with a later snapshot now"),
+            None => tracing::info!(partition, bytes, "the log now starts at a later snapshot"),
         }
     }
 
     fn group_deleted(&mut self, group: GroupId) {
-        // By now its topic has no name: that was told when the topic went.
+        // The topic's name is gone by now. It was logged when the topic was deleted.
         tracing::debug!(%group, "replica deleted with its topic");
         self.links.view.remove_group(group);
         self.links.view.counts.leaderless.lock().remove(&group);
@@ -544,7 +551,7 @@ impl<S: PeerSender> Outside<RealDisk> for World<S> {
     }
 
     fn drained(&mut self) {
-        // Nobody may be waiting any more.
+        // The receiver may have stopped waiting.
         let _ = self.links.drained.send(self.links.shard);
     }
 }

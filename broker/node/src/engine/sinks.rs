@@ -1,5 +1,5 @@
-//! Where the answers to requests go that the shards hold: beside the shards, so that somebody is answered even if the shard
-//! that holds his request does not go on.
+//! The response channels of the requests that shards hold. They are stored outside the shards, so that a request gets a
+//! response even if its shard is stuck.
 
 use crate::eager;
 use crate::engine::fetch_budget::FetchShare;
@@ -17,33 +17,32 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{Notify, mpsc, oneshot};
 
-/// Where the answer to a request goes. Exactly one answer comes, unless the process stops first: then the sink is
-/// dropped.
+/// The destination of a request's response. It receives exactly one response, or is dropped if the process stops first.
 #[derive(Debug)]
 pub enum ReplySink {
-    /// To one waiting task.
+    /// A single waiting task.
     One(oneshot::Sender<OutReply>),
-    /// Into the stream of a connection, with the connection's own tag. Unbounded because a shard never waits; the
-    /// connection bounds it by bounding how many of its requests are in flight.
+    /// A connection's stream of tagged responses. The channel is unbounded because a shard never waits. The connection
+    /// bounds it by limiting its requests in flight.
     Stream {
-        /// The connection's end.
+        /// The channel to the connection.
         replies: mpsc::UnboundedSender<(u64, OutReply)>,
-        /// What the connection knows the request by.
+        /// The connection's id for the request.
         tag: u64,
     },
-    /// Into another sink. What the request has taken is given back at that moment, whether or not its client reads the answer.
+    /// A sink with permits, which are released when the response is sent, whether or not the client reads it.
     Holding(Box<ReplySink>, Permits),
-    /// Into another sink, as one partition's part of an answer that may be full without it.
+    /// A sink for one partition of a fetch, with its share of the response's byte budget.
     Sharing(Box<ReplySink>, FetchShare),
-    /// Into another sink, and how long that took is noted.
+    /// A sink that records the request's latency.
     Timed(Box<(ReplySink, BatchTimer)>),
 }
 
-/// Shares of the broker's budgets. The batches of one request hold them together.
+/// Shares of the broker's budgets, held jointly by the batches of one request.
 pub type Permits = Arc<dyn Any + Send + Sync>;
 
 impl ReplySink {
-    /// Hands the answer over. That nobody waits for it any more is no error.
+    /// Delivers the response, and ignores a receiver that is gone.
     pub(crate) fn send(self, reply: OutReply) {
         match self {
             Self::One(sender) => drop(sender.send(reply)),
@@ -68,13 +67,14 @@ pub(crate) struct Sinks(Arc<[ShardSinks]>);
 #[derive(Debug, Default)]
 struct ShardSinks {
     waiting: Mutex<HashMap<u64, (ReplySink, Kind)>>,
-    /// Set before what waits is answered, and read under the lock: nothing is parked behind that.
+    /// True while the shard is stuck. It is set before the waiting requests are answered and read under the lock, so no
+    /// request is parked afterwards.
     stuck: AtomicBool,
-    /// Rung when the shard gets stuck.
+    /// Notified when the shard becomes stuck.
     bell: Notify,
 }
 
-/// What kind of answer a request is to have.
+/// The type of response that a request expects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Produce,
@@ -89,7 +89,7 @@ pub(crate) enum Kind {
 }
 
 impl Kind {
-    /// Of an event that is a request.
+    /// Returns the kind of a request, or `None` for any other event.
     pub(crate) fn of(event: &Event<Payload>) -> Option<Self> {
         match event {
             Event::Produce { .. } | Event::WriteSnapshot(_) => Some(Self::Produce),
@@ -105,7 +105,7 @@ impl Kind {
         }
     }
 
-    /// The answer where the shard does not go on: what was asked to be written may be written yet.
+    /// Returns the error for a stuck shard. A write gets an unknown outcome, because it may still complete.
     fn refusal(self) -> OutReply {
         let not_leader = || FetchError::NotLeader { leader: None, term: Term::ZERO };
         OutReply::Shard(match self {
@@ -127,7 +127,7 @@ impl Sinks {
         Self((0..shards).map(|_| ShardSinks::default()).collect())
     }
 
-    /// Keeps a sink until its answer. One for a shard that does not go on is answered at once: `false`.
+    /// Stores a sink until its response. If the shard is stuck, sends an error at once and returns false.
     pub(crate) fn park(&self, shard: usize, request: RequestId, sink: ReplySink, kind: Kind) -> bool {
         let sinks = &self.0[shard];
         let mut waiting = sinks.waiting.lock();
@@ -140,7 +140,7 @@ impl Sinks {
         true
     }
 
-    /// Takes the sink of an answer; `None` if it was answered for a shard that did not go on.
+    /// Takes a request's sink, or returns `None` if it was already answered because its shard was stuck.
     pub(crate) fn take(&self, shard: usize, request: RequestId) -> Option<ReplySink> {
         self.0[shard].waiting.lock().remove(&request.0).map(|(sink, _)| sink)
     }
@@ -152,7 +152,7 @@ impl Sinks {
         }
     }
 
-    /// These shards do not go on, the others do: whoever waits for one that does not is answered.
+    /// Marks exactly these shards as stuck, and sends an error to every request that waits for one of them.
     pub(crate) fn set_stuck(&self, stuck: &[u32]) {
         for (number, sinks) in (0_u32..).zip(self.0.iter()) {
             let is_stuck = stuck.contains(&number);
@@ -166,12 +166,12 @@ impl Sinks {
         }
     }
 
-    /// Whether a shard does not go on.
+    /// Returns true if the shard's thread or disk is hanging.
     pub(crate) fn is_stuck(&self, shard: usize) -> bool {
         self.0[shard].stuck.load(Ordering::Acquire)
     }
 
-    /// Waits until a shard does not go on.
+    /// Waits until the shard is stuck.
     pub(crate) async fn until_stuck(&self, shard: usize) {
         let sinks = &self.0[shard];
         loop {
@@ -184,27 +184,29 @@ impl Sinks {
     }
 }
 
-/// The replies of one turn of a shard, which go out once its writes are done: waking a client first
-/// would let it take the core from them. Until then their sinks stay where they are: a write may not come to
-/// its end.
+/// The replies of one turn, which are sent after its writes, because a woken client could take the CPU from them. The
+/// sinks stay registered until then, since a write may hang.
 #[derive(Debug, Default)]
 pub(crate) struct TurnReplies(Vec<(RequestId, OutReply)>);
 
 impl TurnReplies {
-    /// Keeps a reply.
     pub(crate) fn push(&mut self, request: RequestId, reply: OutReply) {
         self.0.push((request, reply));
     }
 
-    /// Sends them, in order.
+    /// Sends the buffered replies in order.
     pub(crate) fn send(&mut self, sinks: &Sinks, shard: usize) {
         let are_few = self.0.len() <= limits::REPLIES_WRITTEN_MAX;
         for (request, reply) in self.0.drain(..) {
             match sinks.take(shard, request) {
                 Some(sink) if are_few => eager::with_time(|| sink.send(reply)),
                 Some(sink) => sink.send(reply),
-                // This shard did not go on for a while: whoever asked has been told so.
-                None => tracing::debug!(request = request.0, ?reply, "a reply that comes too late"),
+                // The shard was stuck, and the request has already received an error.
+                None => tracing::debug!(
+                    request = request.0,
+                    ?reply,
+                    "dropped a reply whose request was already answered"
+                ),
             }
         }
     }
@@ -215,12 +217,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn what_is_decided_in_a_turn_that_does_not_end_is_answered_all_the_same() {
+    async fn buffered_reply_of_a_hung_turn_is_replaced_by_an_error() {
         let (sinks, mut replies) = (Sinks::new(1), TurnReplies::default());
         let (sender, receiver) = oneshot::channel();
         assert!(sinks.park(0, FIRST, ReplySink::One(sender), Kind::Produce));
         replies.push(FIRST, OutReply::Shard(Reply::Transferring(7)));
-        // The turn goes on to write, and the disk hangs.
+        // The disk hangs during the turn's writes.
         sinks.set_stuck(&[0]);
         assert!(lost(receiver.await.unwrap()));
         replies.send(&sinks, 0);
@@ -234,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_written_yet_is_not_told_as_refused() {
+    fn stuck_shard_reports_writes_with_an_unknown_outcome() {
         let lost = ProduceError::LeadershipLost { leader: None };
         assert!(
             matches!(Kind::Produce.refusal(), OutReply::Shard(Reply::Produced(Err(found))) if found == lost)
@@ -249,7 +251,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_waits_for_a_shard_that_does_not_go_on_is_answered() {
+    async fn requests_for_a_stuck_shard_get_an_error() {
         let sinks = Sinks::new(2);
         let (sender, receiver) = oneshot::channel();
         assert!(sinks.park(1, FIRST, ReplySink::One(sender), Kind::Produce));
@@ -267,7 +269,7 @@ mod tests {
         sinks.set_stuck(&[]);
         let (sender, receiver) = oneshot::channel();
         assert!(sinks.park(1, RequestId(4), ReplySink::One(sender), Kind::Fetch));
-        let sink = sinks.take(1, RequestId(4)).expect("it goes on");
+        let sink = sinks.take(1, RequestId(4)).expect("it is still available");
         sink.send(OutReply::Shard(Reply::Transferring(7)));
         assert!(matches!(receiver.await.unwrap(), OutReply::Shard(Reply::Transferring(7))));
     }

@@ -1,7 +1,7 @@
-//! The threads that make files durable, so that shard threads never wait for a disk.
+//! The pool of fsync threads, which keeps shard threads from waiting for the disk.
 //!
-//! A round's files are shared out over the threads: a few files side by side cost about as much as the slowest of them,
-//! one after the other they add up.
+//! A round's files are spread over the threads. A few parallel fsyncs take about as long as the slowest one, whereas
+//! sequential ones add up.
 
 use std::io;
 use std::sync::Arc;
@@ -13,27 +13,27 @@ use raftline_storage::{Disk, SyncPart};
 use crate::engine::executor::SyncRound;
 use crate::engine::thread_pool::{Queued, ThreadPool};
 
-/// The sync threads of a node, shared by its shards. There is at most one round a shard, so the queue is bounded.
+/// The fsync threads that a broker's shards share. Each shard has at most one round in flight, which bounds the queue.
 pub struct SyncPool<D: Disk> {
     threads: ThreadPool<SyncJob<D>>,
     done: Arc<RoundDone<D>>,
 }
 
-/// Called, on a thread, with each round that came to its end: the shard's number, the round, how it went.
+/// The callback for a finished round. It receives the shard number, the round and its result.
 pub type RoundDone<D> = dyn Fn(usize, SyncRound<D>, io::Result<()>) + Send + Sync;
 
 impl<D: Disk> SyncPool<D> {
     /// Starts a pool of at most `threads` threads.
     ///
     /// # Errors
-    /// If not even one thread can be started.
+    /// Fails if the first thread cannot be spawned.
     pub fn start(threads: usize, done: Arc<RoundDone<D>>) -> io::Result<Self> {
         let land = Arc::clone(&done);
         let threads = ThreadPool::start("sync", threads, move |job: SyncJob<D>| job.run(&*land))?;
         Ok(Self { threads, done })
     }
 
-    /// Runs a shard's round; returns at once.
+    /// Queues a shard's round without blocking.
     pub fn submit(&self, shard: usize, round: SyncRound<D>) {
         let parts = round.split(self.threads.threads_max());
         if parts.is_empty() {
@@ -49,7 +49,7 @@ impl<D: Disk> SyncPool<D> {
         self.threads.submit(parts.into_iter().map(|part| SyncJob { part, flight: Arc::clone(&flight) }));
     }
 
-    /// Lets the threads finish what is queued, and waits for them.
+    /// Finishes the queued rounds and waits for the threads to exit.
     pub fn stop(self) {
         self.threads.stop(Queued::Finish);
     }
@@ -66,7 +66,7 @@ struct RoundUnderWay<D: Disk> {
     parts_left: AtomicUsize,
     /// The first error of any part.
     error: Mutex<Option<io::Error>>,
-    /// The round, for whoever finishes last.
+    /// The round, taken by the thread that finishes last.
     round: Mutex<Option<SyncRound<D>>>,
 }
 
@@ -92,7 +92,7 @@ mod tests {
     use std::sync::mpsc;
 
     #[test]
-    fn every_round_comes_back_once_with_its_shard() {
+    fn every_round_completes_once_with_its_shard_number() {
         let (sender, receiver) = mpsc::channel();
         let done = move |shard, round: SyncRound<_>, result: io::Result<()>| {
             sender.send((shard, round.groups().count(), result.is_ok())).unwrap();

@@ -1,6 +1,6 @@
-//! A few named threads that take jobs from one queue: for what blocks on the disk.
+//! A small pool of named threads with one job queue, for work that blocks on the disk.
 //!
-//! Threads are started when they are first needed: an idle broker has one of each kind.
+//! Threads start on demand, so an idle broker has one per pool.
 
 use std::collections::VecDeque;
 use std::io;
@@ -12,25 +12,25 @@ use parking_lot::{Condvar, Mutex};
 use crate::engine::panic_guard::AbortOnPanic;
 use crate::limits;
 
-/// Threads that run jobs `J`. Whoever submits bounds the queue.
+/// A pool of threads that run jobs `J`. The submitters must bound the queue.
 pub struct ThreadPool<J: Send + 'static> {
     shared: Arc<SharedJobs<J>>,
 }
 
-/// What becomes of queued jobs when threads are stopped.
+/// The fate of queued jobs when a pool stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Queued {
-    /// They are run first.
+    /// Queued jobs run before the threads exit.
     Finish,
-    /// They are dropped; jobs that are being run are waited for.
+    /// Queued jobs are dropped. Running jobs still finish.
     Drop,
 }
 
 impl<J: Send + 'static> ThreadPool<J> {
-    /// Starts threads, at most `threads_max` of them, called `name-0`, `name-1` and so on.
+    /// Starts a pool of at most `threads_max` threads, named `name-0`, `name-1` and so on.
     ///
     /// # Errors
-    /// If not even one thread can be started.
+    /// Fails if the first thread cannot be spawned.
     pub fn start(
         name: &'static str,
         threads_max: usize,
@@ -48,19 +48,19 @@ impl<J: Send + 'static> ThreadPool<J> {
         Ok(Self { shared })
     }
 
-    /// How many jobs can run side by side.
+    /// Returns the number of jobs that can run in parallel.
     #[must_use]
     pub fn threads_max(&self) -> usize {
         self.shared.threads_max
     }
 
-    /// How many threads there are now.
+    /// Returns the number of threads started so far.
     #[must_use]
     pub fn threads(&self) -> usize {
         self.shared.state.lock().threads.len()
     }
 
-    /// Queues jobs; returns at once.
+    /// Queues jobs without blocking.
     pub fn submit(&self, jobs: impl IntoIterator<Item = J>) {
         let mut state = self.shared.state.lock();
         let before = state.jobs.len();
@@ -78,7 +78,7 @@ impl<J: Send + 'static> ThreadPool<J> {
         }
     }
 
-    /// Ends the threads and waits for them.
+    /// Stops the threads and waits for them to exit.
     pub fn stop(self, queued: Queued) {
         let (threads, dropped) = {
             let mut state = self.shared.state.lock();
@@ -89,7 +89,7 @@ impl<J: Send + 'static> ThreadPool<J> {
             };
             (std::mem::take(&mut state.threads), dropped)
         };
-        // Not under the lock: a job may hold anything.
+        // Drop the jobs outside the lock, because their destructors may run arbitrary code.
         drop(dropped);
         self.shared.more.notify_all();
         for thread in threads {
@@ -109,7 +109,7 @@ struct SharedJobs<J> {
 
 struct Jobs<J> {
     jobs: VecDeque<J>,
-    /// Threads that wait for a job, counting those just started.
+    /// The number of threads without a job, including those that were just started.
     idle: usize,
     stopping: bool,
     threads: Vec<JoinHandle<()>>,
@@ -131,7 +131,7 @@ impl<J: Send + 'static> SharedJobs<J> {
         Ok(())
     }
 
-    /// Waits for a job; `None` once the threads are stopping and nothing is queued.
+    /// Waits for a job. Returns `None` once the pool is stopping and the queue is empty.
     fn next_job(&self) -> Option<J> {
         let mut state = self.state.lock();
         loop {
@@ -142,7 +142,7 @@ impl<J: Send + 'static> SharedJobs<J> {
             if state.stopping {
                 return None;
             }
-            // A start queues a job for every log.
+            // Release the memory from startup, which queues a job for every log.
             state.jobs.shrink_to(self.threads_max * 8);
             self.more.wait(&mut state);
         }
@@ -155,9 +155,9 @@ mod tests {
     use std::sync::mpsc;
 
     #[test]
-    fn lanes_are_started_as_needed_and_finish_what_is_queued() {
+    fn threads_start_on_demand_and_finish_queued_jobs() {
         let (sender, receiver) = mpsc::channel();
-        // Each job waits for all of them: with fewer threads than jobs this would hang.
+        // Each job waits for two others, so the test hangs with fewer than three threads.
         let barrier = Arc::new(std::sync::Barrier::new(3));
         let run = move |job: u32| {
             barrier.wait();
@@ -174,20 +174,20 @@ mod tests {
     }
 
     #[test]
-    fn a_stop_drops_what_is_queued_if_told_so() {
+    fn stop_can_drop_queued_jobs() {
         let (started, starts) = mpsc::channel();
         let (release, released) = mpsc::channel::<()>();
         let released = Mutex::new(released);
         let run = move |job: u32| {
             started.send(job).unwrap();
-            // An error means that the test is over: the sender is gone.
+            // An error means that the test has dropped the sender.
             let _ = released.lock().recv();
         };
         let threads = ThreadPool::start("test", 1, run).unwrap();
         threads.submit([1, 2, 3]);
         assert_eq!(starts.recv().unwrap(), 1);
         let stopper = Builder::new().spawn(move || threads.stop(Queued::Drop)).unwrap();
-        // The queue is emptied before the running job is waited for; let that one go once nothing is left to start.
+        // `stop` empties the queue before it waits for the running job. Release that job so that `stop` returns.
         drop(release);
         stopper.join().unwrap();
         assert!(starts.iter().count() <= 2);

@@ -1,4 +1,4 @@
-//! Where one request's time goes: its stages, as spans of `tracing` and as a list. Only sampled requests have one.
+//! The timed stages of one sampled request, recorded as `tracing` spans and as a list.
 
 use parking_lot::Mutex;
 use raftline_proto::ids::NodeId;
@@ -10,37 +10,38 @@ use tracing::Span;
 
 use crate::logging::{SPAN_TARGET, trace_id};
 
-/// Ends with its last holder, which may be after the answer: a follower may sync later.
+/// The trace of one request. It ends when its last reference is dropped, which may be after the response, because a
+/// follower may fsync later.
 #[derive(Debug)]
 pub(crate) struct Trace {
     pub(crate) id: u128,
     api: &'static str,
     span: Span,
     began: Monotonic,
-    /// Each with its span, while it lasts.
+    /// The stages so far, each with its span while it is open.
     stages: Mutex<Vec<(TraceStage, Option<Span>)>>,
     listener: Option<oneshot::Sender<(u128, Vec<TraceStage>)>>,
 }
 
-/// Times count from when the request was let in.
+/// One stage of a request. Times are relative to the request's admission.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct TraceStage {
     pub(crate) name: &'static str,
-    /// The follower that it is about.
+    /// The follower that the stage concerns.
     pub(crate) node: Option<NodeId>,
     pub(crate) from: Duration,
     pub(crate) up_to: Option<Duration>,
 }
 
-/// The first stage of every request: quotas, checks, and for most requests all the rest.
+/// The first stage of every request: quotas and checks, and for most requests all remaining work.
 pub(crate) const DOOR: &str = "door";
 
-/// Of a fetch: waiting for records and reading them, and then making the answer.
+/// The stages of a fetch: `READ` waits for records and reads them, and `ENCODE` builds the response.
 pub(crate) const READ: &str = "read";
 pub(crate) const ENCODE: &str = "encode";
 
 impl Trace {
-    /// `listener` is told the id and the stages at the end.
+    /// Starts a trace. `listener` receives its id and stages when it ends.
     pub(crate) fn begin(
         (door, api): (&str, &'static str),
         now: Monotonic,
@@ -52,7 +53,7 @@ impl Trace {
         Arc::new(trace)
     }
 
-    /// Only the first time counts: an entry may be sent twice.
+    /// Opens a stage, unless it was opened before. An entry may be sent twice.
     pub(crate) fn open(&self, name: &'static str, node: Option<NodeId>, now: Monotonic) {
         let mut stages = self.stages.lock();
         if !stages.iter().any(|(stage, _)| (stage.name, stage.node) == (name, node)) {
@@ -62,7 +63,7 @@ impl Trace {
         }
     }
 
-    /// Whether it was open.
+    /// Closes a stage, and returns true if it was open.
     pub(crate) fn close(&self, name: &str, node: Option<NodeId>, now: Monotonic) -> bool {
         let mut stages = self.stages.lock();
         let open =
@@ -70,7 +71,7 @@ impl Trace {
         open.map(|(stage, span)| (stage.up_to, *span) = (Some(now.since(self.began)), None)).is_some()
     }
 
-    /// From one stage to the next, if it is in the first.
+    /// Closes stage `from` and opens stage `to`. Returns false and does nothing if `from` is not open.
     pub(crate) fn advance(&self, from: &str, to: &'static str, now: Monotonic) -> bool {
         let was_open = self.close(from, None, now);
         if was_open {
@@ -79,7 +80,7 @@ impl Trace {
         was_open
     }
 
-    /// The door is done with the request. Gives the trace's id.
+    /// Records that the API has finished the request, and returns the trace id.
     pub(crate) fn answered(&self, now: Monotonic) -> u128 {
         self.close(DOOR, None, now);
         self.close(ENCODE, None, now);

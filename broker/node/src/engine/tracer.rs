@@ -1,4 +1,5 @@
-//! Follows traced batches through a shard by what goes in and what comes out. The shard and the executor know nothing of it.
+//! Follows traced batches through a shard by observing its events and effects. The shard and the executor are unaware
+//! of tracing.
 
 use super::handle::Submission;
 use super::payload::Payload;
@@ -20,9 +21,10 @@ const SYNC_THERE: &str = "sync there";
 const COMMIT: &str = "commit";
 const REPLY: &str = "reply";
 
-/// After the answer, for replicas that were not needed for it.
+/// How long a trace waits after the response for replicas that were not part of the majority.
 const STRAGGLER_WAIT: Duration = Duration::from_secs(1);
-/// Each looks at every event and effect. The trace of one more ends in its queue.
+/// The maximum number of batches followed at once, since each inspects every event and effect. Further traces end in
+/// the queue stage.
 const FOLLOWED_MAX: usize = 32;
 
 #[derive(Default)]
@@ -32,7 +34,7 @@ struct FollowedBatch {
     trace: Arc<Trace>,
     request: RequestId,
     group: GroupId,
-    /// Its entry is that which has these very bytes.
+    /// The batch's bytes, whose address identifies its entry.
     payload: Bytes,
     index: Option<Index>,
     give_up_at: Monotonic,
@@ -47,7 +49,7 @@ impl Tracer {
         self.0.iter().map(|batch| batch.give_up_at).min()
     }
 
-    /// At the beginning of a turn.
+    /// Observes the events at the start of a turn.
     pub(super) fn take_in(
         &mut self,
         submissions: &mut [Submission],
@@ -79,14 +81,14 @@ impl Tracer {
         }
     }
 
-    /// Before the effects are carried out.
+    /// Observes a turn's effects before they are performed.
     pub(super) fn decided(&mut self, effects: &[Effect<Payload>], now: Monotonic) {
         for batch in &mut self.0 {
             effects.iter().for_each(|effect| batch.see(effect, now));
         }
     }
 
-    /// Once the turn's writes and answers have left.
+    /// Records that the turn's writes and replies are done.
     pub(super) fn flushed(&mut self, now: Monotonic) {
         self.0.retain(|FollowedBatch { trace, give_up_at, .. }| {
             let is_answered = trace.close(REPLY, None, now);
@@ -131,7 +133,7 @@ impl FollowedBatch {
                 self.trace.open(SYNC_THERE, Some(*to), now)
             }
             Effect::Reply { request, .. } if *request == self.request => {
-                // One that is refused is still in its turn.
+                // A rejected batch is still in the turn stage.
                 self.trace.close(TURN, None, now);
                 self.trace.close(COMMIT, None, now);
                 self.trace.open(REPLY, None, now);

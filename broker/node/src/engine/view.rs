@@ -1,4 +1,4 @@
-//! What the shards publish about the node, for the doors to read without asking a shard.
+//! The state that shards publish about this broker, which the APIs read without asking a shard.
 
 mod catching_up;
 
@@ -27,76 +27,76 @@ use raftline_shard::image::{MetadataImage, TopicImage};
 use raftline_shard::types::{Condition, CoordinatorCommand, CopyCheck, LivenessChange};
 use tokio::sync::watch;
 
-/// The node as its shards last described it. May lag a little behind them; never decides anything.
+/// The broker's state as its shards last published it. It may lag slightly behind them, and makes no decisions.
 #[derive(Debug)]
 pub struct NodeView {
     image: ArcSwap<MetadataImage>,
     changes: watch::Sender<u64>,
-    /// Whether the image is one to answer clients from: set once, soon after the start.
+    /// True once the image is recent enough to serve clients. Set once, soon after startup.
     is_current: watch::Sender<bool>,
-    /// See [`NodeView::may_lack_topics`].
+    /// True once the image has caught up since startup. See [`NodeView::may_lack_topics`].
     has_all_topics: AtomicBool,
-    /// Whether any image since the start had one.
+    /// True if any image since startup had a quota.
     has_quotas: AtomicBool,
-    /// Whether the coordinator's log was found damaged since the start.
+    /// True if corruption was found in the metadata log since startup.
     pub(crate) were_metadata_damaged: AtomicBool,
     leaderships: RwLock<Leaderships>,
     failures: RwLock<HashMap<GroupId, String>>,
-    /// Of the replicas that are closed until others have told their terms; `None` of a damaged one.
+    /// The logs of the replicas that await readmission. `None` stands for a corrupt log.
     pub(crate) waiting_logs: RwLock<BTreeMap<GroupId, Option<WaitingLog>>>,
-    /// The closed replicas of each peer, as it said last.
+    /// The closed replicas that each peer last reported.
     closed_elsewhere: RwLock<BTreeMap<NodeId, BTreeSet<GroupId>>>,
-    /// Through which entry each peer's doors know the metadata, as it said last.
+    /// The applied metadata index that each peer last reported.
     applied_elsewhere: RwLock<BTreeMap<NodeId, Index>>,
-    /// The peers that were heard of since the start.
+    /// The reachability of each peer seen since startup.
     peers: RwLock<BTreeMap<NodeId, Reachability>>,
     visit: AtomicU64,
-    /// What the log is to say of leaders.
+    /// The leader changes that are still to be logged.
     leader_lines: LeaderLines,
-    /// How each node said it is, this one too.
+    /// The condition that each broker last reported, including this one.
     conditions: RwLock<BTreeMap<NodeId, Condition>>,
-    /// What cannot be, and was: the last of it.
+    /// The violated invariants that shards have reported.
     alarms: RwLock<Alarms>,
-    /// What the shards count.
+    /// The metrics of the shards.
     pub(crate) counts: EngineCounts,
-    /// How much the doors let in, by how long the shards' syncs take.
+    /// The limit on produced bytes in flight, which follows the duration of sync rounds.
     pub(crate) window: Arc<ProduceWindow>,
-    /// What was dropped without an answer.
+    /// The counters of dropped peer messages.
     pub(crate) drops: Drops,
-    /// What the coordinator is to decide for partitions here.
+    /// The commands that local partitions want the controller to execute.
     pub(crate) reports: Reports<CoordinatorCommand>,
     /// The verifications that partitions led here wait for.
     pub(crate) copy_checks: Reports<CopyCheck>,
-    /// Whether this node's own wall clock cannot be trusted.
+    /// Set while this broker's wall clock cannot be trusted.
     clock_doubt: Mutex<Option<ClockDoubt>>,
-    /// The longest sync that was too long, of late.
+    /// The duration and time of the slowest recent slow fsync.
     slow_sync: RwLock<Option<(Duration, Monotonic)>>,
-    /// When a log had to wait for a descriptor last.
+    /// The last time that a log lacked a file descriptor.
     short_of_descriptors: RwLock<Option<Monotonic>>,
 }
 
-/// Alarms since the start.
+/// The alarms raised since startup.
 #[derive(Clone, Debug, Default)]
 pub struct Alarms {
-    /// How many there were.
+    /// The total number of alarms.
     pub count: u64,
-    /// The last of them, oldest first.
+    /// The most recent alarms, oldest first.
     pub last: VecDeque<(GroupId, String)>,
-    /// How many of each kind.
+    /// The number of alarms of each kind.
     pub kinds: BTreeMap<&'static str, u64>,
     /// The last group whose damaged log tail was replicated again. This counts in `kinds` only, because it needs no operator.
     pub repaired_tail: Option<GroupId>,
 }
 
-/// So many alarms are kept.
+/// The number of recent alarms that are kept.
 const ALARMS_KEPT: usize = 16;
 
-/// What is known of a peer's node.
+/// Whether a peer's heartbeats are arriving.
 #[derive(Clone, Copy, Debug)]
 enum Reachability {
-    /// It answers; a number that changes when it was away.
+    /// The peer is up. The number is a connection epoch, which changes whenever the peer returns or restarts.
     Up { visit: u64 },
-    /// It does not.
+    /// The peer is down.
     Down { since: Monotonic },
 }
 
@@ -132,54 +132,54 @@ impl Default for NodeView {
 }
 
 impl NodeView {
-    /// The cluster's metadata through some committed entry.
+    /// Returns the cluster's metadata as of some committed entry.
     #[must_use]
     pub fn image(&self) -> Arc<MetadataImage> {
         self.image.load_full()
     }
 
-    /// For a moment, and without counting a reference that all threads share.
+    /// Borrows the image briefly, without touching a reference count that all threads share.
     pub(crate) fn with_image<T>(&self, look: impl FnOnce(&MetadataImage) -> T) -> T {
         look(&self.image.load())
     }
 
-    /// Cheaper than a look at the image: every request asks.
+    /// Returns true if any image has had a quota. Every request checks this, so it avoids loading the image.
     pub(crate) fn has_quotas(&self) -> bool {
         self.has_quotas.load(Ordering::Relaxed)
     }
 
-    /// A receiver that wakes whenever the image, a leader or a peer's liveness changed. The value counts changes
-    /// and means nothing else.
+    /// Returns a receiver that wakes whenever the image, a leader or a peer's liveness changes. Its value only counts
+    /// the changes.
     #[must_use]
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// What is known of a group's leader; `None` if this node has not heard of any since its start.
+    /// Returns a group's known leader, or `None` if no information has arrived since startup.
     #[must_use]
     pub fn leader(&self, group: GroupId) -> Option<GroupLeader> {
         self.leaderships.read().leader(group)
     }
 
-    /// The last one that told this node that it leads the group, though it may be silent now.
+    /// Returns the group's last announced leader, which may be unreachable now.
     pub(crate) fn last_leader(&self, group: GroupId) -> Option<NodeId> {
         self.leaderships.read().last_leader(group)
     }
 
-    /// The replicas in sync, as the last leader that this node knows of saw them; `None` if none has said so yet.
+    /// Returns the in-sync replicas according to the latest known leader, or `None` if no leader has reported them.
     #[must_use]
     pub fn in_sync(&self, group: GroupId) -> Option<Vec<NodeId>> {
         self.leaderships.read().in_sync(group).map(<[NodeId]>::to_vec)
     }
 
-    /// Whether the peer's replica of the group is closed, as that peer said.
+    /// Returns true if the peer has reported its replica of the group as closed.
     #[must_use]
     pub fn is_closed_on(&self, node: NodeId, group: GroupId) -> bool {
         self.closed_elsewhere.read().get(&node).is_some_and(|groups| groups.contains(&group))
     }
 
-    /// Waits until the doors of every broker that answers know the metadata through `index`; those whose copy of it is closed
-    /// hear of it from others. Not longer than `wait`.
+    /// Waits at most `wait` until every reachable broker serves the metadata through `index`. A broker whose metadata
+    /// replica is closed gets the metadata from other brokers.
     pub(crate) async fn applied_everywhere(&self, index: Index, wait: Duration) {
         let mut changes = self.changes();
         let lacks =
@@ -191,7 +191,7 @@ impl NodeView {
         }
     }
 
-    /// Waits until a peer says that it knows more of the metadata than this node does. Not longer than `at_most`.
+    /// Waits at most `at_most` until a peer reports a higher metadata index than this broker's.
     pub(crate) async fn until_behind(&self, at_most: Duration) {
         let mut changes = self.changes();
         let is_behind = || {
@@ -202,29 +202,29 @@ impl NodeView {
         let _ = tokio::time::timeout(at_most, told).await;
     }
 
-    /// A peer says through which entry its doors know the metadata.
+    /// Records the applied metadata index that a peer has reported.
     pub(crate) fn heard_of_applied(&self, node: NodeId, index: Index) {
         self.applied_elsewhere.write().insert(node, index);
         self.changed();
     }
 
-    /// Whether this node's copy of the cluster's metadata is closed: then it hears of no change any more.
+    /// Returns true if this broker's metadata replica is closed, and so receives no more changes.
     pub(crate) fn is_metadata_frozen(&self) -> bool {
         self.failures.read().contains_key(&GroupId::COORDINATOR)
     }
 
-    /// Every replica here that is closed.
+    /// Returns the groups whose local replicas are closed.
     pub(crate) fn closed(&self) -> Vec<GroupId> {
         self.failures.read().keys().copied().collect()
     }
 
-    /// What peers are to be told of who leads what.
+    /// Locks the known leaderships for reading.
     pub(crate) fn leaderships(&self) -> RwLockReadGuard<'_, Leaderships> {
         self.leaderships.read()
     }
 
-    /// Waits until each partition of these topics has had a leader that was heard of here, or its topic is gone. Not longer
-    /// than a moment, and only once: one that has none by then may have none for long.
+    /// Waits briefly until each partition of these topics has had a known leader, or its topic is deleted. Each
+    /// partition is awaited only once, because one that has no leader by then may have none for a long time.
     pub(crate) async fn first_leaders(&self, topics: &[Arc<TopicImage>]) {
         let groups = |topic: &TopicImage| -> Vec<GroupId> {
             topic.partitions.iter().map(|partition| partition.group).collect()
@@ -242,18 +242,19 @@ impl NodeView {
         }
     }
 
-    /// Counts what [`NodeView::changes`] wakes for.
+    /// Returns the number of changes that [`NodeView::changes`] has signalled.
     pub(crate) fn change_count(&self) -> u64 {
         *self.changes.borrow()
     }
 
-    /// A peer says what it knows of who leads a group. Says whether that is news, for the next [`NodeView::changed`]: a batch may bring thousands.
+    /// Records a peer's announcement of a leader, and returns true if it is new. The caller then calls
+    /// [`NodeView::changed`] once per batch, which may hold thousands.
     pub(crate) fn heard_of_leader(&self, group: GroupId, news: LeaderNews, from: NodeId) -> bool {
         let mut leaderships = self.leaderships.write();
         if !leaderships.hear(group, news, from) {
             return false;
         }
-        // Deleted groups are forgotten when they are the most of it.
+        // Forget deleted groups once they make up most of the map.
         let image = self.image();
         if leaderships.heard_count() > 2 * image.topics.partition_count() + ELSEWHERE_MIN {
             let partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
@@ -262,19 +263,19 @@ impl NodeView {
         true
     }
 
-    /// A peer says that this node leads a group.
+    /// Handles a peer's claim that this broker leads a group.
     pub(crate) fn heard_of_itself(&self, group: GroupId, news: LeaderNews) {
         self.leaderships.write().hear_of_itself(group, news);
         self.changed();
     }
 
-    /// A peer says which of its replicas are closed: these, and no others.
+    /// Records the complete list of a peer's closed replicas.
     pub(crate) fn heard_of_closed(&self, node: NodeId, groups: Vec<GroupId>) {
         self.closed_elsewhere.write().insert(node, groups.into_iter().collect());
         self.changed();
     }
 
-    /// The peers that answer, each with a number that changes when it was away.
+    /// Returns the reachable peers, each with a connection epoch that changes whenever the peer returns.
     pub(crate) fn visits(&self) -> BTreeMap<NodeId, u64> {
         let peers = self.peers.read();
         let up = peers.iter().filter_map(|(node, state)| match state {
@@ -284,24 +285,24 @@ impl NodeView {
         up.collect()
     }
 
-    /// What people call a group: topic and partition. For logs: it looks through all topics.
+    /// Returns a group's name as `topic/partition`. This searches all topics, so use it only for log lines.
     #[must_use]
     pub fn place_of(&self, group: GroupId) -> String {
         let image = self.image();
         let found = image.topics.iter().find_map(|topic| {
-            // Groups are numbered as they are made.
+            // Group ids are assigned in ascending order.
             let at = topic.partitions.binary_search_by_key(&group, |partition| partition.group).ok()?;
             Some(format!("{}/{at}", topic.name))
         });
         found.unwrap_or_else(|| unnamed(group))
     }
 
-    /// Another leader leads the group: for the log, which tells it a moment later together with others.
+    /// Records a new leader, to be logged shortly together with other changes.
     pub(crate) fn note_new_leader(&self, group: GroupId, leader: NodeId, now: Monotonic) {
         self.leader_lines.note(group, leader, now);
     }
 
-    /// Tells what leaders have changed, if it is time to.
+    /// Logs the collected leader changes if they are due.
     pub(crate) fn say_new_leaders(&self, now: Monotonic) {
         let Some(leaders) = self.leader_lines.due(now) else { return };
         let image = self.image();
@@ -316,18 +317,18 @@ impl NodeView {
         tracing::info!("leaders changed: {}", leader_lines::line(&leaders, &names));
     }
 
-    /// How the node said it is; as if all were well, if it never said.
+    /// Returns the condition that a broker last reported, or a healthy one if it has reported none.
     #[must_use]
     pub fn condition(&self, node: NodeId) -> Condition {
         self.conditions.read().get(&node).cloned().unwrap_or_default()
     }
 
-    /// Whether this node's own wall clock cannot be trusted: nothing may go by age.
+    /// Returns true if this broker's wall clock cannot be trusted, so that nothing may expire by age.
     pub(crate) fn is_clock_doubted(&self) -> bool {
         self.clock_doubt().is_some()
     }
 
-    /// What is wrong with this node's own wall clock, if it cannot be trusted.
+    /// Returns the error of this broker's wall clock, if the clock cannot be trusted.
     pub(crate) fn clock_doubt(&self) -> Option<ClockDoubt> {
         *self.clock_doubt.lock()
     }
@@ -336,13 +337,13 @@ impl NodeView {
         *self.clock_doubt.lock() = doubt;
     }
 
-    /// How each node said that it is.
+    /// Returns the condition that each broker last reported.
     #[must_use]
     pub fn conditions(&self) -> BTreeMap<NodeId, Condition> {
         self.conditions.read().clone()
     }
 
-    /// What could not be, and was.
+    /// Returns the alarms raised since startup.
     #[must_use]
     pub fn alarms(&self) -> Alarms {
         self.alarms.read().clone()
@@ -362,13 +363,13 @@ impl NodeView {
         }
     }
 
-    /// The longest of the syncs that took too long `within` the last moments; `None` if none did.
+    /// Returns the duration of the slowest slow fsync in the last `within`, if there was one.
     #[must_use]
     pub fn slow_sync(&self, now: Monotonic, within: Duration) -> Option<Duration> {
         self.slow_sync.read().filter(|(_, at)| now.since(*at) < within).map(|(took, _)| took)
     }
 
-    /// Whether a log had to wait for a descriptor, no longer ago than `within`.
+    /// Returns true if a log lacked a file descriptor in the last `within`.
     #[must_use]
     pub fn was_short_of_descriptors(&self, now: Monotonic, within: Duration) -> bool {
         self.short_of_descriptors.read().is_some_and(|at| now.since(at) < within)
@@ -386,26 +387,26 @@ impl NodeView {
         }
     }
 
-    /// Why a group's replica is closed, if its storage failed.
+    /// Returns the reason why a group's replica is closed, if it is.
     #[must_use]
     pub fn failure(&self, group: GroupId) -> Option<String> {
         self.failures.read().get(&group).cloned()
     }
 
-    /// Whether the peer's node answers.
+    /// Returns true if the peer's heartbeats are arriving.
     #[must_use]
     pub fn is_alive(&self, node: NodeId) -> bool {
         matches!(self.peers.read().get(&node), Some(Reachability::Up { .. }))
     }
 
-    /// All peers that answer.
+    /// Returns all reachable peers.
     #[must_use]
     pub fn alive(&self) -> BTreeSet<NodeId> {
         self.visits().into_keys().collect()
     }
 
-    /// For how long the peer's node has not answered; zero if it does. One that was never heard of counts from
-    /// `started`, and so does one that went before.
+    /// Returns how long the peer has been unreachable, or zero if it is up. The time counts from `started` at the
+    /// earliest, also for a peer that was never seen.
     pub(crate) fn silence(&self, node: NodeId, started: Monotonic, now: Monotonic) -> Duration {
         match self.peers.read().get(&node) {
             Some(Reachability::Up { .. }) => Duration::ZERO,
@@ -414,7 +415,7 @@ impl NodeView {
         }
     }
 
-    /// Who leads, and the latest term that is known to have had a leader: Kafka's leader epoch.
+    /// Returns the leader and Kafka's leader epoch, which is the latest term known to have had a leader.
     pub(crate) fn leader_and_epoch(&self, group: GroupId) -> Option<(Option<NodeId>, Term)> {
         let leaderships = self.leaderships.read();
         Some((leaderships.leader(group)?.leader, leaderships.led_term(group)))
@@ -435,12 +436,13 @@ impl NodeView {
         self.changed();
     }
 
-    /// Those who wait hear of it with the next [`NodeView::changed`]: a turn may bring thousands.
+    /// Records a local replica's leader. Waiters wake only at the next [`NodeView::changed`], because one turn may
+    /// bring thousands of changes.
     pub(crate) fn set_leader(&self, group: GroupId, leader: GroupLeader) {
         self.leaderships.write().set_own(group, leader);
     }
 
-    /// As [`NodeView::set_leader`].
+    /// Records a group's in-sync replicas. Like [`NodeView::set_leader`], it wakes no waiter.
     pub(crate) fn set_in_sync(&self, group: GroupId, term: Term, nodes: Vec<NodeId>) {
         self.leaderships.write().set_in_sync(group, term, nodes);
     }
@@ -450,7 +452,7 @@ impl NodeView {
         self.changed();
     }
 
-    /// The shard has closed its replica, of which it says nothing any more.
+    /// Records that the shard has closed its replica and sends no more updates for it.
     pub(crate) fn set_closed(&self, group: GroupId, reason: String) {
         self.leaderships.write().close_own(group);
         self.set_failed(group, reason);
@@ -481,13 +483,13 @@ impl NodeView {
         self.changed();
     }
 
-    /// Wakes those who wait for a change.
+    /// Wakes the tasks that wait for a change.
     pub(crate) fn changed(&self) {
         self.changes.send_modify(|count| *count = count.wrapping_add(1));
     }
 }
 
-/// What a group is called that is no partition, or none any more.
+/// Returns the name of a group that is not a partition of any current topic.
 fn unnamed(group: GroupId) -> String {
     match group {
         GroupId::COORDINATOR => "the coordinator's log".to_owned(),
@@ -495,13 +497,13 @@ fn unnamed(group: GroupId) -> String {
     }
 }
 
-/// A sync that took too long, and connections that were refused, are told of for so long.
+/// How long a slow fsync or rejected connections continue to be reported.
 pub(crate) const TROUBLE_KEPT: Duration = Duration::from_secs(60);
 
-/// How long a group that has just come about may take to elect its first leader before it counts as one without.
+/// How long a new group may take to elect its first leader before it counts as leaderless.
 const FIRST_LEADER_WAIT: Duration = Duration::from_secs(2);
 
-/// So many leaders elsewhere are kept, however few partitions the cluster has.
+/// The number of announced leaders that are kept however few partitions the cluster has.
 const ELSEWHERE_MIN: usize = 1024;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
-//! The produce window: how many bytes of producers a broker has on their way to a quorum (docs/decisions/0034).
+//! The produce window, which limits a broker's produced bytes that are waiting for a majority (docs/decisions/0034).
 //!
-//! All that is let in reaches the disks, and whoever comes next waits behind it. So the window follows the time that sync rounds take, and what
-//! does not fit waits at the door. A connection with little in flight is *light* and never waits here; while there is one, rounds are kept short.
+//! Every admitted byte reaches the disks, and later requests wait behind it. The window therefore adapts to the
+//! duration of sync rounds, and requests that do not fit wait in the API. A connection with few bytes in flight is
+//! *light* and never waits here. While a light connection is active, rounds are kept shorter.
 
 use crate::limits;
 use parking_lot::Mutex;
@@ -12,31 +13,31 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// One for all doors and shards of a broker.
+/// The produce window that all APIs and shards of a broker share.
 #[derive(Debug, Default)]
 pub(crate) struct ProduceWindow {
     control: Mutex<WindowControl>,
 }
 
 impl ProduceWindow {
-    /// For a connection, or a stream of the native API.
+    /// Creates the accounting for one connection, or one stream of the native API.
     pub(crate) fn flow(self: &Arc<Self>) -> ProduceFlow {
         ProduceFlow { window: Arc::clone(self), in_flight: Arc::default(), heavy_until: Monotonic::ZERO }
     }
 
-    /// A shard has begun a sync round for so many bytes of entries.
+    /// Records that a shard has started a sync round for `bytes` of entries.
     pub(crate) fn round_begun(&self, bytes: u64) {
         if is_large(bytes) {
             self.control.lock().large_rounds += 1;
         }
     }
 
-    /// Follows each [`ProduceWindow::round_begun`], with the same `bytes`.
+    /// Records the end of a round. Call it once for each [`ProduceWindow::round_begun`], with the same `bytes`.
     pub(crate) fn round_done(&self, now: Monotonic, bytes: u64, took: Duration) {
         self.control.lock().round_done(now, bytes, took);
     }
 
-    /// In bytes, at least [`limits::WINDOW_BYTES_MIN`].
+    /// Returns the window's size in bytes, which is at least [`limits::WINDOW_BYTES_MIN`].
     pub(crate) fn size(&self) -> u64 {
         self.control.lock().size
     }
@@ -64,11 +65,11 @@ impl ProduceWindow {
     }
 }
 
-/// A request's finish tag in self-clocked fair queueing, and its number among the arrivals. Connections get equal bytes, so a small request
-/// passes large ones, but not for ever.
+/// A request's finish tag in self-clocked fair queueing, and its arrival number. Connections get equal bytes, so a
+/// small request overtakes large ones but cannot starve them.
 type Rank = (u64, u64);
 
-/// Leaves the queue when its request goes on, or is given up.
+/// A guard that removes its request from the queue when the request is admitted or cancelled.
 struct WindowWaiter<'a> {
     window: &'a ProduceWindow,
     rank: Rank,
@@ -82,7 +83,7 @@ impl Drop for WindowWaiter<'_> {
     }
 }
 
-/// What one connection has in the window.
+/// One connection's use of the window.
 pub(crate) struct ProduceFlow {
     window: Arc<ProduceWindow>,
     in_flight: Arc<AtomicU64>,
@@ -90,7 +91,7 @@ pub(crate) struct ProduceFlow {
 }
 
 impl ProduceFlow {
-    /// Waits until a request of so many bytes may go on. One that is larger than the window goes alone.
+    /// Waits until a request of `bytes` may proceed. A request larger than the window proceeds alone.
     pub(crate) async fn take(&mut self, now: Monotonic, bytes: u64) -> WindowShare {
         if self.in_flight.load(Ordering::Relaxed) + bytes > limits::LIGHT_BYTES_MAX {
             self.heavy_until = now + limits::FLOW_MEMORY;
@@ -107,9 +108,9 @@ impl ProduceFlow {
     }
 }
 
-/// To be dropped when the request is decided.
+/// A request's share of the window. Drop it when the request is decided.
 pub(crate) struct WindowShare {
-    /// `None` of a light connection.
+    /// The window to release the bytes to, or `None` for a light connection.
     window: Option<Arc<ProduceWindow>>,
     of_flow: Arc<AtomicU64>,
     bytes: u64,
@@ -126,22 +127,22 @@ impl Drop for WindowShare {
     }
 }
 
-/// The rules, without a clock or a wait.
+/// The window's control logic, which reads no clock and never waits.
 #[derive(Debug)]
 struct WindowControl {
     size: u64,
     taken: u64,
-    /// At most one request of each connection.
+    /// The waiting requests, at most one per connection.
     waiting: BTreeMap<Rank, Arc<Notify>>,
-    /// The finish tag of the last one that went on.
+    /// The finish tag of the last admitted request.
     served: u64,
     arrivals: u64,
-    /// Whether a request has found no room since the last round. A window that nobody fills does not grow.
+    /// True if a request did not fit since the last round. A window that is never filled does not grow.
     was_full: bool,
-    /// Those in flight, of all shards.
+    /// The number of large rounds in flight on all shards.
     large_rounds: usize,
     light_until: Monotonic,
-    /// About what a round takes on this disk however little it carries.
+    /// The estimated duration of a minimal round on this disk.
     round_floor: Duration,
 }
 
@@ -182,7 +183,7 @@ impl WindowControl {
 
     fn round_done(&mut self, now: Monotonic, bytes: u64, took: Duration) {
         self.large_rounds -= usize::from(is_large(bytes));
-        // Small rounds raise it slowly: the quickest one ever may have had nothing to write.
+        // Small rounds raise the estimate slowly, because the fastest round so far may have had nothing to write.
         let rise = if is_large(bytes) { Duration::ZERO } else { took / 256 };
         self.round_floor = (self.round_floor + rise).min(took).min(limits::ROUND_TARGET);
         let target = if now < self.light_until { limits::ROUND_TARGET_LIGHT } else { limits::ROUND_TARGET };
@@ -194,8 +195,8 @@ impl WindowControl {
         }
     }
 
-    /// Nothing has come back for a while. Unless the disk is the reason, it is distant followers or a partition without a majority: neither
-    /// may stop the others.
+    /// Grows the window after a period without progress, unless the disk is the cause. Distant followers or a partition
+    /// without a majority must not block other partitions.
     fn stalled(&mut self) {
         if self.large_rounds == 0 {
             self.resize(self.size.max(self.taken) + limits::WINDOW_BYTES_MIN);
@@ -220,7 +221,7 @@ mod tests {
     const MIB: u64 = 1 << 20;
     const NOW: Monotonic = Monotonic(1);
 
-    /// The longest round and the least MiB a second, once producers have kept the window full for a while.
+    /// Returns the longest round and the lowest rate in MiB/s, after producers have kept the window full for a while.
     fn settled(mut control: WindowControl, sync_ms: u64, mib_a_second: u64) -> (Duration, f64) {
         let sync = Duration::from_millis(sync_ms);
         control.round_done(NOW, 0, sync);
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn rounds_stay_short_and_the_disk_busy_however_fast_it_is() {
+    fn rounds_stay_short_and_the_disk_busy_at_any_disk_speed() {
         for (sync_ms, rate) in [(1, 20), (10, 100), (1, 500), (2, 5000)] {
             let (longest, slowest) = settled(WindowControl::default(), sync_ms, rate);
             assert!(longest < limits::ROUND_TARGET * 3 / 2, "{rate} MiB/s: {longest:?}");
@@ -246,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn beside_a_light_connection_rounds_are_a_few_syncs_long() {
+    fn light_connection_limits_rounds_to_a_few_fsync_times() {
         for (sync_ms, rate) in [(10, 100), (1, 500), (2, 5000)] {
             let control =
                 WindowControl { light_until: NOW + limits::FLOW_MEMORY, ..WindowControl::default() };
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn small_rounds_that_are_slow_and_quick_ones_that_nobody_waits_for_change_nothing() {
+    fn slow_small_rounds_and_fast_uncontended_rounds_do_not_resize_the_window() {
         let window = ProduceWindow::default();
         for (bytes, ms) in [(MIB, 1), (1024, 900), (MIB, 1)] {
             window.round_begun(bytes);
@@ -285,14 +286,14 @@ mod tests {
         assert!(poll(small.as_mut()).is_pending(), "it fits, but its connection has had its share");
         let passed = poll(pin!(light.take(NOW, limits::LIGHT_BYTES_MAX)));
         assert!(passed.is_ready());
-        assert!(poll(pin!(light.take(NOW, MIB))).is_pending(), "it is light no more");
+        assert!(poll(pin!(light.take(NOW, MIB))).is_pending(), "the connection is no longer light");
         drop(most);
         assert!(poll(large).is_ready() && poll(small).is_ready());
         assert_eq!(window.control.lock().taken, 0);
     }
 
     #[tokio::test]
-    async fn requests_that_are_never_decided_hold_up_nobody() {
+    async fn requests_that_never_complete_do_not_block_others() {
         let window = Arc::new(ProduceWindow::default());
         let _never = window.flow().take(NOW, 60 * MIB).await;
         assert!(tokio::time::timeout(Duration::from_secs(20), window.flow().take(NOW, MIB)).await.is_ok());

@@ -1,9 +1,9 @@
-//! Events whose entries have no room yet wait here, while it is made on another thread.
+//! Holds back events while another thread preallocates disk space for their entries.
 //!
-//! Taking room waits for the file system's journal: for seconds, while much is deleted. Were it taken by the write, all
-//! groups of the shard would stand still for one. So an event is only let in once its entries can be written into room
-//! that is there; to the shard it came late, as over a slow link. What comes from the same group's leader or producers
-//! behind it waits, too, in order.
+//! Allocating space waits for the file system's journal, which can take seconds during large deletions. If the write
+//! did the allocation, one group would stall its whole shard. An event is therefore admitted only when its entries fit
+//! into preallocated space. To the shard, the delay looks like a slow link. Later events from the same group's leader
+//! or producers wait behind it, in order.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,17 +18,17 @@ use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
 
-/// Events that wait for room, and what was let in.
+/// The events that wait for disk space, and the space claimed in this turn.
 #[derive(Default)]
 pub(super) struct HeldBack {
     queues: BTreeMap<GroupId, Queue>,
-    /// Bytes of the entries in all of them.
+    /// The total size of the entries in all queues.
     bytes: u64,
-    /// What this turn appends: room is there for it.
+    /// The preallocated space that this turn's admitted events will use, by group.
     let_in: BTreeMap<GroupId, Demand>,
 }
 
-/// Events of one group. Never empty.
+/// The waiting events of one group. Never empty.
 struct Queue {
     events: VecDeque<WaitingEvent>,
     room: Making,
@@ -40,23 +40,23 @@ struct WaitingEvent {
     since: Monotonic,
 }
 
-/// Whether room is being made.
+/// The state of the preallocation that a queue waits for.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Making {
-    /// It is not: look again in the next turn.
+    /// No preallocation is running. The next turn checks again.
     Not,
     UnderWay,
-    /// It could not be made. The write finds out why.
+    /// The preallocation failed. The events are admitted, and their write reports the cause.
     Failed,
 }
 
 impl HeldBack {
-    /// How many groups have events here.
+    /// Returns the number of groups with waiting events.
     pub(super) fn groups(&self) -> usize {
         self.queues.len()
     }
 
-    /// When some of them go on although nothing happens.
+    /// Returns when some waiting events must be examined even if no new event arrives.
     pub(super) fn deadline(&self) -> Option<Monotonic> {
         let due = |queue: &Queue| match queue.room {
             Making::UnderWay if self.is_full() => Monotonic::ZERO,
@@ -66,19 +66,19 @@ impl HeldBack {
         self.queues.values().map(due).min()
     }
 
-    /// What waits has left the inbox, and holds nobody back there.
+    /// Returns true at the size limit. Waiting events have left the inbox, so its backpressure does not bound them.
     fn is_full(&self) -> bool {
         self.bytes >= limits::ROOM_WAIT_BYTES_MAX
     }
 
-    /// An allocation came back that entries may wait for.
+    /// Records the result of a preallocation that events may be waiting for.
     pub(super) fn made(&mut self, group: GroupId, is_made: bool) {
         if let Some(queue) = self.queues.get_mut(&group) {
             queue.room = if is_made { Making::Not } else { Making::Failed };
         }
     }
 
-    /// Lets in what has waited for room in one group's log, in order, until there is none.
+    /// Admits one group's waiting events in order, until its preallocated space is used up.
     fn admit_some<D: Disk>(
         &mut self,
         now: Monotonic,
@@ -106,8 +106,8 @@ impl HeldBack {
         }
     }
 
-    /// Lets entries in that can be written into room that is there, or that nobody can make for them now. For others it is
-    /// made.
+    /// Admits entries that fit into preallocated space, or for which no space can be allocated now. Otherwise starts a
+    /// preallocation and returns its state.
     fn let_in<D: Disk>(
         &mut self,
         group: GroupId,
@@ -123,7 +123,8 @@ impl HeldBack {
         }
         logs.touch(group);
         let Some(open) = logs.groups.get_mut(&group).filter(|open| !open.full) else { return Ok(()) };
-        // Room is made for what is alone: making it takes the next file away for a while, which others may need.
+        // Preallocate only for a group's first event of the turn. A preallocation borrows the next segment file, which
+        // admitted events may need.
         if let Some(before) = self.let_in.get_mut(&group) {
             let coming = before.and(demand);
             if !open.log.has_room(coming) {
@@ -147,15 +148,15 @@ impl HeldBack {
 }
 
 impl WaitingEvent {
-    /// When it goes on in any case.
+    /// Returns when the event is admitted regardless of space.
     fn until(&self) -> Monotonic {
         self.since + limits::ROOM_WAIT_MAX
     }
 }
 
 impl<D: Disk> Executor<D> {
-    /// The events that a turn may begin with: those that waited for room and have it now, then the new ones, without those
-    /// that have to wait. `appends` says of a producer's batch whether the shard would append it as things are.
+    /// Returns the events for this turn: first the waiting events that now have space, then the new events that need
+    /// not wait. `appends` must return whether the shard would currently append a producer's batch.
     pub fn admit(
         &mut self,
         now: Monotonic,
@@ -189,7 +190,8 @@ impl<D: Disk> Executor<D> {
     }
 }
 
-/// The log that an event may append to, and how much; an event that must not overtake such a one appends nothing.
+/// Returns the group that an event may append to, and the space that it needs. The demand is empty for an event that
+/// appends nothing but must not overtake an append.
 fn room_wanted(
     event: &Event<Payload>,
     appends: impl Fn(&ProduceRequest) -> bool,

@@ -1,5 +1,5 @@
-//! Log compaction: jobs are begun and their outcome is taken over on the shard's thread, and run elsewhere, one at a
-//! time. What waits here is an order and no more: the log may change until it is begun.
+//! Log compaction. Jobs run on another thread, one at a time, and the shard's thread starts them and installs their
+//! results. A queued compaction is only a rule, because the log may change before the job starts.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,24 +14,24 @@ use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
 
-/// A shard's compactions.
+/// The queued and running compactions of a shard.
 pub(super) struct Compactions<D: Disk> {
     waiting: VecDeque<(GroupId, types::CompactionRule)>,
     running: Option<Running<D>>,
-    /// Of the one that runs: a segment that is to get its name.
+    /// The next segment of the running compaction that must be renamed into place.
     placement: Option<Placement<D>>,
 }
 
-/// The job that is under way.
+/// The compaction in progress.
 struct Running<D: Disk> {
     group: GroupId,
     rule: types::CompactionRule,
     cancel: Arc<AtomicBool>,
-    /// What it has made, once that is done: the log takes it over segment by segment.
+    /// The output of the finished job, which the log installs one segment at a time.
     made: Option<Compacted<D>>,
-    /// One of these segments is getting its name.
+    /// True while one of the new segments is being renamed into place.
     placing: bool,
-    /// The log is to begin later, once that segment has its name.
+    /// A trim that was postponed until that rename has finished.
     trim: Option<Trim>,
 }
 
@@ -42,17 +42,16 @@ impl<D: Disk> Default for Compactions<D> {
 }
 
 impl<D: Disk> Compactions<D> {
-    /// Takes an order in.
     pub(super) fn enqueue(&mut self, group: GroupId, rule: types::CompactionRule) {
         self.waiting.push_back((group, rule));
     }
 
-    /// Whether a group's files are being worked on.
+    /// Returns true while a compaction uses the group's files.
     pub(super) fn is_compacting(&self, group: GroupId) -> bool {
         self.running.as_ref().is_some_and(|running| running.group == group)
     }
 
-    /// Has the job that is under way end soon: the process stops.
+    /// Drops the queued compactions and cancels the running one, for shutdown.
     pub(super) fn cancel(&mut self) {
         self.waiting.clear();
         if let Some(running) = &self.running {
@@ -60,18 +59,18 @@ impl<D: Disk> Compactions<D> {
         }
     }
 
-    /// Whether a segment waits for its name.
+    /// Returns true if a compacted segment waits to be renamed into place.
     pub(super) fn places(&self) -> bool {
         self.placement.is_some()
     }
 
-    /// The segment that waits for its name, if there is one.
+    /// Takes the compacted segment that waits to be renamed into place.
     pub(super) fn take_placement(&mut self) -> Option<(GroupId, Placement<D>)> {
         let group = self.running.as_ref()?.group;
         Some((group, self.placement.take()?))
     }
 
-    /// Keeps the order if the group's log cannot carry it out now.
+    /// Postpones the trim and returns true if a compacted segment of the group is being renamed into place.
     pub(super) fn holds(&mut self, group: GroupId, trim: Trim) -> bool {
         let running = self.running.as_mut().filter(|running| running.group == group && running.placing);
         running.is_some_and(|running| {
@@ -81,26 +80,26 @@ impl<D: Disk> Compactions<D> {
     }
 }
 
-/// A log's sealed part to be rewritten. That reads and writes much, so it is done on another thread.
+/// A rewrite of a log's sealed segments. It does a lot of I/O, so it runs on another thread.
 pub struct CompactionJob<D: Disk> {
     group: GroupId,
     compaction: Compaction<D>,
 }
 
-/// What became of a [`CompactionJob`]; for [`Executor::compaction_done`].
+/// The result of a [`CompactionJob`], to pass to [`Executor::compaction_done`].
 pub struct CompactionDone<D: Disk> {
     group: GroupId,
     result: Result<Compacted<D>, CompactionError>,
 }
 
 impl<D: Disk> CompactionJob<D> {
-    /// Does it.
+    /// Runs the compaction on the calling thread.
     #[must_use]
     pub fn run(self) -> CompactionDone<D> {
         CompactionDone { group: self.group, result: self.compaction.run() }
     }
 
-    /// Whose log it is.
+    /// Returns the group whose log is compacted.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
@@ -108,7 +107,7 @@ impl<D: Disk> CompactionJob<D> {
 }
 
 impl<D: Disk> CompactionDone<D> {
-    /// Whose log it is.
+    /// Returns the group whose log was compacted.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
@@ -116,7 +115,7 @@ impl<D: Disk> CompactionDone<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Begins the next job, if none is under way.
+    /// Starts the next compaction, unless one is running.
     pub(super) fn begin_compaction(
         &mut self,
         outside: &mut impl Outside<D>,
@@ -126,7 +125,7 @@ impl<D: Disk> Executor<D> {
             && let Some((group, rule)) = self.compactions.waiting.pop_front()
         {
             self.logs.write(group, &mut self.shortages);
-            // Deleted or failed meanwhile.
+            // The group may have been deleted or closed meanwhile.
             let Some(open) = self.logs.touch(group) else { continue };
             let memory_bytes_max = limits::COMPACTION_MEMORY_BYTES;
             let types::CompactionRule { through, tombstones_before } = rule;
@@ -134,7 +133,7 @@ impl<D: Disk> Executor<D> {
             match open.log.compaction(storage_rule) {
                 Ok(None) => answers.push(Event::Compacted { group, rule }),
                 Ok(Some(compaction)) => {
-                    // It may have sealed a segment.
+                    // Starting the compaction may have sealed a segment.
                     self.logs.dirty.insert(group);
                     let cancel = compaction.canceller();
                     self.compactions.running =
@@ -142,7 +141,7 @@ impl<D: Disk> Executor<D> {
                     outside.compact(CompactionJob { group, compaction });
                 }
                 Err(error) => {
-                    tracing::warn!(partition = self.logs.name_of(group), %error, "a log cannot be compacted now; retrying later");
+                    tracing::warn!(partition = self.logs.name_of(group), %error, "failed to start a log compaction; retrying later");
                     self.logs.dirty.insert(group);
                     answers.push(Event::CompactionFailed { group });
                 }
@@ -150,7 +149,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// A job came back.
+    /// Handles the result of a compaction job.
     pub fn compaction_done(
         &mut self,
         done: CompactionDone<D>,
@@ -159,7 +158,9 @@ impl<D: Disk> Executor<D> {
     ) {
         let CompactionDone { group, result } = done;
         let running = self.compactions.running.as_mut().filter(|running| running.group == group);
-        let Some(running) = running else { panic!("a compaction came back that was not under way") };
+        let Some(running) = running else {
+            panic!("received the result of a compaction that was not running")
+        };
         if self.rounds.has_failed() {
             return;
         }
@@ -170,7 +171,7 @@ impl<D: Disk> Executor<D> {
             }
             Err(error) => {
                 self.compactions.running = None;
-                // Deleted or failed meanwhile.
+                // The group may have been deleted or closed meanwhile.
                 if !self.logs.groups.contains_key(&group) {
                     return;
                 }
@@ -189,7 +190,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Has the next segment that was made take its place, or ends the compaction.
+    /// Starts installing the next compacted segment, or finishes the compaction.
     fn place_next(
         &mut self,
         group: GroupId,
@@ -200,7 +201,7 @@ impl<D: Disk> Executor<D> {
         let Some(mut running) = self.compactions.running.take() else { return };
         let Some(mut made) = running.made.take() else { return };
         let Some(open) = self.logs.touch(group) else {
-            // Deleted or failed meanwhile.
+            // The group was deleted or closed meanwhile.
             self.garbage.old_files.extend(made.into_files());
             return;
         };
@@ -219,7 +220,7 @@ impl<D: Disk> Executor<D> {
                     tracing::debug!(partition = self.logs.name_of(group), ?facts, "log compacted");
                     answers.push(Event::Compacted { group, rule });
                 } else {
-                    // The log was cut at its front, or began anew, while the job ran.
+                    // The log was trimmed or reset while the job ran.
                     answers.push(Event::CompactionFailed { group });
                 }
             }
@@ -230,7 +231,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// A segment got its name, or not.
+    /// Handles the result of renaming a compacted segment into place.
     pub(super) fn placed(
         &mut self,
         placed: Placed<D>,
@@ -244,7 +245,7 @@ impl<D: Disk> Executor<D> {
         });
         let taken = match self.logs.groups.get_mut(&group) {
             Some(open) => open.log.placed(placement, result),
-            // Deleted or failed meanwhile. A failed sync is one all the same.
+            // The group was deleted or closed meanwhile, but a failed fsync is still fatal.
             None => result,
         };
         if let Err(error) = taken {

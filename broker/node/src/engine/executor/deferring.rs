@@ -1,8 +1,9 @@
-//! Reads that may wait for the disk and are no fetches: entries for a follower that is behind or damaged, chunks of shipped segments,
-//! snapshots and searches. They go to the threads that read for consumers, by a queue of their own.
+//! Reads other than fetches that may block on the disk: entries for a lagging or corrupt follower, chunks of shipped
+//! segments, snapshots and offset searches. They share the reader threads with fetches, but have their own queue.
 //!
-//! Each goes there once and comes back with its result, so it ends however quickly the page cache forgets. If it comes back
-//! with nothing, the log reads by itself, and only that may close the replica.
+//! Each read goes to a reader thread once and returns with its data, so it finishes even if the page cache evicts the
+//! data at once. If it returns nothing, the log repeats the read on the shard's thread. Only that read may close the
+//! replica.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::RangeInclusive;
@@ -19,10 +20,10 @@ use super::{Executor, Outside};
 use crate::engine::payload::{OutReply, Payload};
 use crate::limits;
 
-/// What is to be read of a group's log, and for whom.
+/// A background read of a group's log, and its recipient.
 #[derive(PartialEq)]
 pub(super) enum ReadOrder {
-    /// The engine orders nothing else for this follower until it is answered.
+    /// Entries for a follower. Raft requests no more for that follower until this read is answered.
     Replicate(Replicate),
     Range {
         to: NodeId,
@@ -40,23 +41,23 @@ pub(super) enum ReadOrder {
     Search(OffsetSearch),
 }
 
-/// What the other thread has found.
+/// The data that a reader thread returns.
 pub(super) enum ReadResult {
     Entries(EntriesRead),
     Chunk(Bytes),
     Reply(OutReply),
 }
 
-/// A group, and a number that is never used again.
+/// A group, and a sequence number that is never reused.
 pub(super) type ReadKey = (GroupId, u64);
 
-/// Orders that are not answered yet. Doors bound those of clients; a peer has a few for each group.
+/// The unanswered background reads. The APIs bound the reads of clients, and a peer has only a few per group.
 #[derive(Default)]
 pub(super) struct ReadOrders {
     orders: BTreeMap<ReadKey, ReadOrder>,
-    /// Those that have not begun, oldest first. They hold no file.
+    /// The reads that have not started, oldest first. They keep no file open.
     queued: VecDeque<ReadKey>,
-    /// Invariant: at most [`limits::READS_OUT_MAX`].
+    /// The number of running reads. Invariant: at most [`limits::READS_OUT_MAX`].
     out: usize,
     next_number: u64,
 }
@@ -69,7 +70,7 @@ impl ReadOrders {
     /// Queues a read. Returns false if the same read is already pending.
     fn push(&mut self, group: GroupId, order: ReadOrder) -> bool {
         let Self { orders, queued, next_number, .. } = self;
-        // These are asked for again and again while a disk hangs.
+        // Peers repeat these requests for as long as the disk hangs.
         let may_repeat = matches!(order, ReadOrder::Range { .. } | ReadOrder::Chunk { .. });
         if may_repeat && orders.range(keys_of(group)).any(|(_, waiting)| *waiting == order) {
             return false;
@@ -80,9 +81,10 @@ impl ReadOrders {
         true
     }
 
-    /// The group's leadership has ended here, so entries that it has ordered stay here. Else:
-    /// 1. the leader of term 2 orders entry 7, and the order waits; 2. the leader of term 3 replaces entries 6 and 7;
-    /// 3. the new entry 7 is read, and leaves in a message that puts it behind the old entry 6.
+    /// Cancels the group's pending replication reads when its leadership here ends. Otherwise:
+    /// 1. The leader of term 2 requests entry 7, and the read waits.
+    /// 2. The leader of term 3 replaces entries 6 and 7.
+    /// 3. The new entry 7 is read, and is sent in a message that places it after the old entry 6.
     pub(super) fn cancel_replication(&mut self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
         let replicates = |_: &ReadKey, order: &mut ReadOrder| matches!(order, ReadOrder::Replicate(_));
         for (_, order) in self.orders.extract_if(keys_of(group), replicates) {
@@ -94,7 +96,7 @@ impl ReadOrders {
 }
 
 impl ReadOrder {
-    /// `None` if the log has nothing of it.
+    /// Prepares the read, or returns `None` if the log does not hold the data.
     fn begin<D: Disk>(&self, log: &Log<D>) -> Option<DeferredRead<ReadResult>> {
         let entries = |from, up_to, bytes_max| {
             Some(log.defer_entries(from, up_to, bytes_max)?.map(ReadResult::Entries))
@@ -115,7 +117,7 @@ impl ReadOrder {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Has another thread read, and answers when that is done.
+    /// Queues a read for a reader thread. The recipient is answered when the read returns.
     pub(super) fn defer(
         &mut self,
         group: GroupId,
@@ -180,7 +182,7 @@ impl<D: Disk> Executor<D> {
             ReadOrder::Range { to, range } => self.serve_range(group, to, range, entries, outside, answers),
             ReadOrder::Chunk { peer, chunk, .. } => match bytes {
                 Some(bytes) => send_side(group, peer, SideMessage::Chunk(chunk), vec![bytes], outside),
-                // If it is damage, the read of the same entries finds it.
+                // If the cause is corruption, replicating the same entries will detect it.
                 None => answers.push(Event::Sealed { group, peer, found: None }),
             },
             ReadOrder::Snapshot { request, index } => {

@@ -13,24 +13,24 @@ use crate::engine::payload::Payload;
 /// The deleted groups of a shard, by stage of their deletion.
 #[derive(Default)]
 pub(super) struct Deletions {
-    /// Deleted groups. The state file does not say so yet.
+    /// Groups whose deletion has not been written to the state file.
     doomed: Vec<GroupId>,
-    /// Deleted groups; the round in flight makes the state file say so.
+    /// Groups whose deletion the round in flight makes durable.
     forgetting: Vec<GroupId>,
-    /// Deleted groups whose directories may go now.
+    /// Groups whose directories may be renamed now.
     forgotten: Vec<GroupId>,
-    /// All of these, and those whose directories are being renamed.
+    /// Every unfinished deletion: the groups above, and those whose directories are being renamed.
     departures: BTreeMap<GroupId, Departure>,
 }
 
-/// A deleted group, until nothing of it is left but files under another name.
+/// The progress of one deletion, which ends when only trash remains of the group.
 #[derive(Clone, Copy, Debug, Default)]
 struct Departure {
-    /// Its directory has got that name.
+    /// True once the directory has been renamed to trash.
     is_renamed: bool,
-    /// So much is being done for it elsewhere still.
+    /// The number of background jobs that are still running for the group.
     jobs: usize,
-    /// Its next replica on this node has come already.
+    /// The configuration of the group's next replica on this broker, if one is already waiting to be opened.
     opens_again: Option<LogConfig>,
 }
 
@@ -83,14 +83,15 @@ impl Deletions {
         }
     }
 
-    /// An allocation came back. Says whether it was for a log that is gone.
+    /// Counts a finished preallocation of a deleted group. Returns false if the group is not being deleted.
     pub(super) fn allocated_in_vain(&mut self, group: GroupId) -> bool {
         let Some(departure) = self.departures.get_mut(&group) else { return false };
         departure.jobs = departure.jobs.saturating_sub(1);
         true
     }
 
-    /// A log was opened. Says whether that is of a group that was deleted meanwhile: its directory was made only after that, perhaps.
+    /// Counts a finished open job of a deleted group. Returns false if the group is not being deleted. The job may have
+    /// created the directory after its rename, so the rename is repeated.
     pub(super) fn opened_in_vain(&mut self, group: GroupId) -> bool {
         let Some(departure) = self.departures.get_mut(&group) else { return false };
         departure.jobs = departure.jobs.saturating_sub(1);
@@ -102,14 +103,14 @@ impl Deletions {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Closes a group. Its directory is put away by [`Executor::put_away`], once the state file says that it is gone: else a
-    /// start in between would look for a log that had something durable, and find none.
+    /// Closes a deleted group. [`Executor::put_away`] renames its directory only after the state file has recorded the
+    /// deletion. Otherwise a restart in between would expect a log with durable data, and find none.
     pub(super) fn delete(&mut self, group: GroupId, followed: Index) {
         self.state.remove(group, followed);
         self.voteless.groups.remove(&group);
         self.openings.forget_faults(group);
         if let Some(departure) = self.deletions.departures.get_mut(&group) {
-            // It has come back, and goes again before it was there.
+            // The next replica is deleted before it was ever opened.
             departure.opens_again = None;
             return;
         }
@@ -123,7 +124,7 @@ impl<D: Disk> Executor<D> {
         self.deletions.doomed.push(group);
     }
 
-    /// Opens what has come back since it was deleted, where nothing is left of what was there before.
+    /// Finishes the deletions of which nothing remains, and opens the new replicas that waited for them.
     pub(super) fn open_again(&mut self, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
         let is_over = |group: &GroupId, departure: &mut Departure| {
             departure.is_renamed && departure.jobs == 0 && self.journal.release(*group)

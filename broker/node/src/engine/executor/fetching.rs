@@ -1,4 +1,5 @@
-//! Reads for consumers. What is little and in memory is read in the turn; all else on another thread, so that no producer waits for it.
+//! Reads for consumers. Small reads of cached data run during the turn. All others run on a reader thread, so that they
+//! delay no producer.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,7 +14,7 @@ use super::{Executor, Outside};
 use crate::engine::payload::{FetchedBatches, OutReply, Payload};
 use crate::limits;
 
-/// A read that may wait for the disk. Comes back through [`Executor::read_done`].
+/// A read that may block on the disk. Its result goes to [`Executor::read_done`].
 pub struct ReadJob<D: Disk>(pub(super) JobKind<D>);
 
 pub(super) enum JobKind<D: Disk> {
@@ -21,7 +22,7 @@ pub(super) enum JobKind<D: Disk> {
     Deferred(ReadKey, DeferredRead<ReadResult>),
 }
 
-/// What became of a [`ReadJob`].
+/// The result of a [`ReadJob`].
 pub struct ReadDone(DoneKind);
 
 enum DoneKind {
@@ -30,7 +31,7 @@ enum DoneKind {
 }
 
 impl<D: Disk> ReadJob<D> {
-    /// Does it.
+    /// Runs the read on the calling thread.
     #[must_use]
     pub fn run(self) -> ReadDone {
         ReadDone(match self.0 {
@@ -40,15 +41,15 @@ impl<D: Disk> ReadJob<D> {
     }
 }
 
-/// The reads that were not answered in their turn. Doors bound how many there are.
+/// The fetches that were not answered in their own turn. The APIs bound their number.
 #[derive(Default)]
 pub(super) struct LateReads {
     reads: BTreeMap<RequestId, LogRead>,
-    /// Those that wait until one of the [`limits::READS_OUT_MAX`] comes back, oldest first. They hold no file.
+    /// Fetches that wait because [`limits::READS_OUT_MAX`] reads are running, oldest first. They keep no file open.
     queued: VecDeque<RequestId>,
-    /// Whose clients have said in this turn that they wait no longer.
+    /// Fetches whose clients asked in this turn for an immediate response.
     completed: BTreeSet<RequestId>,
-    /// Those that began before this replica was last elected.
+    /// Fetches that started before this replica was last elected.
     outdated: BTreeSet<RequestId>,
 }
 
@@ -61,9 +62,11 @@ impl LateReads {
         self.reads.len() - self.queued.len() < limits::READS_OUT_MAX
     }
 
-    /// A leader must not name a high watermark from before its election (KIP-207):
-    /// 1. a read begins with 574, and waits for the disk; 2. another leader commits up to 576;
-    /// 3. this replica is elected again; 4. the read comes back.
+    /// Marks the group's running fetches as outdated when this replica is elected. A leader must not return a high
+    /// watermark from before its election (KIP-207), as it would here:
+    /// 1. A read starts with high watermark 574, and waits for the disk.
+    /// 2. Another leader commits up to 576.
+    /// 3. This replica is elected again, and the read returns.
     pub(super) fn note_role(&mut self, group: GroupId, role: Role) {
         if role == Role::Leader {
             let fetches = self.reads.values().map(|read| read.fetch);
@@ -71,7 +74,8 @@ impl LateReads {
         }
     }
 
-    /// The shard knows nothing of a fetch while it is read: were that to come back short, it would wait on for nobody.
+    /// Forces a response for each fetch that `events` completes. The shard does not track a fetch while it is being
+    /// read, so a short read would otherwise be parked although its client has stopped waiting.
     pub(super) fn note_completed(&mut self, events: &[Event<Payload>]) {
         self.completed.clear();
         self.outdated.retain(|request| self.reads.contains_key(request));
@@ -85,7 +89,7 @@ impl LateReads {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Answers a fetch, now or later, or says that there is too little yet.
+    /// Answers a fetch, now or after a background read, or reports to the shard that there is too little data.
     pub(super) fn read(
         &mut self,
         read: &LogRead,
@@ -120,7 +124,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// A read came back.
+    /// Handles the result of a [`ReadJob`].
     pub fn read_done(
         &mut self,
         done: ReadDone,
@@ -133,7 +137,7 @@ impl<D: Disk> Executor<D> {
         };
         let Some(read) = self.late_reads.reads.remove(&request) else { return };
         let bytes_max = self.bytes_max(&read);
-        // The excerpt has brought into memory what can be.
+        // If the job returned nothing, the log reads again. The job has already cached the readable pages.
         let found = self.logs.touched(read.fetch.group).map(|open| {
             found.map_or_else(|| open.log.read_batches(read.fetch.from, read.up_to, bytes_max), Ok)
         });
@@ -159,7 +163,8 @@ impl<D: Disk> Executor<D> {
         self.disk.bytes_held()
     }
 
-    /// Clients that take their answers slowly hold what was read for them: then everybody gets a batch at a time.
+    /// Returns the byte limit of a read. While slow clients hold too much fetched data, every fetch gets a single
+    /// batch.
     fn bytes_max(&self, read: &LogRead) -> u64 {
         if self.is_much_held() { read.fetch.bytes_max.min(1) } else { read.fetch.bytes_max }
     }
@@ -209,8 +214,8 @@ fn refusal(why: FetchError) -> OutReply {
     OutReply::Shard(Reply::Fetched(Err(why)))
 }
 
-/// What a consumer is told. The shard let the read pass by the start that it knew; retention may have moved it since,
-/// and the news is on its way to the shard.
+/// Converts a read error into the consumer's error. Retention may have moved the log start after the shard checked the
+/// offset, before the shard was notified.
 fn why_not_read(error: &ReadError, asked: Offset, high_watermark: Offset) -> FetchError {
     match *error {
         ReadError::Trimmed { previous: _, offset } => {
@@ -222,8 +227,8 @@ fn why_not_read(error: &ReadError, asked: Offset, high_watermark: Offset) -> Fet
     }
 }
 
-/// Whether a read got everything below `up_to`. If not, it ended because the next batch would not fit: then waiting
-/// for more is useless, however little it is.
+/// Returns true if a read got everything below `up_to`. Otherwise it stopped because the next batch did not fit, and
+/// waiting for more data is useless.
 fn reaches(read: &BatchesRead, up_to: Offset) -> bool {
     let Some(last) = read.batches.last() else { return true };
     BatchHeader::decode(last).is_ok_and(|header| header.next_offset() >= up_to)

@@ -1,6 +1,6 @@
-//! What changes names on the disk beside the appends: directories of deleted groups and files of old segments go, compacted
-//! segments take the places of others. That waits for the file system's journal, so it is done on another thread, one job
-//! at a time. Freeing extents takes far longer: what goes is only renamed here, and becomes [`Trash`].
+//! Background file operations, such as removing deleted groups and old segments and installing compacted segments. They
+//! wait for the file system's journal, so they run on another thread, one job at a time. Freeing extents takes much
+//! longer still, so deleted files are only renamed here and become [`Trash`].
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,23 +20,23 @@ use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
 
-/// Files and directories to be written, synced and renamed.
+/// A batch of file operations: writes, fsyncs and renames.
 pub struct FileWork<D: Disk> {
     disk: D,
     footer: Option<FooterJob<D>>,
     journal: Option<JournalJob<D>>,
     repair: Option<RepairJob<D>>,
     staging: Vec<StagingJob<D>>,
-    /// A compacted segment that is to take its place.
+    /// A compacted segment to rename into place.
     placement: Option<(GroupId, Placement<D>)>,
     groups_dir: PathBuf,
-    /// Deleted groups: their directories, and the names that these get until they are gone.
+    /// The directory and trash name of each deleted group.
     groups: Vec<(GroupId, PathBuf, PathBuf)>,
-    /// Old segments, and the names that these get.
+    /// The path and trash name of each old segment.
     files: Vec<(PathBuf, PathBuf)>,
 }
 
-/// What became of a [`FileWork`]; for [`Executor::files_done`].
+/// The result of a [`FileWork`], to pass to [`Executor::files_done`].
 pub struct FileWorkDone<D: Disk> {
     placed: Option<Placed<D>>,
     repaired: Option<RepairJobDone<D>>,
@@ -47,7 +47,7 @@ pub struct FileWorkDone<D: Disk> {
     pub(super) synced: io::Result<()>,
 }
 
-/// What became of a compacted segment.
+/// The result of renaming a compacted segment into place.
 pub(super) struct Placed<D: Disk> {
     pub(super) group: GroupId,
     pub(super) placement: Placement<D>,
@@ -55,13 +55,14 @@ pub(super) struct Placed<D: Disk> {
 }
 
 impl<D: Disk> FileWork<D> {
-    /// Does it. The groups' new names are durable before anything of them goes: no crash brings them back half empty.
+    /// Runs the operations on the calling thread. A group's trash name is durable before any of its files is freed, so
+    /// a crash cannot bring back a half-deleted log.
     #[must_use]
     pub fn run(self) -> FileWorkDone<D> {
         let Self { disk, footer, journal, repair, staging, placement, groups_dir, mut groups, files } = self;
         let journal = journal.map(JournalJob::run);
         if let Some(Err(error)) = footer.map(|footer| footer.run()) {
-            tracing::debug!(%error, "a segment got no footer: the next start reads it");
+            tracing::debug!(%error, "failed to write a segment footer; the next start will scan the segment");
         }
         let stored = staging.into_iter().filter_map(StagingJob::run).collect();
         let placed = placement.map(|(group, placement)| {
@@ -77,7 +78,7 @@ impl<D: Disk> FileWork<D> {
                 outcomes.extend(std::mem::take(&mut groups).into_iter().map(short));
                 None
             }
-            // There is no such directory, so there is nothing to delete; the renames say so.
+            // If the parent directory is missing, there is nothing to delete, and the renames will find that.
             held => held.ok().flatten(),
         };
         for (group, from, to) in groups {
@@ -86,7 +87,7 @@ impl<D: Disk> FileWork<D> {
                     trash.push(to);
                     Ok(())
                 }
-                // It was never opened here, or its deletion was under way when the process stopped.
+                // The log was never opened here, or an earlier process had already renamed it.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
                 Err(error) => Err(error),
             };
@@ -97,7 +98,7 @@ impl<D: Disk> FileWork<D> {
         for (from, to) in files {
             match disk.rename(&from, &to) {
                 Ok(()) => trash.push(to),
-                // A full disk may have no room for a name.
+                // A full disk may have no space for a new directory entry.
                 Err(_) => Trash::Named(from).free(&disk),
             }
         }
@@ -115,7 +116,7 @@ impl<D: Disk> FileWork<D> {
 
 /// The scheduling state of a shard's [`FileWork`].
 pub(super) struct FileQueue {
-    /// Whether a [`FileWork`] is under way.
+    /// True while a [`FileWork`] is running.
     is_busy: bool,
     /// Logs that may have a sealed segment without a footer.
     footers_due: BTreeSet<GroupId>,
@@ -127,7 +128,7 @@ impl FileQueue {
         Self { is_busy: false, footers_due: BTreeSet::new(), footer_from_bytes: limits::FOOTER_FROM_BYTES }
     }
 
-    /// A start needs all of the coordinator's log anyway.
+    /// Schedules a check for missing footers. The metadata log needs none, because a start reads all of it.
     pub(super) fn check_footers(&mut self, group: GroupId) {
         if group != GroupId::COORDINATOR {
             self.footers_due.insert(group);
@@ -149,15 +150,15 @@ impl FileQueue {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Segments get footers from this size on: for worlds whose segments are tiny.
+    /// Sets the smallest segment size that gets a footer, for simulations with tiny segments.
     #[must_use]
     pub fn with_footers_from(mut self, bytes: u64) -> Self {
         self.file_queue.footer_from_bytes = bytes;
         self
     }
 
-    /// Has removed what has gone. Directories get other names only between two sync rounds: one in flight may have to sync
-    /// a directory by its name.
+    /// Starts the next file operations, and hands the trash over to be freed. Call this only between sync rounds,
+    /// because a round in flight may have to fsync a directory by its name.
     pub(super) fn put_away(&mut self, outside: &mut impl Outside<D>, answers: &mut Vec<Event<Payload>>) {
         if let Some(work) = self.next_file_work() {
             match outside.work_on_files(work) {
@@ -172,14 +173,14 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// The next job, if there is any and none is under way.
+    /// Returns the next batch of file operations, or `None` if there is no work or a batch is running.
     pub(super) fn next_file_work(&mut self) -> Option<FileWork<D>> {
         if self.file_queue.is_busy {
             return None;
         }
         let footer = self.file_queue.next_footer(&mut self.logs, &self.state);
         let repair = self.next_repair();
-        // The files of a log that is being compacted are read by their names. It comes back, and then they go.
+        // A compaction opens files by name, so its group's directory is renamed only after it returns.
         let now = self.deletions.take_renames(|group| self.compactions.is_compacting(group));
         let journal = self.journal.next_job();
         let has_files = footer.is_some()
@@ -212,7 +213,7 @@ impl<D: Disk> Executor<D> {
         (has_dirs || has_files || work.placement.is_some()).then_some(work)
     }
 
-    /// A [`FileWork`] came back.
+    /// Handles the result of a [`FileWork`].
     pub fn files_done(
         &mut self,
         done: FileWorkDone<D>,
@@ -249,8 +250,8 @@ impl<D: Disk> Executor<D> {
                 }
             }
         }
-        // Like any other failed sync: the kernel may report it once only, and the next sync of the same directory, which
-        // makes a new group's name durable, would succeed without having done so.
+        // This is as fatal as any failed fsync. The kernel may report the error only once, so the next fsync of this
+        // directory would succeed without making a new group's name durable.
         if let Err(error) = done.synced {
             return self.rounds.fail(&error, outside);
         }

@@ -1,4 +1,5 @@
-//! The shard's journal: replayed before any log is opened, and kept short. What goes through it, storage decides.
+//! Opens and replays the shard's journal before any log is opened, and empties it at shutdown. The storage crate
+//! decides which writes use the journal.
 
 use std::io;
 use std::path::Path;
@@ -11,10 +12,11 @@ use raftline_storage::{Disk, LapLimits, SharedJournal, StateError};
 use super::Executor;
 use crate::limits;
 
-/// Opens a shard's journal. From then on the segments of its logs hold all that was durable, so this comes before anything reads them.
+/// Opens a shard's journal and replays it into the segments. The segments hold all durable data only afterwards, so
+/// call this before reading them.
 ///
 /// # Errors
-/// As the disk says. The journal holds as much as before.
+/// Returns the disk's I/O error. The journal then keeps all its records.
 pub fn open_journal<D: Disk>(
     disk: &D,
     data_dir: &Path,
@@ -37,14 +39,14 @@ pub fn open_journal<D: Disk>(
 }
 
 impl<D: Disk> Executor<D> {
-    /// The journal's laps are so large, and end at this age: for worlds that write little and do not last.
+    /// Sets the size and maximum age of the journal's laps, for short simulations that write little.
     #[must_use]
     pub fn with_laps_of(mut self, bytes: u64, age: Duration) -> Self {
         self.journal.limits = LapLimits { bytes, age, ..self.journal.limits };
         self
     }
 
-    /// On this thread: the segments of a broker that was stopped are whole by themselves.
+    /// Checkpoints the journal on the calling thread, so that the segments of a stopped broker are complete without it.
     pub(super) fn empty_journal(&mut self) -> io::Result<()> {
         self.journal.end_lap();
         while let Some(job) = self.journal.next_checkpoint() {

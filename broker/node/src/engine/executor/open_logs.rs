@@ -1,7 +1,7 @@
-//! Effects that change a group's log.
+//! The open logs of a shard, and the effects that modify them.
 //!
-//! Appends are buffered and written together. What the disk refuses is told at the end of the turn, once for each group,
-//! with the log's end as it is then.
+//! Appends are buffered and written together. Failed appends are reported at the end of the turn, once per group, with
+//! the log's end at that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -23,39 +23,39 @@ use crate::engine::payload::Payload;
 /// The open logs of a shard, and the state of their writes.
 pub(super) struct OpenLogs<D: Disk> {
     pub(super) groups: BTreeMap<GroupId, Box<Group<D>>>,
-    /// Groups with entries buffered and not yet written, once each.
+    /// Groups with buffered entries, each listed once.
     unwritten: Vec<GroupId>,
-    /// Groups that refused an append this turn, once each.
+    /// Groups with a failed append in this turn, each listed once.
     refused: Vec<GroupId>,
-    /// Groups with something written that no round covers yet.
+    /// Groups with writes that no sync round covers yet.
     pub(super) dirty: BTreeSet<GroupId>,
-    /// Groups whose logs were cut and wait for room to go on.
+    /// Groups whose logs were truncated and need disk space for a new segment.
     pub(super) owing: BTreeSet<GroupId>,
     pub(super) resting: Resting,
     pub(super) bytes_appended: u64,
     pub(super) names: Names,
 }
 
-/// An open group.
+/// An open log, and the executor's state for it.
 pub(super) struct Group<D: Disk> {
     pub(super) log: Log<D>,
-    /// Invariant: in `OpenLogs::unwritten` exactly if this is set.
+    /// True while entries are buffered. The group is then listed in `OpenLogs::unwritten`.
     pub(super) unwritten: bool,
-    /// The disk refused an append this turn: later ones of the same turn would leave a gap, so they are dropped.
+    /// True after an append failed in this turn. Later appends of the turn would leave a gap, so they are dropped.
     pub(super) refused: bool,
-    /// The disk refused the last write.
+    /// True if the last write failed.
     pub(super) full: bool,
-    /// Why records went last.
+    /// The reason for the latest trim.
     pub(super) trim_reason: Option<TrimReason>,
-    /// An allocation is under way that nobody waits for.
+    /// True while a preallocation that no event waits for is running.
     pub(super) allocating: bool,
-    /// How many are, all told.
+    /// The number of running preallocations of any kind.
     pub(super) allocations: usize,
-    /// Read or written since resting groups were looked for last.
+    /// True if the log was read or written since the last check for idle logs.
     pub(super) awake: bool,
 }
 
-/// What people call a group: topic and partition.
+/// A function that returns a group's topic and partition, for log lines.
 pub type Names = Arc<dyn Fn(GroupId) -> String + Send + Sync>;
 
 impl<D: Disk> OpenLogs<D> {
@@ -120,7 +120,7 @@ impl<D: Disk> OpenLogs<D> {
         logs
     }
 
-    /// Stages an entry that this node made as the leader.
+    /// Buffers an entry that this replica created as the leader.
     pub(super) fn append(&mut self, entry: &EntryInfo, payload: Option<Payload>) {
         let header = entry.header;
         let Some(open) = self.touch(header.group) else { return };
@@ -131,7 +131,9 @@ impl<D: Disk> OpenLogs<D> {
             (EntryKind::Data, Some(payload)) => {
                 batch::stamped(payload.bytes(), header.base_offset, header.id.term)
             }
-            (EntryKind::Data, None) => panic!("the shard ordered a data entry without its batch: {header:?}"),
+            (EntryKind::Data, None) => {
+                panic!("the shard appended a data entry without its batch: {header:?}")
+            }
             (
                 EntryKind::NoOp
                 | EntryKind::Membership
@@ -150,7 +152,7 @@ impl<D: Disk> OpenLogs<D> {
         self.stage(header.group);
     }
 
-    /// Stages a leader's entries, byte for byte.
+    /// Buffers a leader's entries byte for byte. Returns true if any were buffered.
     pub(super) fn accept(
         &mut self,
         group: GroupId,
@@ -188,32 +190,32 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
-    /// Writes what all groups have buffered.
+    /// Writes the buffered entries of all groups.
     pub(super) fn write_all(&mut self, shortages: &mut Shortages<D>) {
         for group in std::mem::take(&mut self.unwritten) {
             self.write(group, shortages);
         }
     }
 
-    /// Writes what one group has buffered, in one write.
+    /// Writes one group's buffered entries with a single write.
     pub(super) fn write(&mut self, group: GroupId, shortages: &mut Shortages<D>) {
         let Some(open) = self.groups.get_mut(&group).filter(|open| open.unwritten) else { return };
         open.unwritten = false;
-        // What came before a refusal in the same write may have been written.
+        // Even a failed write may have written its first entries.
         self.dirty.insert(group);
         match open.log.write() {
             Ok(()) => {
                 if std::mem::take(&mut open.full) {
-                    tracing::info!(partition = (self.names)(group), last = %open.log.last(), "the disk accepts appends again");
+                    tracing::info!(partition = (self.names)(group), last = %open.log.last(), "appends succeed again");
                 }
             }
             Err(AppendError { last, source }) => {
                 shortages.lacks.descriptors |= is_shortage(&source);
                 shortages.lacks.room |=
                     group == GroupId::COORDINATOR && source.kind() == io::ErrorKind::StorageFull;
-                // Once, not for every retry: a leader tries again several times a second.
+                // Log only the first failure, because a leader retries several times a second.
                 if !std::mem::replace(&mut open.full, true) {
-                    tracing::warn!(partition = (self.names)(group), %last, error = %source, "the disk refuses appends");
+                    tracing::warn!(partition = (self.names)(group), %last, error = %source, "failed to append to the log: check the disk");
                 }
                 if !std::mem::replace(&mut open.refused, true) {
                     self.refused.push(group);
@@ -222,8 +224,8 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
-    /// Tells of the appends that were refused, ahead of what else there is to tell: another answer may make the shard
-    /// append after the entries that are not there.
+    /// Reports this turn's failed appends ahead of all other answers. Another answer could otherwise make the shard
+    /// append after the missing entries.
     pub(super) fn tell_refused(&mut self, answers: &mut Vec<Event<Payload>>) {
         for group in std::mem::take(&mut self.refused) {
             if let Some(open) = self.groups.get_mut(&group) {
@@ -234,7 +236,7 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
-    /// Has cut logs go on, where there is room now.
+    /// Retries creating the segments that truncated logs need in order to continue.
     pub(super) fn pay(&mut self) {
         for group in std::mem::take(&mut self.owing) {
             let Some(open) = self.touch(group) else { continue };
@@ -249,7 +251,7 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
-    /// Says how much of a log is compacted.
+    /// Reports how much of a log is compacted.
     pub(super) fn survey(&self, group: GroupId, answers: &mut Vec<Event<Payload>>) {
         let Some(open) = self.groups.get(&group) else { return };
         let facts = open.log.compaction_facts();
@@ -268,8 +270,8 @@ impl<D: Disk> OpenLogs<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Truncates or resets. Done even after a refused append of the same turn: the shard believes that it was, and
-    /// the `AppendFailed` at the end of the turn names the log's end as it is then.
+    /// Truncates or resets a log. This happens even after a failed append in the same turn, because the shard assumes
+    /// that it did. The `AppendFailed` at the end of the turn then reports the resulting end of the log.
     pub(super) fn change(
         &mut self,
         group: GroupId,
@@ -282,7 +284,7 @@ impl<D: Disk> Executor<D> {
         let Some(open) = self.logs.groups.get_mut(&group) else { return };
         let mut changed = change(&mut open.log);
         if changed.as_ref().is_err_and(|refused| is_shortage(&refused.source)) {
-            // The log is as it was. Somebody else may take what is given first, so all is given that there is.
+            // The log is unchanged. Another thread may take a freed descriptor first, so free as many as possible.
             self.shortages.give_spare();
             self.journal.end_lap();
             self.logs.close_files();
@@ -303,7 +305,7 @@ impl<D: Disk> Executor<D> {
                 }
                 self.logs.dirty.insert(group);
             }
-            // The log holds what raft has given up, so the two disagree: the replica has to stay closed.
+            // The log still holds entries that Raft has dropped, so the replica must stay closed.
             Err(AppendError { last, source }) => {
                 let reason = format!("the log could not be truncated and ends at entry {last}: {source}");
                 let cause = match source.kind() {
@@ -317,7 +319,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Says what retention no longer covers.
+    /// Reports which records have exceeded the retention limits.
     pub(super) fn appraise(
         &mut self,
         group: GroupId,
@@ -332,7 +334,7 @@ impl<D: Disk> Executor<D> {
         answers.push(Event::Appraised { group, outlived });
     }
 
-    /// Has the oldest segments go with the next sync.
+    /// Trims the oldest segments. They are removed after the next sync round.
     pub(super) fn trim(&mut self, group: GroupId, trim: Trim, answers: &mut Vec<Event<Payload>>) {
         self.logs.write(group, &mut self.shortages);
         if self.compactions.holds(group, trim) {
@@ -348,12 +350,12 @@ impl<D: Disk> Executor<D> {
                 open.trim_reason = reason;
                 self.logs.dirty.insert(group);
             }
-            // What is left stays; the next round of retention tries again.
+            // The remaining segments stay until the next retention check.
             Err(error) => {
                 tracing::warn!(partition = (self.logs.names)(group), %error, "old segments could not be removed")
             }
         }
-        // What is below the limit and stayed nevertheless was not kept for it: a file could not be written.
+        // Report only segments that the limit held back. Segments below the limit remain only after a failed write.
         if let Some(first_left) = open.log.first_left(below, commit_limit)
             && first_left > up_to
         {

@@ -1,4 +1,4 @@
-//! Opening groups, a bounded bit a turn.
+//! Opens logs and replays their entries to the shard, a bounded amount per turn.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -21,16 +21,16 @@ use crate::limits;
 /// The logs that are being opened, and the ones that wait for another attempt.
 #[derive(Default)]
 pub(super) struct Openings {
-    /// Logs that count as torn when they are opened, since the journal was.
+    /// Logs that count as torn when they are opened, because the journal was torn.
     torn: BTreeSet<GroupId>,
-    /// Groups whose logs are being opened elsewhere, with their latest settings.
+    /// Groups whose open job is running or awaits a retry, with their latest configuration.
     being_opened: BTreeMap<GroupId, LogConfig>,
-    /// Groups whose logs are open, with the next entry to replay.
+    /// Groups whose logs are open but not fully replayed, with the next entry to replay.
     replaying: VecDeque<(GroupId, Index)>,
-    /// Groups whose logs could not be opened, for want of a descriptor or because of another I/O error, and when to retry.
+    /// Groups that are retried at `short_until`, after a descriptor shortage or another I/O error.
     short: Vec<GroupId>,
     short_until: Option<Monotonic>,
-    /// The groups with another I/O error. Their replicas are closed until a retry succeeds.
+    /// The retried groups whose error was not a descriptor shortage. Their replicas are closed until a retry succeeds.
     unopened: BTreeSet<GroupId>,
 }
 
@@ -79,7 +79,7 @@ impl Openings {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Has the log opened, elsewhere if the world can do that.
+    /// Starts opening a log, on another thread if the environment has one.
     pub(super) fn open(
         &mut self,
         group: GroupId,
@@ -107,7 +107,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// An [`OpenJob`] came back. The log's entries follow turn by turn.
+    /// Handles the result of an [`OpenJob`]. The log's entries are then replayed over one or more turns.
     pub fn log_opened(
         &mut self,
         opened: OpenedLog<D>,
@@ -120,7 +120,8 @@ impl<D: Disk> Executor<D> {
         }
         let Some(config) = self.openings.being_opened.remove(&group) else { return };
         if !matches!(result, Err(OpenError::Io { .. })) && self.openings.unopened.remove(&group) {
-            // The shard has closed the replica, and opens the log again when it replaces it. Only this attempt saw a torn tail.
+            // The shard has closed the replica, and will open the log again for a new one. Remember a torn tail,
+            // because only this attempt saw it.
             self.openings.torn.extend(result.is_ok_and(|log| log.recovery().torn).then_some(group));
             outside.group_reopened(group);
             return answers.push(Event::Repaired { group, outcome: RepairOutcome::Done });
@@ -143,7 +144,7 @@ impl<D: Disk> Executor<D> {
                     tracing::info!(partition, %last, bytes_settled, "log recovered: repeated the fsync of data that was not durable");
                 }
                 tracing::debug!(partition = self.logs.name_of(group), ?recovery, "log opened");
-                // All that was found is durable now, and may be vouched for.
+                // All recovered entries are durable now, and may be acknowledged.
                 if log.durable_position() > self.state.get(group).floor {
                     self.state.note_floor(group, log.durable_position());
                     self.rounds.note_lazy();
@@ -155,9 +156,9 @@ impl<D: Disk> Executor<D> {
                 self.file_queue.check_footers(group);
                 self.logs.touch(group);
             }
-            // Others may let go of theirs. Nothing is wrong with the log.
+            // The log is intact, and descriptors may be released soon.
             Err(OpenError::Io { source, .. }) if is_shortage(&source) => {
-                tracing::debug!(partition = self.logs.name_of(group), error = %source, "a log waits for a descriptor");
+                tracing::debug!(partition = self.logs.name_of(group), error = %source, "opening a log is delayed: no file descriptor is available");
                 self.openings.retry_later(group, config);
             }
             Err(error) => {
@@ -175,8 +176,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Tries again what could not be done for want of a descriptor, or of room: logs that are to be opened, and those that
-    /// were cut and are to go on.
+    /// Retries the work that lacked a file descriptor or disk space: opening logs, and creating segments for truncated
+    /// logs.
     pub(super) fn try_again(
         &mut self,
         now: Monotonic,
@@ -210,12 +211,13 @@ impl<D: Disk> Executor<D> {
     fn tell_short(&self, first: GroupId, logs: usize, now: Monotonic) {
         if self.shortages.may_warn(now) {
             let first = self.logs.name_of(first);
-            tracing::warn!(%first, logs, "logs wait for a descriptor: raise the limit (ulimit -n), and start again");
+            tracing::warn!(%first, logs, "logs cannot be opened because no file descriptor is available: raise the limit (ulimit -n) and \
+             restart the broker");
         }
     }
 
-    /// Replays a bounded count of entries of the groups that are being opened: a log of many gigabytes must not
-    /// become as many entries in memory at once.
+    /// Replays a bounded number of entries of the logs that are being opened. The bound keeps a log of many gigabytes
+    /// from being loaded into memory at once.
     pub(super) fn replay_some(
         &mut self,
         now: Monotonic,
@@ -227,7 +229,7 @@ impl<D: Disk> Executor<D> {
         while !budget.is_spent()
             && let Some((group, from)) = self.openings.replaying.pop_front()
         {
-            // Deleted or failed while it was being opened.
+            // The group may have been deleted or closed while it was being opened.
             let (state, is_torn) = (self.state.get(group), self.openings.torn.contains(&group));
             let Some(open) = self.logs.touch(group) else { continue };
             let last = open.log.last();
@@ -256,7 +258,7 @@ impl<D: Disk> Executor<D> {
                         Ok(membership) => membership,
                         Err(error) => {
                             let reason =
-                                format!("the membership where the log starts cannot be understood: {error}");
+                                format!("failed to decode the membership at the start of the log: {error}");
                             self.fail(group, FailureCause::Other, reason, outside, answers);
                             continue;
                         }
@@ -273,9 +275,9 @@ impl<D: Disk> Executor<D> {
                     self.openings.torn.remove(&group);
                     answers.push(Event::Opened { group, recovered });
                 }
-                // Its files went to rest, or were never opened. Nothing is wrong with the log.
+                // The log is intact, but its files were closed as idle or never opened.
                 Err(Unreplayed::Short(error)) => {
-                    tracing::debug!(partition = self.logs.name_of(group), %error, "a log's replay waits for a descriptor");
+                    tracing::debug!(partition = self.logs.name_of(group), %error, "replaying a log is delayed: no file descriptor is available");
                     self.tell_short(group, self.openings.replaying.len() + 1, now);
                     self.openings.replaying.push_back((group, from));
                     self.openings.short_until.get_or_insert(now + limits::SHORTAGE_INTERVAL);
@@ -286,10 +288,10 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// The groups that have a directory, of all shards: what the shards are to be told before their start.
+    /// Returns the groups of all shards that have a log directory. Each shard needs this list before it starts.
     ///
     /// # Errors
-    /// If the directory that holds them cannot be listed.
+    /// Fails if the parent directory cannot be listed.
     pub fn groups_found(&self) -> io::Result<Vec<GroupId>> {
         match self.disk.list(&self.groups_dir) {
             Ok(names) => Ok(names.iter().filter_map(|name| name.parse().ok().map(GroupId)).collect()),
@@ -303,11 +305,12 @@ impl<D: Disk> Executor<D> {
     }
 }
 
-/// Whether a log that was durable up to `floor` did not open because bytes of it are lost.
+/// Classifies an error from opening a log that was durable up to `floor`: lost data, or another failure.
 fn cause_of(error: &OpenError, floor: Position) -> FailureCause {
     match error {
         OpenError::Corrupt { .. } => FailureCause::Damage,
-        // A bad sector. A disk that fails even an empty log would have it rebuilt for ever.
+        // A bad sector is data loss only if the log had data. Otherwise a failing disk would have an empty log rebuilt
+        // forever.
         OpenError::Io { source, .. } if is_bad_sector(source) && floor > Position::ZERO => {
             FailureCause::Damage
         }
@@ -322,7 +325,8 @@ fn may_be_of_a_stray(error: &OpenError) -> bool {
         || matches!(error, OpenError::Io { source, .. } if source.kind() == std::io::ErrorKind::IsADirectory)
 }
 
-/// A log to be opened. That reads its footers and its last segments, or makes its first file, so it is best done on another thread.
+/// A job that opens a log. It reads the footers and the last segments, or creates the first file, so it should run on
+/// another thread.
 pub struct OpenJob<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -333,7 +337,7 @@ pub struct OpenJob<D: Disk> {
 }
 
 impl<D: Disk> OpenJob<D> {
-    /// Opens the log.
+    /// Opens the log on the calling thread.
     #[must_use]
     pub fn run(self) -> OpenedLog<D> {
         let Self { disk, dir, group, options, floor, committed } = self;
@@ -349,7 +353,7 @@ impl<D: Disk> OpenJob<D> {
         for _ in 0..MENDED_MAX {
             let Err(error @ OpenError::Corrupt { .. }) = &result else { break };
             let Ok(Some(mended)) = mend(&disk, &dir, group, committed) else { break };
-            tracing::warn!(%group, %error, "the log does without {mended}: it says the same elsewhere");
+            tracing::warn!(%group, %error, "dropped a corrupt part of the log ({mended}); the log holds the same information elsewhere");
             result = open();
         }
         if let Ok(log) = &mut result {
@@ -359,30 +363,31 @@ impl<D: Disk> OpenJob<D> {
     }
 }
 
-/// Damaged parts that one log does without at a start: a log has two snapshots, and three parts around them.
+/// The maximum number of corrupt parts that one log drops at startup. A log has two snapshots, and three parts around
+/// them.
 const MENDED_MAX: usize = 4;
 
-/// What became of an [`OpenJob`]; for [`Executor::log_opened`].
+/// The result of an [`OpenJob`], to pass to [`Executor::log_opened`].
 pub struct OpenedLog<D: Disk> {
     group: GroupId,
     dir: PathBuf,
     result: Result<Log<D>, OpenError>,
 }
 
-/// What may still be replayed this turn.
+/// The entries and bytes that may still be replayed in this turn.
 struct ReplayBudget {
     entries: usize,
     bytes: u64,
 }
 
 impl ReplayBudget {
-    /// One more entry is replayed.
+    /// Decodes one entry and charges it to the budget.
     fn decode(&mut self, header: EntryHeader, payload: &[u8]) -> Result<EntryInfo, Unreplayed> {
         self.entries = self.entries.saturating_sub(1);
         self.bytes = self.bytes.saturating_sub(payload.len() as u64);
         EntryInfo::decode(header, payload).map_err(|error| {
             let id = header.id;
-            let reason = format!("entry {id} has a valid checksum and cannot be understood: {error}");
+            let reason = format!("entry {id} has a valid checksum but cannot be decoded: {error}");
             Unreplayed::Broken(FailureCause::Other, reason)
         })
     }
@@ -392,15 +397,15 @@ impl ReplayBudget {
     }
 }
 
-/// Why entries were not replayed.
+/// The reason why a replay stopped.
 enum Unreplayed {
-    /// A file cannot be opened now.
+    /// A file cannot be opened at the moment.
     Short(ReadError),
     /// The log cannot be used.
     Broken(FailureCause, String),
 }
 
-/// The next entries of a log from `from` on, until the budget is spent.
+/// Reads a log's entries from index `from` until the budget is spent.
 fn replay_chunk<D: Disk>(
     log: &Log<D>,
     from: Index,

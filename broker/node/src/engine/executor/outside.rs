@@ -1,4 +1,4 @@
-//! What an executor needs of the world: sockets, threads and the node around it.
+//! The interface through which an executor reaches sockets, threads and the rest of the broker.
 
 use std::io;
 use std::sync::Arc;
@@ -19,112 +19,114 @@ use super::trash::Trash;
 use crate::engine::fetch_budget::FetchShare;
 use crate::engine::payload::{OutReply, Payload, PeerMessage, SendOutcome};
 
-/// The world around an executor: threads and sockets in production, one event heap in the simulator. Nothing here
+/// The environment of an executor: threads and sockets in production, an event queue in the simulator. No method
 /// blocks.
 pub trait Outside<D: Disk> {
     /// Hands a message to the transport.
     fn send(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome;
 
-    /// The same for one that may wait a moment for another to the same peer.
+    /// Sends a message that may wait briefly to share a write with another message to the same peer.
     fn send_unhurried(&mut self, to: NodeId, message: PeerMessage) -> SendOutcome {
         self.send(to, message)
     }
 
-    /// Answers a client.
+    /// Sends the response to a client's request.
     fn reply(&mut self, request: RequestId, reply: OutReply);
 
-    /// `None` unless the fetch is a part of an answer that may be full without it.
+    /// Returns the fetch's share of a byte budget, if the fetch belongs to a response that other partitions may fill.
     fn fetch_share(&self, _request: RequestId) -> Option<FetchShare> {
         None
     }
 
-    /// Runs the round on other threads ([`SyncRound::run`], or its parts side by side). At most one is in flight;
-    /// it comes back through [`super::Executor::sync_done`].
+    /// Runs the round on other threads, with [`SyncRound::run`] or as parallel parts, and passes the result to
+    /// [`super::Executor::sync_done`]. At most one round is in flight.
     fn start_sync(&mut self, round: SyncRound<D>);
 
-    /// Whether a journal may be made: no version that knows of none will start on this disk again.
+    /// Returns true if a journal may be created, because no version without journal support will start on this disk
+    /// again.
     fn may_journal(&self) -> bool;
 
-    /// Opens a log on another thread ([`OpenJob::run`]); it comes back through [`super::Executor::log_opened`]. Giving
-    /// the job back, as a world without threads does, has it run at once.
+    /// Runs [`OpenJob::run`] on another thread, and passes the result to [`super::Executor::log_opened`]. An
+    /// environment without threads returns the job, and the executor runs it at once.
     fn open_log(&mut self, job: OpenJob<D>) -> Option<OpenJob<D>> {
         Some(job)
     }
 
-    /// Reads from a log on another thread ([`ReadJob::run`]); it comes back through [`super::Executor::read_done`]. Giving the
-    /// job back has it run at once.
+    /// Runs [`ReadJob::run`] on another thread, and passes the result to [`super::Executor::read_done`]. The executor
+    /// runs a returned job at once.
     fn read(&mut self, job: ReadJob<D>) -> Option<ReadJob<D>> {
         Some(job)
     }
 
-    /// Runs a compaction on another thread ([`CompactionJob::run`]); it comes back through
-    /// [`super::Executor::compaction_done`]. At most one of this shard's is under way; worlds with several shards run one
-    /// at a time all the same, for the sake of disk and memory.
+    /// Runs [`CompactionJob::run`] on another thread, and passes the result to [`super::Executor::compaction_done`].
+    /// Each shard has at most one job. To limit disk and memory use, an environment with several shards still runs one
+    /// job at a time.
     fn compact(&mut self, job: CompactionJob<D>);
 
-    /// Writes and renames files on another thread ([`FileWork::run`]); it comes back through
-    /// [`super::Executor::files_done`]. Giving the job back, as a world without threads does, has it run at once.
+    /// Runs [`FileWork::run`] on another thread, and passes the result to [`super::Executor::files_done`]. The executor
+    /// runs a returned job at once.
     fn work_on_files(&mut self, work: FileWork<D>) -> Option<FileWork<D>> {
         Some(work)
     }
 
-    /// Frees on another thread, at any time or never: a start finds what is left. Giving it back has it freed at once.
+    /// Frees the trash on another thread, at any time or never, since the next start finds the remains. The executor
+    /// frees returned trash at once.
     fn free(&mut self, trash: Trash<D>) -> Option<Trash<D>> {
         Some(trash)
     }
 
-    /// A sync failed: what it covered may be gone from the page cache without ever having reached the disk, so
-    /// nothing that this process says about it can be trusted any more. Production aborts the process
-    /// here. If this returns, the executor performs nothing ever after.
+    /// Reports a failed fsync. The data may have left the page cache without reaching the disk, so this process can no
+    /// longer know what is durable. Production aborts the process here. If the call returns, the executor performs no
+    /// further effect.
     fn sync_failed(&mut self, error: &io::Error);
 
-    /// Runs the allocation on another thread; it comes back through [`super::Executor::allocated`].
+    /// Runs the preallocation on another thread, and passes the result to [`super::Executor::allocated`].
     fn allocate(&mut self, group: GroupId, allocation: Allocation<D>);
 
-    /// The metadata changed: for the node's readers and its other shards.
+    /// Publishes a new metadata image to the broker's view and to the other shards.
     fn publish_image(&mut self, image: Arc<MetadataImage>);
 
-    /// What this node knows of a group's leader changed.
+    /// Reports a change of a group's term, leader or local role.
     fn leader_changed(&mut self, group: GroupId, term: Term, leader: Option<NodeId>, role: Role);
 
-    /// This node has committed its first entry as the leader of a term. For people.
+    /// Reports, for logging, that this replica has committed its first entry as the leader of `term`.
     fn first_commit(&mut self, _group: GroupId, _term: Term) {}
 
-    /// This node is stopping, and has begun to hand the group over. For people.
+    /// Reports, for logging, that this stopping broker has started to transfer the group's leadership.
     fn handing_over(&mut self, _group: GroupId) {}
 
-    /// Something that cannot happen did: for the operator.
+    /// Reports a violated invariant to the operator.
     fn alarm(&mut self, group: GroupId, alarm: ShardAlarm);
 
-    /// A group's storage failed; its replica stays closed. For the operator.
+    /// Reports to the operator that a group's storage failed and its replica is closed.
     fn group_failed(&mut self, group: GroupId, reason: &str);
 
-    /// Before [`Outside::group_failed`], if that is for lost bytes: the replica may heal.
+    /// Reports that a replica lost data and may be repaired. Precedes [`Outside::group_failed`].
     fn group_damaged(&mut self, _group: GroupId) {}
 
-    /// A damaged log is about to be opened again.
+    /// Reports that a repaired log is about to be reopened.
     fn group_repaired(&mut self, _group: GroupId) {}
 
-    /// A log that failed to open is readable now, and its replica is about to be opened.
+    /// Reports that a log which failed to open is readable now, and that its replica is about to be opened.
     fn group_reopened(&mut self, _group: GroupId) {}
 
-    /// A replica that had lost its votes is about to be opened.
+    /// Reports that a replica which had lost its votes is about to be opened.
     fn group_readmitted(&mut self, _group: GroupId) {}
 
-    /// Shipped segments with the entries through this one have replaced a log.
+    /// Reports that shipped segments, with the entries through the given index, have replaced a log.
     fn segments_installed(&mut self, _group: GroupId, _through: Index) {}
 
-    /// The shard has closed its replica of the group: after [`Outside::group_failed`], or for what it found itself. For
-    /// those who tell clients and peers about the group.
+    /// Reports that the shard has closed a replica, after [`Outside::group_failed`] or for a fault that the shard found
+    /// itself. Clients and peers are informed from this call.
     fn replica_closed(&mut self, _group: GroupId, _reason: &str) {}
 
-    /// This node leads the group in this term, and these replicas are in sync now. For those who tell clients.
+    /// Reports the in-sync replicas of a group that this broker leads, for metadata responses.
     fn in_sync(&mut self, _group: GroupId, _term: Term, _nodes: Vec<NodeId>) {}
 
-    /// This node leads the group, and these others lack so many of its entries. For people.
+    /// Reports each follower's lag in entries, for the metrics of a group that this broker leads.
     fn behind(&mut self, _group: GroupId, _nodes: Vec<(NodeId, u64)>) {}
 
-    /// The coordinator is to decide this, and is asked until it has.
+    /// Submits a command to the controller. The command is repeated until the controller has decided it.
     fn report(&mut self, command: CoordinatorCommand);
 
     /// Starts verifying the copies, and later submits [`Event::CopiesVerified`]. An environment without other brokers returns that event at once.
@@ -132,7 +134,7 @@ pub trait Outside<D: Disk> {
         Some(Event::CopiesVerified { group: check.group, assignment: check.assignment })
     }
 
-    /// A log let go of its oldest records: these offsets, the second of them the first that is left, and so many bytes.
+    /// Reports that a log has deleted its oldest records. The offsets are the old and the new log start.
     fn let_go(
         &mut self,
         _group: GroupId,
@@ -142,9 +144,9 @@ pub trait Outside<D: Disk> {
     ) {
     }
 
-    /// A group was deleted here.
+    /// Reports that a group's replica was deleted from this broker.
     fn group_deleted(&mut self, group: GroupId);
 
-    /// The shard is drained.
+    /// Reports that the shard has finished draining.
     fn drained(&mut self);
 }

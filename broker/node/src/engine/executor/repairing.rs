@@ -1,4 +1,4 @@
-//! Work on damaged logs. It is done with the other work on files, once nothing else touches the log.
+//! Repairs corrupt logs. Repairs run with the other file operations, once no other job uses the log.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -21,18 +21,18 @@ pub(super) struct Repairs<D: Disk> {
     damaged: BTreeMap<GroupId, DamagedLog<D>>,
 }
 
-/// A log that was closed since bytes of it are lost, or since shipped segments replace it.
+/// A log that was closed because it lost data, or because shipped segments are replacing it.
 pub(super) struct DamagedLog<D: Disk> {
-    /// So many allocations for it have not come back.
+    /// The number of the log's preallocations that are still running.
     allocations: usize,
-    /// Where a read has failed.
+    /// The file in which a read failed.
     pub(super) suspect: Option<PathBuf>,
     repair: Option<Repair<D>>,
-    /// What is to be done: for this replica (`None`), and for each other that has asked.
+    /// The pending work: one order for this replica (key `None`), and one for each peer that requested entries.
     orders: BTreeMap<Option<NodeId>, RepairOrder<Payload>>,
 }
 
-/// One order, for another thread.
+/// One repair order, to run on another thread.
 pub(super) struct RepairJob<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -43,7 +43,7 @@ pub(super) struct RepairJob<D: Disk> {
     order: RepairOrder<Payload>,
 }
 
-/// What became of a [`RepairJob`].
+/// The result of a [`RepairJob`].
 pub(super) struct RepairJobDone<D: Disk> {
     group: GroupId,
     repair: Option<Repair<D>>,
@@ -52,7 +52,7 @@ pub(super) struct RepairJobDone<D: Disk> {
 
 enum RepairResult {
     Own(RepairOutcome),
-    /// The log is durable up to there and committed through that entry, unless it is as it was.
+    /// The new durable floor and commit index. After an error, the log is unchanged.
     Installed(Result<(Position, Index), AdoptError>),
     Salvaged {
         to: NodeId,
@@ -66,7 +66,7 @@ impl<D: Disk> RepairJob<D> {
         let Self { disk, dir, group, floor, suspect, mut repair, order } = self;
         let outcome = match (order, &mut repair) {
             (RepairOrder::Locate, _) => {
-                // What cannot be read is rebuilt.
+                // A log that cannot be read is rebuilt instead of repaired.
                 repair = Repair::locate(disk, &dir, group, floor, suspect.as_deref()).ok().flatten();
                 Ok(repair
                     .as_ref()
@@ -121,7 +121,7 @@ impl<D: Disk> Repairs<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Closes a log that is to be repaired.
+    /// Closes a log and marks it for repair.
     pub(super) fn set_damaged(&mut self, group: GroupId) -> &mut DamagedLog<D> {
         let allocations = self.logs.close(group);
         self.openings.stop_replay(group);
@@ -141,14 +141,15 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         if matches!(order, RepairOrder::Discard) {
-            // Whatever this replica has acknowledged was in an earlier term, and it has no part in electing a leader of a later one.
+            // Move to a new term, so that all of this replica's acknowledgements belong to earlier terms. As a joining
+            // replica, it helps to elect no later leader.
             let term = self.state.get(group).hard_state.term.next();
             self.state.set_hard_state(group, HardState { term, voted_for: None, joining: true });
             self.set_damaged(group);
         }
         if matches!(order, RepairOrder::Install { .. }) {
             if !self.logs.groups.contains_key(&group) {
-                // It has just failed, and the shard is about to hear so.
+                // The log has just failed, and the shard will be notified.
                 return;
             }
             self.set_damaged(group);
@@ -161,7 +162,7 @@ impl<D: Disk> Executor<D> {
             (None, RepairOrder::Serve { to, range }) => {
                 self.defer(group, ReadOrder::Range { to, range }, outside, answers)
             }
-            // The shard has closed it: the files are sound, and lack their end.
+            // The shard closed the replica itself: the files are intact, but their last entries are missing.
             (None, _) => answers.push(Event::Repaired { group, outcome: RepairOutcome::Failed }),
         }
     }
@@ -175,7 +176,7 @@ impl<D: Disk> Executor<D> {
         outside: &mut impl Outside<D>,
         answers: &mut Vec<Event<Payload>>,
     ) {
-        // One that is being opened is asked again.
+        // If the log is still being opened, the peer asks again later.
         let Some(open) = self.logs.touch(group) else { return };
         let EntryRange { previous, last } = range;
         let is_held = open.log.holds(previous) && open.log.holds(last);
@@ -191,7 +192,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Between two sync rounds. The hard state has to be durable: a log that is opened again vouches for it.
+    /// Returns the next repair job. Call this between sync rounds. A repair waits for the group's hard state to be
+    /// durable, because reopening the log reports that state as durable.
     pub(super) fn next_repair(&mut self) -> Option<RepairJob<D>> {
         let ready = self.repairs.damaged.iter().filter(|(group, damaged)| {
             let is_quiet = damaged.allocations == 0 && !self.compactions.is_compacting(**group);
@@ -221,7 +223,7 @@ impl<D: Disk> Executor<D> {
     ) {
         match installed {
             Ok((floor, through)) => {
-                // Else opening would write it all again.
+                // Without the floor, opening the log would rewrite all of the installed data.
                 self.state.note_floor(group, floor);
                 self.state.note_commit(group, through);
                 self.rounds.note_lazy();
@@ -229,7 +231,7 @@ impl<D: Disk> Executor<D> {
                 outside.segments_installed(group, through);
             }
             Err(error) => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "shipped segments cannot be installed now")
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to install shipped segments")
             }
         }
     }
@@ -244,7 +246,7 @@ impl<D: Disk> Executor<D> {
         if let Err(AdoptError::SyncFailed { source, .. }) = &result {
             return self.rounds.fail(source, outside);
         }
-        // It may have been deleted meanwhile.
+        // The group may have been deleted meanwhile.
         let Some(damaged) = self.repairs.damaged.get_mut(&group) else { return };
         damaged.repair = repair;
         let outcome = match result {
@@ -264,7 +266,7 @@ impl<D: Disk> Executor<D> {
                 );
             }
             Err(error) => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "the log cannot be repaired now");
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to repair the log");
                 RepairOutcome::Failed
             }
         };

@@ -1,8 +1,8 @@
-//! Idle groups let go of their files and maps: an idle partition costs no descriptor and no mapping.
+//! Closes the files and memory maps of idle logs, so that an idle partition costs no descriptor and no mapping.
 //!
-//! There is no timer for each group. Groups that are read or written are noted; once an interval, those that were
-//! noted an interval ago and not since are put to rest. Where many are noted at once, as at a start, the earlier ones are put
-//! to rest sooner: a process with few descriptors keeps some for its connections.
+//! There is no timer per group. Logs are marked when they are read or written, and a periodic check closes those that
+//! stayed unmarked for a whole interval. When many logs are active at once, as at startup, the older ones are closed
+//! early. That leaves descriptors for connections in a process with a low limit.
 
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
@@ -11,30 +11,30 @@ use raftline_storage::{Disk, OPEN_FILES_MAX};
 use super::open_logs::{Group, OpenLogs};
 use crate::limits;
 
-/// Which groups may have files open.
+/// The recently used logs, which may have open files.
 #[derive(Debug)]
 pub(super) struct Resting {
-    /// How many files those that are noted may have open, and as many again those noted before.
+    /// The limit on open files of the logs in `awake`. The logs in `cooling` may have as many again.
     files_max: usize,
-    /// How many groups may be noted before their files are counted again.
+    /// The length of `awake` at which open files are counted again.
     awake_max: usize,
-    /// Touched since the last look, once each.
+    /// Logs used since the last check, each listed once.
     awake: Vec<GroupId>,
-    /// Touched between the look before that and the last one.
+    /// Logs used in the interval before the last check.
     cooling: Vec<GroupId>,
-    /// When the last look was. `None` while no file is open.
+    /// The time of the last check, or `None` while no file is open.
     looked: Option<Monotonic>,
-    /// Some were still to be synced when others needed their place.
+    /// True if logs should have been closed early but still had writes to fsync.
     is_crowded: bool,
-    /// When files were counted last because those that are awake may open more.
+    /// The time of the last periodic count of open files.
     counted: Option<Monotonic>,
-    /// How many were put to rest since the shard was last said to have calmed down.
+    /// The number of logs closed since `take_calm` last returned true.
     rested: usize,
     has_calmed: bool,
 }
 
 impl Resting {
-    /// For logs that have at most about so many files open.
+    /// Creates a tracker that keeps about `files_max` files open at most.
     pub(super) fn new(files_max: usize) -> Self {
         let files_max = files_max / 2;
         let awake_max = (files_max / OPEN_FILES_MAX).max(1);
@@ -51,14 +51,14 @@ impl Resting {
         }
     }
 
-    /// When to look again.
+    /// Returns the time of the next check.
     pub(super) fn deadline(&self) -> Option<Monotonic> {
         self.looked.map(|looked| looked + limits::REST_INTERVAL)
     }
 }
 
 impl<D: Disk> OpenLogs<D> {
-    /// A group that is about to be read or written.
+    /// Returns an open log that is about to be read or written, and marks it as active.
     pub(super) fn touch(&mut self, group: GroupId) -> Option<&mut Group<D>> {
         let is_asleep = self.groups.get(&group).is_some_and(|open| !open.awake);
         if is_asleep && self.resting.awake.len() >= self.resting.awake_max {
@@ -72,14 +72,16 @@ impl<D: Disk> OpenLogs<D> {
         Some(open)
     }
 
-    /// Makes room for one more if those that are awake have as many files open as they may: first each keeps one alone.
+    /// Counts the open files of the active logs. At the limit, first reduces each active log to one file, and then
+    /// closes the least recently used logs.
     fn count_files(&mut self) {
         let files = |logs: &Self| {
             let open = |group: &GroupId| logs.groups.get(group).map_or(0, |open| open.log.files_open());
             logs.resting.awake.iter().map(open).sum::<usize>()
         };
         let mut left = self.resting.files_max.saturating_sub(files(self)) / OPEN_FILES_MAX;
-        // Nearly full counts as full: the last few places would each cost another count of thousands.
+        // Nearly full counts as full, because each of the last few slots would cost another count over thousands of
+        // logs.
         let few = self.resting.files_max / 32;
         if left <= few {
             for group in &self.resting.awake {
@@ -97,7 +99,7 @@ impl<D: Disk> OpenLogs<D> {
         }
     }
 
-    /// Closes what logs have open, but for what is still to be synced: something has to be opened that cannot wait.
+    /// Closes all log files except those that await an fsync, to free descriptors for urgent work.
     pub(super) fn close_files(&mut self) {
         for open in self.groups.values_mut() {
             open.log.rest();
@@ -111,12 +113,12 @@ impl<D: Disk> OpenLogs<D> {
         std::mem::take(&mut self.resting.has_calmed)
     }
 
-    /// Puts those to rest that nothing touched for an interval.
+    /// Closes the files of logs that were unused for a whole interval.
     pub(super) fn rest_some(&mut self, now: Monotonic) {
         if self.resting.is_crowded {
             self.rest_cooling();
         }
-        // Those that are awake may open more files, each.
+        // Each active log may have opened more files since the last count.
         if self.resting.awake.len().saturating_mul(OPEN_FILES_MAX) > self.resting.files_max
             && self.resting.counted.is_none_or(|counted| now >= counted + limits::FILES_COUNT_INTERVAL)
         {
@@ -139,12 +141,12 @@ impl<D: Disk> OpenLogs<D> {
         self.resting.looked = (!self.resting.cooling.is_empty()).then_some(now);
     }
 
-    /// Puts those to rest that were not touched since the last look, and looks which were.
+    /// Closes the files of the logs that were not used since the last check, and starts a new interval.
     fn rest_cooling(&mut self) {
         let mut busy = Vec::new();
         for group in std::mem::take(&mut self.resting.cooling) {
             match self.groups.get_mut(&group).filter(|open| !open.awake) {
-                // What was written is synced through the file that it was written to.
+                // Written data must be fsynced through the descriptor that wrote it.
                 Some(open) if open.unwritten || self.dirty.contains(&group) => busy.push(group),
                 Some(open) => {
                     open.log.rest();

@@ -1,4 +1,4 @@
-//! A sync round: everything that a shard wrote since its last one, made durable together.
+//! Sync rounds, each of which makes all of a shard's writes since the previous round durable.
 
 use std::io;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
 
-/// What one round makes durable. Comes back through [`super::Executor::sync_done`].
+/// The fsyncs of one round. The round returns through [`super::Executor::sync_done`].
 pub struct SyncRound<D: Disk> {
     pub(super) disk: D,
     pub(super) logs: Vec<(GroupId, SyncTicket<D>)>,
@@ -22,7 +22,8 @@ pub struct SyncRound<D: Disk> {
 }
 
 impl<D: Disk> SyncRound<D> {
-    /// How many files are to be synced: the journal, one of each log that it does not carry, and that of the hard states.
+    /// Returns the number of files to fsync: the journal, the state file, and one for each log that the journal does
+    /// not cover.
     #[must_use]
     pub fn files(&self) -> u64 {
         self.logs.len() as u64 - self.journaled()
@@ -30,19 +31,20 @@ impl<D: Disk> SyncRound<D> {
             + u64::from(self.state.is_some())
     }
 
-    /// Whether no second thread could help with it.
+    /// Returns true if the round is a single fsync, so that a second thread cannot speed it up.
     #[must_use]
     pub fn is_one_sync(&self) -> bool {
         self.files() == 1 && self.logs.iter().all(|(_, log)| log.files().len() <= 1 && log.dirs().is_empty())
     }
 
-    /// How many logs the journal carries.
+    /// Returns the number of logs that the journal covers.
     #[must_use]
     pub fn journaled(&self) -> u64 {
         self.journal.as_ref().map_or(0, |write| write.logs() as u64)
     }
 
-    /// Splits the work into at most `parts` that may run side by side. The round has succeeded when all of them have.
+    /// Splits the round into at most `parts` parts that may run in parallel. The round succeeds only if every part
+    /// does.
     #[must_use]
     pub fn split(&self, parts: usize) -> Vec<SyncPart<D>> {
         let mut set = SyncSet::new(self.disk.clone());
@@ -58,15 +60,15 @@ impl<D: Disk> SyncRound<D> {
         set.split(parts)
     }
 
-    /// Does all of it on this thread.
+    /// Runs the whole round on the calling thread.
     ///
     /// # Errors
-    /// Whatever the disk said first. The round must not be run again then: a later success would prove nothing.
+    /// Returns the first I/O error. Do not run the round again, because a later success would prove nothing.
     pub fn run(&self) -> io::Result<()> {
         self.split(1).iter().try_for_each(SyncPart::run)
     }
 
-    /// The groups whose logs it covers.
+    /// Returns the groups whose logs the round covers.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.logs.iter().map(|(group, _)| *group)
     }
@@ -82,15 +84,15 @@ pub(super) struct SyncRounds {
 enum SyncState {
     Idle,
     InFlight,
-    /// A sync failed: nothing is performed any more.
+    /// An fsync failed, and no further effect is performed.
     Failed,
 }
 
-/// Whether durable floors or commit hints have changed since they were flushed.
+/// Whether durable floors or commit hints have changed since their last flush.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LazyState {
     Clean,
-    /// They have, in this turn.
+    /// They first changed in this turn.
     Changed,
     ChangedSince(Monotonic),
 }
@@ -152,7 +154,7 @@ impl SyncRounds {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Everything written and not yet covered, as one round; `None` if there is nothing.
+    /// Collects all unsynced writes into a round. Returns `None` if there are none.
     pub(super) fn begin_round(
         &mut self,
         now: Monotonic,
@@ -162,7 +164,7 @@ impl<D: Disk> Executor<D> {
         let state = self.begin_state(now, lazy);
         let mut logs = self.logs.begin_sync(outside);
         if !self.state.is_due(Lazy::Hold) {
-            // What is due of the state file is in this round, or was in an earlier one.
+            // Every pending state file record is in this round or an earlier one.
             self.deletions.round_begun();
         }
         if state.is_none() && logs.is_empty() {
@@ -174,7 +176,7 @@ impl<D: Disk> Executor<D> {
         Some(SyncRound { disk: self.disk.clone(), logs, state, journal })
     }
 
-    /// A round came back.
+    /// Handles the result of a sync round, and reports the writes that are now durable.
     pub fn sync_done(
         &mut self,
         round: SyncRound<D>,
@@ -183,10 +185,10 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) {
         if self.rounds.has_failed() {
-            // Another sync failed meanwhile: nothing that this one says counts.
+            // Another fsync failed meanwhile, so this result cannot be trusted.
             return;
         }
-        assert!(self.rounds.is_in_flight(), "a round came back that was not in flight");
+        assert!(self.rounds.is_in_flight(), "received the result of a sync round that was not in flight");
         if let Err(error) = result {
             self.rounds.fail(error, outside);
             return;
@@ -194,7 +196,7 @@ impl<D: Disk> Executor<D> {
         self.rounds.sync = SyncState::Idle;
         self.deletions.round_done();
         for (group, ticket) in round.logs {
-            // It may have been deleted, or have failed, meanwhile.
+            // The group may have been deleted or closed meanwhile.
             if let Some(open) = self.logs.groups.get_mut(&group) {
                 let last = open.log.durable_through(ticket.through());
                 self.state.note_floor(group, open.log.durable_position());
@@ -218,28 +220,28 @@ impl<D: Disk> Executor<D> {
             self.garbage.nameless.extend(self.state.done(ticket));
             self.release_readmitted(outside, answers);
             if self.state.is_due(Lazy::Flush) {
-                // No record says yet that these hard states are synced: if nothing else is flushed, one has to be
-                // written for that alone, or damage to the last of them would look like a torn tail.
+                // No later record yet marks these hard states as fsynced. Schedule one, or corruption of the last hard
+                // state would look like a torn tail.
                 self.rounds.note_lazy();
             }
         }
         self.write_floors();
     }
 
-    /// Writes what is due of the state file.
+    /// Writes the pending state file records, and returns the ticket for their fsync.
     fn begin_state(&mut self, now: Monotonic, lazy: Lazy) -> Option<StateTicket<D>> {
         match self.state.begin_sync(lazy) {
-            // All of it stays due: the votes among it are withheld until there is room, or a descriptor, again.
+            // All records stay pending, so their votes are withheld until disk space or a descriptor is available.
             Err(error) => {
                 self.shortages.lacks.descriptors |= is_shortage(&error);
                 self.shortages.lacks.room |= error.kind() == io::ErrorKind::StorageFull;
                 if self.shortages.may_warn(now) {
-                    tracing::warn!(%error, "the state file cannot be written now: votes and terms wait");
+                    tracing::warn!(%error, "failed to write the state file: votes and term changes are delayed");
                 }
                 self.rounds.lazy = LazyState::ChangedSince(now);
                 if error.kind() == io::ErrorKind::StorageFull {
-                    // What makes room does not wait for room. Should the process die now, its next one may take such a
-                    // group for a damaged one until it hears of the deletion.
+                    // Deletions free disk space, so they must not wait for it. If the process dies now, the next one
+                    // may treat such a group as corrupt until it learns of the deletion.
                     self.deletions.skip_round();
                 }
                 None

@@ -1,4 +1,4 @@
-//! Effects that read a group's log: for followers, and for those who ask about offsets.
+//! Reads of a group's log for replication, offset queries and snapshots, and the handling of read errors.
 
 use crate::engine::readmission::VOTES_LOST;
 use bytes::Bytes;
@@ -35,7 +35,7 @@ impl Replicate {
 
     fn answer(&self, up_to: Index, bytes: u64, outcome: ReplicateOutcome) -> Event<Payload> {
         let Self { group, to, from, message: Message::Append { term, .. }, .. } = *self else {
-            panic!("entries go out with an append: {:?}", self.message)
+            panic!("entries must be sent in an Append message: {:?}", self.message)
         };
         Event::Replicated { group, replicated: Replicated { to, term, from, up_to, bytes, outcome } }
     }
@@ -60,7 +60,7 @@ impl OffsetSearch {
         log.defer_search(key, self.from, move |excerpt| self.run(excerpt))
     }
 
-    /// Looks from wherever the log starts now: retention cannot take away what it asks for.
+    /// Searches from the current log start, so that concurrent retention cannot make the search fail.
     fn run<D: Disk>(self, log: &Log<D>) -> Result<OutReply, ReadError> {
         let Self { by, from, up_to, .. } = self;
         if log.next_offset() < up_to {
@@ -80,7 +80,8 @@ impl OffsetSearch {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Sends entries to a follower, as they stand in the log: at once if they are in memory.
+    /// Sends entries to a follower exactly as they are stored. Cached entries are sent at once, and others after a
+    /// background read.
     pub(super) fn replicate(
         &mut self,
         replicate: Replicate,
@@ -90,13 +91,13 @@ impl<D: Disk> Executor<D> {
         let Replicate { group, from, up_to, bytes_max, headers_only, .. } = replicate;
         self.logs.write(group, &mut self.shortages);
         let Some(open) = self.logs.touch(group).filter(|open| !open.refused) else {
-            // What should be sent may not be in the log. The answer to the refused append comes before any retry.
+            // The entries may be missing from the log. The shard learns of the failed append before it retries.
             return answers.push(replicate.unsent(ReplicateOutcome::Busy));
         };
         let read = if from == up_to {
             Some(Ok(EntriesRead { up_to, ..EntriesRead::default() }))
         } else {
-            // A witness gets headers with checksums of their own.
+            // A witness gets headers with new checksums and cannot verify the originals, so they are verified here.
             let receiver = if headers_only { Receiver::Trusts } else { Receiver::Checks };
             open.log.read_entries_in_memory(receiver, from, up_to, bytes_max)
         };
@@ -106,7 +107,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Sends the entries that another thread has `found`, or else those that the log finds.
+    /// Sends the entries that a reader thread has `found`, or reads them from the log if it found none.
     pub(super) fn replicate_late(
         &mut self,
         replicate: Replicate,
@@ -152,8 +153,9 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Sends a message without entries. One that vouches for entries leaves only once they are in the log: a follower
-    /// says "held in memory" in the turn in which they came, and a produce may be acknowledged for that.
+    /// Sends a message without entries. An acknowledgement is sent only after its entries have been written: a follower
+    /// reports entries as received in the turn of their arrival, and the leader may acknowledge a produce on that
+    /// basis.
     pub(super) fn say(
         &mut self,
         group: GroupId,
@@ -164,16 +166,18 @@ impl<D: Disk> Executor<D> {
         if let Message::AppendReply { result: AppendResult::Matched { .. }, .. } = message {
             self.logs.write(group, &mut self.shortages);
             if self.logs.groups.get(&group).is_none_or(|open| open.refused) {
-                // What it vouches for is not there. The leader asks again; by then the shard knows.
+                // The acknowledged entries are missing. The leader will retry, and by then the shard knows of the
+                // failure.
                 return;
             }
         }
         let body = PeerBody::Raft { message, entries: Vec::new() };
-        // Refused is as good as lost on the way, which raft copes with.
+        // A rejected message is like a lost one, which Raft tolerates.
         let _ = send(outside, urgency, to, PeerMessage { group, body });
     }
 
-    /// Has a log examine a place where a scrub stopped, and closes it if it is corrupt. Returns true if it is open and intact there.
+    /// Checks the position at which a scrub stopped, and closes the log if it is corrupt. Returns true if the log is
+    /// open and intact there.
     pub fn examine(
         &mut self,
         suspect: Suspect,
@@ -181,7 +185,7 @@ impl<D: Disk> Executor<D> {
         answers: &mut Vec<Event<Payload>>,
     ) -> bool {
         let Suspect { group, sequence, at } = suspect;
-        // Most often the file's entries end there. That is no use of the log, and keeps none from its rest.
+        // Usually the scrub has only reached the end of the file's entries. That must not mark an idle log as active.
         if self.logs.groups.get(&group).is_some_and(|open| open.log.has_written(sequence, at))
             && let Some(open) = self.logs.touch(group)
             && let Err(error) = open.log.examine(sequence, at)
@@ -192,7 +196,7 @@ impl<D: Disk> Executor<D> {
         self.logs.groups.contains_key(&group)
     }
 
-    /// Closes the logs of which a file has gone.
+    /// Closes every log that has a file missing from `listing`.
     pub fn check_listed(
         &mut self,
         listing: &Listing,
@@ -208,8 +212,8 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// What could not be read. A log that has lost bytes is closed, and its replica with it: if it led, a sound one takes
-    /// over, and whoever asked finds the bytes there.
+    /// Handles a read error. A log that has lost data is closed, with its replica. If the replica was the leader, an
+    /// intact replica takes over and serves the data.
     pub(super) fn read_failed(
         &mut self,
         group: GroupId,
@@ -221,11 +225,11 @@ impl<D: Disk> Executor<D> {
             self.set_damaged(group).suspect = Some(file.clone());
             self.fail(group, FailureCause::Damage, format!("{error}. {PUT_IT_BACK}"), outside, answers);
         } else if !matches!(error, ReadError::Trimmed { .. }) {
-            tracing::warn!(partition = self.logs.name_of(group), %error, "entries could not be read now");
+            tracing::warn!(partition = self.logs.name_of(group), %error, "failed to read log entries");
         }
     }
 
-    /// Answers a query for an offset with what another thread has `found`, or else with what the log finds.
+    /// Answers an offset query with the result that a reader thread has `found`, or searches the log if it found none.
     pub(super) fn find_offset(
         &mut self,
         group: GroupId,
@@ -247,7 +251,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Answers with a part of a machine's snapshot.
+    /// Answers a request with one part of a state machine's snapshot.
     pub(super) fn read_snapshot(
         &mut self,
         request: RequestId,
@@ -277,11 +281,11 @@ impl<D: Disk> Executor<D> {
         outside.reply(request, reply);
     }
 
-    /// A reply with what only the log knows of it.
+    /// Adds the details that only the executor knows to a reply.
     pub(super) fn completed(&self, reply: Reply) -> OutReply {
         match reply {
             Reply::Described(Some(mut description)) => {
-                // The shard knows none of a log that is not open.
+                // The shard does not know the term of a log that is not open.
                 description.term = description.term.max(self.state.get(description.group).hard_state.term);
                 if self.voteless.groups.contains_key(&description.group) {
                     description.failure = Some(VOTES_LOST.to_owned());
@@ -306,7 +310,7 @@ fn send<D: Disk>(
     to: NodeId,
     message: PeerMessage,
 ) -> SendOutcome {
-    // Clients wait until other brokers know of a change of the metadata.
+    // Metadata messages are never delayed, because clients wait for all brokers to apply a change.
     if urgency == Urgency::Unhurried && message.group != GroupId::COORDINATOR {
         outside.send_unhurried(to, message)
     } else {
@@ -314,7 +318,7 @@ fn send<D: Disk>(
     }
 }
 
-/// Entries that were read and verified, with a gap for each batch.
+/// Replaces each record batch in verified `entries` with a gap entry.
 fn without_records(mut entries: &[u8]) -> Bytes {
     let mut kept = Vec::new();
     while let Ok(header) = EntryHeader::decode(entries)
@@ -331,7 +335,7 @@ fn without_records(mut entries: &[u8]) -> Bytes {
     kept.into()
 }
 
-/// Who gets no answer asks again.
+/// Sends a repair or shipping message. A rejection is ignored, because the requester retries.
 pub(super) fn send_side<D: Disk>(
     group: GroupId,
     to: NodeId,

@@ -1,4 +1,5 @@
-//! Segments that are shipped: read on another thread, and stored with the other work on files.
+//! Segment shipping. The sender reads chunks on a reader thread, and the receiver stores them with its other file
+//! operations.
 
 use std::collections::BTreeSet;
 
@@ -14,24 +15,24 @@ use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::limits;
 
-/// What has been shipped to this shard.
+/// The shipped segments that this shard is receiving.
 pub(super) struct Arrivals<D: Disk> {
     pub(super) jobs: Vec<StagingJob<D>>,
-    /// Logs that have shipped segments beside them.
+    /// Logs with staged segments that are not installed yet.
     pub(super) staged: BTreeSet<GroupId>,
-    /// Less than this is not shipped from here.
+    /// The smallest total size of sealed segments that this shard ships.
     bytes_min: u64,
 }
 
-/// For another thread.
+/// A job that stores or discards staged data, to run on another thread.
 pub(super) struct StagingJob<D: Disk> {
     group: GroupId,
     staging: Staging<D>,
-    /// What is to be stored, and who sent it; `None`: all is to be removed.
+    /// The sender, description and data of the chunk to store. `None` discards all staged segments.
     chunk: Option<(NodeId, SegmentChunk, Bytes)>,
 }
 
-/// What became of a chunk.
+/// The result of storing a chunk.
 pub(super) struct StagingJobDone {
     group: GroupId,
     from: NodeId,
@@ -44,7 +45,7 @@ impl<D: Disk> Arrivals<D> {
         Self { jobs: Vec::new(), staged: BTreeSet::new(), bytes_min: limits::SHIPPED_BYTES_MIN }
     }
 
-    /// The group's directory goes, with all in it.
+    /// Drops the pending work of a group whose directory is being deleted.
     pub(super) fn forget(&mut self, group: GroupId) {
         self.staged.remove(&group);
         self.jobs.retain(|job| job.group != group);
@@ -58,7 +59,7 @@ impl<D: Disk> StagingJob<D> {
             return None;
         };
         if chunk.at == 0 {
-            // Retention may have taken the beginning of an earlier shipment.
+            // Retention on the sender may have removed the first segments of an earlier shipment.
             self.staging.discard(chunk.previous);
         }
         Some(StagingJobDone {
@@ -71,7 +72,7 @@ impl<D: Disk> StagingJob<D> {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Sealed segments are shipped from this size of all together on: for worlds whose segments are tiny.
+    /// Sets the smallest total size of sealed segments that is shipped, for simulations with tiny segments.
     #[must_use]
     pub fn shipping_from(mut self, bytes: u64) -> Self {
         self.arrivals.bytes_min = bytes;
@@ -105,7 +106,7 @@ impl<D: Disk> Executor<D> {
                 vec![manifest(&segments)],
                 outside,
             ),
-            // As if it was lost: it comes again.
+            // Drop the chunk as if it were lost. The sender repeats it.
             ShipOrder::Store { .. } if self.arrivals.jobs.len() >= limits::CHUNKS_WAITING_MAX => {}
             ShipOrder::Store { chunk, bytes } => {
                 self.arrivals.staged.insert(group);
@@ -114,7 +115,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// The log takes entries: segments that lie beside it will never be installed.
+    /// Discards a log's staged segments, which can never be installed once the log accepts entries.
     pub(super) fn discard_staged(&mut self, group: GroupId) {
         if self.arrivals.staged.remove(&group) {
             self.queue_staging(group, None);
@@ -135,7 +136,7 @@ impl<D: Disk> Executor<D> {
                 return self.rounds.fail(&source, outside);
             }
             Err(error) => {
-                tracing::warn!(partition = self.logs.name_of(group), %error, "a shipped segment cannot be stored now");
+                tracing::warn!(partition = self.logs.name_of(group), %error, "failed to store a shipped segment");
                 0
             }
         };

@@ -19,12 +19,12 @@ pub(super) struct Shortages<D: Disk> {
     spare_path: PathBuf,
 }
 
-/// What an executor could not do its work for.
+/// The resources that an executor ran out of.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lacks {
-    /// Descriptors: a file could not be opened or made.
+    /// A file could not be opened or created for lack of file descriptors.
     pub descriptors: bool,
-    /// Room, for the coordinator's log or for votes.
+    /// The disk had no space for the metadata log or for votes.
     pub room: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The executor over the simulated disk: what it writes, what it says, and what is left after a crash.
+//! Tests of the executor on a simulated disk: its writes, its answers, and the data that survives a crash.
 
 use super::*;
 use crate::engine::payload::{PeerBody, PeerMessage};
@@ -29,7 +29,7 @@ mod world;
 use world::{GROUP, Machine, PEER};
 
 #[test]
-fn appended_entries_are_durable_after_the_sync_and_there_after_a_crash() {
+fn appended_entries_are_durable_after_the_sync_and_survive_a_crash() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[3, 1]);
@@ -42,7 +42,7 @@ fn appended_entries_are_durable_after_the_sync_and_there_after_a_crash() {
     );
     machine.append(1, &[5]);
     machine.turn();
-    // The third entry was never synced: it may or may not be there, the others must.
+    // The third entry was never fsynced and may be lost. The others must survive.
     for seed in 0..20 {
         let mut after = machine.after_power_cut(seed);
         let (entries, recovered) = after.open(GROUP);
@@ -55,7 +55,7 @@ fn appended_entries_are_durable_after_the_sync_and_there_after_a_crash() {
 }
 
 #[test]
-fn one_round_is_in_flight_and_the_next_gathers_what_came_meanwhile() {
+fn writes_during_a_round_are_collected_into_the_next_round() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.open(GroupId(9));
@@ -102,19 +102,19 @@ fn a_client_batch_is_stamped_and_otherwise_untouched() {
 }
 
 #[test]
-fn replication_reads_what_this_turn_wrote_within_the_window() {
+fn replication_sends_entries_of_the_same_turn_within_the_byte_limit() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1, 1, 1, 1]);
-    // Not written yet: the Replicate of the same turn has to do that first.
+    // The entries are still buffered, so `Replicate` must write them first.
     let one = u64::from(u32::try_from(world::batch_of(1).len()).unwrap()) + 48;
     let (outcome, up_to, bytes) = machine.replicate(1, 5, 2 * one + 1, 1);
     assert_eq!((outcome, up_to), (ReplicateOutcome::Sent, 3));
     assert_eq!(bytes.len() as u64, 2 * one);
-    // At least one, however small the window.
+    // At least one entry is sent, however small the limit is.
     let (outcome, up_to, _) = machine.replicate(3, 5, 1, 1);
     assert_eq!((outcome, up_to), (ReplicateOutcome::Sent, 4));
-    // A bare append carries nothing.
+    // An empty range sends an append without entries.
     let (outcome, up_to, bytes) = machine.replicate(5, 5, 1, 1);
     assert_eq!((outcome, up_to, bytes.len()), (ReplicateOutcome::Sent, 5, 0));
     machine.world.peers_are_busy = true;
@@ -123,7 +123,7 @@ fn replication_reads_what_this_turn_wrote_within_the_window() {
 }
 
 #[test]
-fn a_follower_keeps_the_leaders_bytes() {
+fn follower_stores_the_same_bytes_as_the_leader() {
     let mut leader = Machine::new();
     leader.open(GROUP);
     leader.append(2, &[1, 2, 3]);
@@ -137,7 +137,7 @@ fn a_follower_keeps_the_leaders_bytes() {
     follower.accept_again(&run, 3, &bytes);
     let (_, _, copy) = follower.replicate(1, 4, u64::MAX, 2);
     assert_eq!(copy, bytes);
-    // A new leader replaces the last two.
+    // A new leader replaces the last two entries.
     leader.effects.push(Effect::Truncate { group: GROUP, from: Index(2) });
     leader.append_from(2, Offset(1), 5, &[4]);
     leader.turn();
@@ -156,7 +156,7 @@ fn a_follower_keeps_the_leaders_bytes() {
 }
 
 #[test]
-fn a_follower_vouches_for_nothing_that_its_disk_refused() {
+fn follower_does_not_acknowledge_entries_that_it_failed_to_write() {
     let mut leader = Machine::new();
     leader.open(GROUP);
     leader.append(2, &[100, 100]);
@@ -197,7 +197,7 @@ fn a_follower_vouches_for_nothing_that_its_disk_refused() {
         matches!(&sent[..], [PeerMessage { body: PeerBody::Raft { message, .. }, .. }] if *message == vote),
         "votes do not depend on the log: {sent:?}"
     );
-    // With room it says so in the very turn, without waiting for the sync.
+    // With free space, the follower acknowledges in the same turn, before the fsync.
     follower.disk.set_capacity(None);
     follower.accept(&run, 0, &bytes);
     follower.effects.push(matched(2));
@@ -206,7 +206,7 @@ fn a_follower_vouches_for_nothing_that_its_disk_refused() {
 }
 
 #[test]
-fn a_full_disk_keeps_no_log_from_being_cut_or_thrown_away() {
+fn truncate_and_reset_succeed_on_a_full_disk() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1, 1, 1]);
@@ -222,7 +222,7 @@ fn a_full_disk_keeps_no_log_from_being_cut_or_thrown_away() {
     machine.effects.push(Effect::Reset { group: GROUP, start, membership: None });
     assert!(machine.turn().is_empty(), "it is not closed");
     assert_eq!(machine.executor.log(GROUP).unwrap().last(), id(2, 50));
-    // With room it begins to be durable by itself.
+    // Once there is space, the reset becomes durable without another effect.
     machine.disk.set_capacity(None);
     let mut waits = 0;
     while machine.world.rounds.is_empty() {
@@ -236,7 +236,7 @@ fn a_full_disk_keeps_no_log_from_being_cut_or_thrown_away() {
 }
 
 #[test]
-fn a_late_sync_vouches_for_nothing_that_was_replaced() {
+fn round_in_flight_does_not_report_replaced_entries_as_durable() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1, 1, 1]);
@@ -252,7 +252,7 @@ fn a_late_sync_vouches_for_nothing_that_was_replaced() {
 }
 
 #[test]
-fn a_full_disk_is_told_once_with_the_logs_real_end() {
+fn full_disk_is_reported_once_with_the_actual_log_end() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
@@ -263,7 +263,7 @@ fn a_full_disk_is_told_once_with_the_logs_real_end() {
     machine.disk.set_capacity(Some(used));
     machine.append(1, &[200]);
     machine.append(1, &[200]);
-    // What depends on the append is not done.
+    // Entries that failed to append are not replicated.
     let (outcome, up_to, _) = machine.replicate(2, 4, u64::MAX, 1);
     assert_eq!((outcome, up_to), (ReplicateOutcome::Busy, 2));
     machine.append(1, &[1]);
@@ -273,10 +273,10 @@ fn a_full_disk_is_told_once_with_the_logs_real_end() {
             if last == id(1, 1) && next_offset == Offset(1)),
         "{answers:?}"
     );
-    // Reads go on.
+    // Reads still work.
     let (batches, short) = machine.read(0, 1, 1, u64::MAX);
     assert_eq!((batches.len(), short), (1, false));
-    // So do writes, once there is room.
+    // Writes resume once there is space.
     machine.disk.set_capacity(None);
     machine.next = (Index(2), Offset(1));
     machine.append(1, &[1]);
@@ -286,7 +286,7 @@ fn a_full_disk_is_told_once_with_the_logs_real_end() {
 }
 
 #[test]
-fn a_refused_append_is_told_before_what_builds_on_it() {
+fn failed_append_is_reported_before_dependent_answers() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
@@ -303,7 +303,7 @@ fn a_refused_append_is_told_before_what_builds_on_it() {
 }
 
 #[test]
-fn a_truncation_counts_even_in_a_turn_whose_append_failed() {
+fn truncation_applies_in_a_turn_whose_append_failed() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1, 1, 1]);
@@ -319,7 +319,7 @@ fn a_truncation_counts_even_in_a_turn_whose_append_failed() {
 }
 
 #[test]
-fn a_failed_sync_ends_everything() {
+fn failed_fsync_stops_all_effects() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
@@ -340,7 +340,7 @@ fn a_failed_sync_ends_everything() {
 }
 
 #[test]
-fn a_log_that_is_opened_elsewhere_is_there_once_it_comes_back() {
+fn log_opened_in_the_background_is_replayed_when_its_job_returns() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
@@ -362,7 +362,7 @@ fn a_log_that_is_opened_elsewhere_is_there_once_it_comes_back() {
     assert!(answers.is_empty());
     let answers = after.turn();
     assert!(matches!(&answers[..], [Event::Replay { .. }, Event::Opened { .. }]), "{answers:?}");
-    // One that was deleted meanwhile does not come back.
+    // A group that was deleted meanwhile stays deleted.
     after.effects.push(world::open_effect(GroupId(9)));
     after.effects.push(Effect::Delete { group: GroupId(9), followed: Index(5) });
     after.turn();
@@ -390,9 +390,9 @@ fn id(term: u64, index: u64) -> EntryId {
     EntryId::new(Term(term), Index(index))
 }
 
-/// Each of these may wait for the file system's journal: seconds, where much is being deleted.
+/// Creating or renaming a file may wait seconds for the file system's journal during large deletions.
 #[test]
-fn a_log_that_grows_changes_no_names_on_the_shards_thread() {
+fn growing_log_creates_and_renames_no_files_on_the_shard_thread() {
     let mut machine = Machine::new();
     let config = LogConfig { segment_bytes: 200_000, segment_ms: i64::MAX };
     machine.effects.push(Effect::Open { group: GROUP, config });
@@ -413,9 +413,9 @@ fn a_log_that_grows_changes_no_names_on_the_shards_thread() {
     assert_eq!(after.open(GROUP).0.len() as u64, machine.next.0.0 - 1);
 }
 
-/// Renaming waits for the journal, too, and unlinking frees what a file has taken.
+/// A rename also waits for the file system's journal, and an unlink frees the file's extents.
 #[test]
-fn what_is_deleted_goes_beside_the_shards_thread() {
+fn deleted_group_is_removed_off_the_shard_thread() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1; 3]);
@@ -435,7 +435,7 @@ fn what_is_deleted_goes_beside_the_shards_thread() {
 }
 
 #[test]
-fn a_group_that_is_deleted_while_it_is_opened_leaves_nothing() {
+fn group_deleted_while_opening_leaves_no_directory() {
     let mut machine = Machine::new();
     machine.world.opens_elsewhere = true;
     machine.effects.push(world::open_effect(GROUP));

@@ -1,7 +1,7 @@
-//! Trash: what belongs to no log any more, and still takes room.
+//! Trash: files that belong to no log any more but still use disk space.
 //!
-//! It lies beside the logs' directories as `GROUP.NUMBER.deleted`: a deleted group's directory, or one file of a log. No name is
-//! used twice, so it may be freed at any time, also by the next process.
+//! Trash is stored beside the log directories as `GROUP.NUMBER.deleted`, and is either a deleted group's directory or
+//! one file of a log. Names are never reused, so trash may be freed at any time, even by the next process.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,16 +9,16 @@ use std::sync::Arc;
 
 use raftline_storage::{Disk, Log};
 
-/// For [`super::Outside::free`]. Nothing waits for it.
+/// A file or directory for [`super::Outside::free`]. No other work waits for it to be freed.
 pub enum Trash<D: Disk> {
-    /// A directory, whose name is durable; or a file, whose name may not be yet.
+    /// A directory whose trash name is durable, or a file whose trash name may not be durable yet.
     Named(PathBuf),
-    /// A file whose name another one has: closing it frees it.
+    /// An open file that was replaced by a rename. Closing it frees its space.
     Nameless(Arc<D::File>),
 }
 
 impl<D: Disk> Trash<D> {
-    /// In one step, however long that takes. What cannot be removed stays until the next start.
+    /// Frees the trash in one step, however long that takes. After a failure, it stays until the next start.
     pub fn free(self, disk: &D) {
         let Self::Named(path) = self else { return };
         let removed = disk.remove(&path).or_else(|error| match error.kind() {
@@ -32,7 +32,7 @@ impl<D: Disk> Trash<D> {
     }
 }
 
-/// The directory of the log that trash of this name came from; `None` for a file within a deleted directory.
+/// Returns the log directory that the trash came from, or `None` for a file inside a deleted directory.
 pub(crate) fn origin_of(trash: &Path) -> Option<PathBuf> {
     let stem = trash.file_name()?.to_str()?.strip_suffix(SUFFIX)?;
     Some(trash.with_file_name(stem.split_once('.')?.0))
@@ -40,20 +40,20 @@ pub(crate) fn origin_of(trash: &Path) -> Option<PathBuf> {
 
 /// The files and directories of a shard that wait to be freed.
 pub(super) struct Garbage<D: Disk> {
-    /// Files of segments that are no part of their logs any more.
+    /// Segment files that their logs have dropped, and that are not renamed yet.
     pub(super) old_files: Vec<PathBuf>,
-    /// Renamed, and to be freed.
+    /// Paths that already have a trash name.
     pub(super) renamed: Vec<PathBuf>,
-    /// Segments whose names others have, to be closed elsewhere.
+    /// Open files that were replaced by a rename, to be closed on another thread.
     pub(super) nameless: Vec<Arc<D::File>>,
     names: TrashNames,
 }
 
 impl<D: Disk> Garbage<D> {
-    /// Notes what earlier processes have not freed. The first shard has it freed, from its first turn on.
+    /// Finds the trash that earlier processes left. Only shard 0 frees it, starting in its first turn.
     ///
     /// # Errors
-    /// A failed sync: nothing may be opened on this disk.
+    /// Fails if the directory's fsync fails. No log may then be opened on this disk.
     pub(super) fn find(disk: &D, groups_dir: &Path, shard: u32) -> io::Result<Self> {
         let mut names = TrashNames::default();
         let mut found = disk.list(groups_dir).unwrap_or_default();
@@ -70,7 +70,7 @@ impl<D: Disk> Garbage<D> {
         self.renamed.len() + self.old_files.len() + self.nameless.len()
     }
 
-    /// Takes over what a log wants removed.
+    /// Collects the files that a log has dropped.
     pub(super) fn gather(&mut self, log: &mut Log<D>) {
         self.old_files.extend(log.take_removed());
         self.nameless.extend(log.take_nameless());
@@ -97,14 +97,15 @@ impl<D: Disk> Garbage<D> {
     }
 }
 
-/// Counts on from the highest number that a start has found. Shards differ in their groups.
+/// A generator of trash names, which counts on from the highest number found at startup. Shards cannot collide, because
+/// their groups differ.
 #[derive(Default)]
 struct TrashNames {
     last: u64,
 }
 
 impl TrashNames {
-    /// Says whether a name beside the logs is that of trash, and never gives that name out.
+    /// Returns true if `name` is a trash name, and ensures that it is never generated again.
     fn note(&mut self, name: &str) -> bool {
         let Some(stem) = name.strip_suffix(SUFFIX) else { return false };
         let number = stem.split_once('.').and_then(|(_, number)| number.parse().ok());
@@ -112,12 +113,12 @@ impl TrashNames {
         true
     }
 
-    /// For a log's directory, or for a file of it.
+    /// Returns a new trash name for a log's directory or one of its files.
     fn next(&mut self, log_dir: &Path) -> PathBuf {
         self.last = self.last.wrapping_add(1);
         log_dir.with_extension(format!("{}{SUFFIX}", self.last))
     }
 }
 
-/// With it a name is not a number, so no group's.
+/// The suffix of trash names. It keeps them from parsing as group ids.
 const SUFFIX: &str = ".deleted";

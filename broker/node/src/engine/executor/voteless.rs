@@ -1,4 +1,5 @@
-//! Replicas whose votes are lost stay closed, each until enough others have told their terms (docs/decisions/0024).
+//! Keeps each replica that lost its votes closed until enough other brokers have reported their terms
+//! (docs/decisions/0024).
 
 use std::collections::BTreeMap;
 
@@ -10,12 +11,12 @@ use super::{Executor, Outside};
 use crate::engine::payload::Payload;
 use crate::engine::readmission::{Readmitted, VOTES_LOST};
 
-/// What of a shard waits for a readmission, or for that to be durable.
+/// The replicas of a shard that wait to be readmitted, or for their readmission to be durable.
 #[derive(Debug)]
 pub(super) struct Voteless {
-    /// With whether the shard was told that the replica is closed.
+    /// The waiting groups, each with whether its replica was reported to the shard as closed.
     pub(super) groups: BTreeMap<GroupId, bool>,
-    /// What the shard is to hear, once the state file knows its groups.
+    /// The metadata index to report to the shard once the state file durably lists its groups.
     followed: Option<Index>,
 }
 
@@ -27,12 +28,13 @@ impl Voteless {
 }
 
 impl<D: Disk> Executor<D> {
-    /// Takes in what the others have told. What is known already stays as it is, so this may come twice.
+    /// Writes the hard states that were derived from the other brokers' terms. Known hard states are kept, so a
+    /// repeated call is harmless.
     pub fn readmit(&mut self, Readmitted { mut groups, followed }: Readmitted) {
         if self.state.followed() == GROUPS_UNKNOWN {
             self.state.follow(followed);
             self.voteless.followed = Some(followed);
-            // Of these the floors alone have told.
+            // These groups were known only from the floors file.
             for (group, _) in self.voteless.groups.extract_if(.., |group, _| !groups.contains_key(group)) {
                 self.state.remove(group, followed);
             }
@@ -49,7 +51,7 @@ impl<D: Disk> Executor<D> {
         }
     }
 
-    /// Says whether the group may not be opened, and closes it then.
+    /// Closes the replica and returns true if it has lost its votes.
     pub(super) fn refuses_voteless(
         &mut self,
         group: GroupId,
@@ -62,7 +64,8 @@ impl<D: Disk> Executor<D> {
         true
     }
 
-    /// After a round: a log that is opened vouches for its hard state, so that has to be durable.
+    /// Releases the readmitted replicas whose hard states are now durable. They must wait for that, because opening a
+    /// log reports its hard state as durable.
     pub(super) fn release_readmitted(
         &mut self,
         outside: &mut impl Outside<D>,

@@ -1,4 +1,5 @@
-//! Whether what this node knows of the cluster is good enough to answer clients with: it was away, and topics were made.
+//! Decides when a restarted broker's metadata is recent enough to serve clients, since topics may have been created
+//! while it was down.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -8,8 +9,8 @@ use raftline_proto::ids::{GroupId, NodeId};
 use super::{GroupLeader, NodeView};
 
 impl NodeView {
-    /// Waits until this node, `own`, has all metadata that was committed before it started, but not longer than `wait`: then
-    /// clients may be answered ([`NodeView::current`]).
+    /// Waits at most `wait` until broker `own` has applied all metadata committed before its start. Then releases the
+    /// waiters in [`NodeView::current`].
     pub(crate) async fn catch_up(&self, own: NodeId, wait: Duration) {
         let mut changes = self.changes();
         let caught_up = async { while !self.has_caught_up(own) && changes.changed().await.is_ok() {} };
@@ -21,23 +22,23 @@ impl NodeView {
         self.is_current.send_replace(true);
     }
 
-    /// Waits until this node's metadata is as good as it gets soon after a start. A topic that was made while it was away would
-    /// be unknown, and a consumer by pattern would drop it.
+    /// Waits until the metadata has caught up after startup, or that wait has timed out. Otherwise a topic created
+    /// while the broker was down would be unknown, and a consumer that subscribes by pattern would drop it.
     pub(crate) async fn current(&self) {
         // The sender lives as long as this view.
         let _ = self.is_current.subscribe().wait_for(|is_current| *is_current).await;
     }
 
-    /// Whether a topic that is not known to this node, `own`, may be there all the same: it has not heard yet of all that was
-    /// committed before it started.
+    /// Returns true if a topic unknown to broker `own` may still exist, because the broker has not yet applied all
+    /// metadata committed before its start.
     pub(crate) fn may_lack_topics(&self, own: NodeId) -> bool {
         let has_all = self.has_all_topics.load(Ordering::Relaxed) || self.has_caught_up(own);
         self.has_all_topics.store(has_all, Ordering::Relaxed);
         !has_all
     }
 
-    /// Whether an entry of the present leader's term is applied, and with it all that is older, and as much as that leader had
-    /// applied when it was heard.
+    /// Returns true if this broker has applied an entry of the current controller's term, and everything that the
+    /// controller has reported as applied.
     fn has_caught_up(&self, own: NodeId) -> bool {
         let Some(GroupLeader { term, leader: Some(leader), .. }) = self.leader(GroupId::COORDINATOR) else {
             return false;
@@ -57,7 +58,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn a_node_has_caught_up_with_the_leader_that_it_hears() {
+    fn broker_has_caught_up_once_it_matches_the_current_controller() {
         let view = NodeView::default();
         let (own, peer) = (NodeId(1), NodeId(2));
         let knows = |applied, term| {
@@ -74,15 +75,15 @@ mod tests {
         led_by(None, 4);
         assert!(!knows(9, 4), "nobody leads");
         led_by(Some(own), 4);
-        assert!(!knows(9, 3), "what came before may not be committed yet");
+        assert!(!knows(9, 3), "earlier entries may not be committed yet");
         assert!(knows(10, 4));
         led_by(Some(peer), 5);
-        assert!(!knows(11, 5), "it has not said how much there is");
+        assert!(!knows(11, 5), "the controller has not reported its index");
         view.heard_of_applied(peer, Index(12));
         assert!(!knows(11, 5) && !knows(12, 4));
         assert!(view.may_lack_topics(own));
         assert!(knows(12, 5) && !view.may_lack_topics(own));
         led_by(None, 6);
-        assert!(!view.may_lack_topics(own), "it had all that was there before its start");
+        assert!(!view.may_lack_topics(own), "the broker had caught up once");
     }
 }

@@ -12,7 +12,7 @@ fn leader(leader: Option<NodeId>) -> GroupLeader {
     GroupLeader { term: Term(1), leader, role: Role::Follower }
 }
 
-/// A view whose image has one topic of one partition, [`GROUP`].
+/// Returns a view whose image has one topic with the single partition [`GROUP`].
 fn with_topic() -> (NodeView, Arc<TopicImage>) {
     let partitions = vec![PartitionRecord { group: GROUP, replicas: vec![NodeId(1)], changes: None }];
     let topic = TopicImage::new(TopicId(1), "t".into(), partitions, BTreeMap::new());
@@ -25,7 +25,7 @@ fn with_topic() -> (NodeView, Arc<TopicImage>) {
 }
 
 #[tokio::test]
-async fn a_first_leader_is_waited_for_and_no_other() {
+async fn only_a_partitions_first_leader_is_awaited() {
     let (view, topic) = with_topic();
     let topics = [topic];
     let mut context = Context::from_waker(Waker::noop());
@@ -33,9 +33,9 @@ async fn a_first_leader_is_waited_for_and_no_other() {
         let waiting = pin!(view.first_leaders(&topics));
         waiting.poll(context) == Poll::Pending
     };
-    assert!(waits(&view, &mut context), "nothing was heard of it");
+    assert!(waits(&view, &mut context), "no leader is known");
     view.set_leader(GROUP, leader(None));
-    assert!(waits(&view, &mut context), "it has just come about");
+    assert!(waits(&view, &mut context), "the group is new");
     let (_, ()) = tokio::join!(view.first_leaders(&topics), async {
         view.set_leader(GROUP, leader(Some(NodeId(2))));
         view.changed()
@@ -44,7 +44,7 @@ async fn a_first_leader_is_waited_for_and_no_other() {
     view.set_leader(GROUP, leader(None));
     assert!(!waits(&view, &mut context), "it had one");
     view.remove_group(GROUP);
-    assert!(waits(&view, &mut context), "it has moved to others, and none has told that it leads");
+    assert!(waits(&view, &mut context), "the group moved, and no leader is announced");
     view.first_leaders(&topics).await;
     assert!(!waits(&view, &mut context), "it was waited for once");
     view.remove_group(GROUP);
@@ -53,7 +53,7 @@ async fn a_first_leader_is_waited_for_and_no_other() {
     view.heard_of_leader(GROUP, news, NodeId(2));
     assert!(!waits(&view, &mut context), "a peer leads it");
     view.remove_group(GROUP);
-    assert!(!waits(&view, &mut context), "and goes on to do so");
+    assert!(!waits(&view, &mut context), "the peer still leads it");
     let (view, topic) = with_topic();
     let topics = [topic];
     let waits = |view: &NodeView, context: &mut Context<'_>| {
@@ -66,19 +66,19 @@ async fn a_first_leader_is_waited_for_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_change_is_known_everywhere_once_those_that_answer_have_applied_it() {
+async fn change_is_applied_everywhere_once_all_reachable_peers_report_it() {
     let view = NodeView::default();
     let known = async |index| {
         let long = Duration::from_secs(3600);
         let waiting = pin!(view.applied_everywhere(Index(index), long));
         waiting.poll(&mut Context::from_waker(Waker::noop())).is_ready()
     };
-    assert!(known(7).await, "there is nobody else");
+    assert!(known(7).await, "there are no peers");
     for peer in [2, 3] {
         view.set_liveness(NodeId(peer), &LivenessChange::Up, Monotonic::ZERO);
     }
     view.heard_of_applied(NodeId(2), Index(7));
-    assert!(!known(7).await, "one has said nothing");
+    assert!(!known(7).await, "node 3 has not reported");
     view.heard_of_applied(NodeId(3), Index(6));
     assert!(!known(7).await);
     view.heard_of_applied(NodeId(3), Index(8));
@@ -94,7 +94,7 @@ async fn a_change_is_known_everywhere_once_those_that_answer_have_applied_it() {
 }
 
 #[tokio::test]
-async fn who_knows_less_than_a_peer_is_behind() {
+async fn broker_is_behind_when_a_peer_reports_a_higher_index() {
     let view = NodeView::default();
     let is_behind = async || {
         let waiting = pin!(view.until_behind(Duration::from_secs(3600)));
@@ -109,7 +109,7 @@ async fn who_knows_less_than_a_peer_is_behind() {
 }
 
 #[test]
-fn what_is_closed_elsewhere_is_what_was_said_last() {
+fn peers_latest_list_of_closed_replicas_replaces_the_previous_one() {
     let view = NodeView::default();
     assert!(!view.is_closed_on(NodeId(2), GROUP));
     view.heard_of_closed(NodeId(2), vec![GROUP]);
@@ -119,13 +119,13 @@ fn what_is_closed_elsewhere_is_what_was_said_last() {
 }
 
 #[test]
-fn what_a_node_says_of_itself_and_what_goes_wrong_is_kept() {
+fn conditions_alarms_and_slow_fsyncs_are_recorded() {
     let view = NodeView::default();
     assert_eq!(view.condition(NodeId(2)), Condition::default());
     let off = Condition { clock_off: true, stuck: vec![1], ..Condition::default() };
     view.set_liveness(NodeId(2), &LivenessChange::Condition(off.clone()), Monotonic::ZERO);
     assert_eq!(view.condition(NodeId(2)), off);
-    assert!(!view.is_alive(NodeId(2)), "that it answers is told apart");
+    assert!(!view.is_alive(NodeId(2)), "liveness is separate from the condition");
     let alarm = |number| ShardAlarm::OffsetGap {
         entry: EntryId::ZERO,
         expected: Offset::ZERO,
@@ -156,7 +156,7 @@ fn a_group_has_the_name_of_its_partition() {
 }
 
 #[test]
-fn silence_counts_from_when_a_peer_went_or_from_the_start() {
+fn silence_counts_from_the_later_of_peer_loss_and_startup() {
     let view = NodeView::default();
     let at = |seconds| Monotonic::ZERO + Duration::from_secs(seconds);
     let silence = |now| view.silence(NodeId(2), at(10), at(now)).as_secs();
@@ -169,5 +169,5 @@ fn silence_counts_from_when_a_peer_went_or_from_the_start() {
     view.set_liveness(NodeId(2), &LivenessChange::Reset, at(26));
     assert_eq!((silence(40), view.is_alive(NodeId(2)), view.visits().len()), (0, true, 1));
     view.set_liveness(NodeId(3), &LivenessChange::Down, at(2));
-    assert_eq!(view.silence(NodeId(3), at(10), at(13)).as_secs(), 3, "it went before the start");
+    assert_eq!(view.silence(NodeId(3), at(10), at(13)).as_secs(), 3, "the peer was lost before the start");
 }

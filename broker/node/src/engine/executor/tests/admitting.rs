@@ -1,4 +1,4 @@
-//! Events whose entries have no room yet.
+//! Tests of events that wait for preallocated disk space.
 
 use super::world::batch_of;
 use super::*;
@@ -6,7 +6,7 @@ use raftline_shard::types::{Durability, ProduceRequest};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// What a producer sends: so many records of 100 bytes.
+/// Returns a produce event with `records` records of 100 bytes.
 fn produce(records: u32) -> Event<Payload> {
     let batch = batch_of(records);
     let produce = ProduceRequest {
@@ -25,7 +25,7 @@ fn from_leader(message: Message) -> Event<Payload> {
 }
 
 impl Machine {
-    /// A turn in which the shard appends whatever it is asked to; gives the sizes of those batches.
+    /// Runs a turn that appends every admitted batch, and returns their record counts.
     fn produce(&mut self, events: Vec<Event<Payload>>) -> Vec<u32> {
         let admitted = self.executor.admit(self.now.monotonic, events, |_| true, &mut self.world);
         let records = |event: &Event<Payload>| match event {
@@ -46,9 +46,9 @@ impl Machine {
     }
 }
 
-/// Taking room may wait for the file system's journal, too.
+/// Allocating space may also wait for the file system's journal.
 #[test]
-fn no_write_takes_room_however_much_comes_at_once() {
+fn writes_never_allocate_space_under_any_load() {
     for seed in 0..30 {
         let mut random = StdRng::seed_from_u64(seed);
         let mut machine = Machine::new();
@@ -87,7 +87,7 @@ fn no_write_takes_room_however_much_comes_at_once() {
 }
 
 #[test]
-fn what_comes_behind_entries_without_room_waits_and_votes_do_not() {
+fn appends_wait_for_space_in_order_and_votes_bypass_them() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     let steps_down = || from_leader(Message::SteppedDown { term: Term(1) });
@@ -96,16 +96,16 @@ fn what_comes_behind_entries_without_room_waits_and_votes_do_not() {
     let admitted = machine.executor.admit(Monotonic::ZERO, events, |_| true, &mut machine.world);
     assert!(matches!(admitted[..], [Event::Peer { message: Message::VoteReply { .. }, .. }]), "{admitted:?}");
     let admitted = machine.executor.admit(Monotonic::ZERO, [produce(1)], |_| true, &mut machine.world);
-    assert!(admitted.is_empty(), "a little batch overtook a large one: {admitted:?}");
+    assert!(admitted.is_empty(), "a small batch overtook a large one: {admitted:?}");
     machine.allocate_all();
     let admitted = machine.executor.admit(Monotonic::ZERO, [steps_down()], |_| true, &mut machine.world);
     let is_peers = |event: &Event<Payload>| matches!(event, Event::Peer { .. });
     assert_eq!(admitted.iter().map(is_peers).collect::<Vec<_>>(), [false, true, false, true]);
 }
 
-/// With a full disk, or from a producer that asks the wrong broker, it would be taken for nothing.
+/// The space would be wasted if the disk is full or the producer has asked the wrong broker.
 #[test]
-fn no_room_is_made_for_what_will_be_refused() {
+fn no_space_is_preallocated_for_a_batch_that_will_be_rejected() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     let admitted = machine.executor.admit(Monotonic::ZERO, [produce(5000)], |_| false, &mut machine.world);
@@ -113,14 +113,14 @@ fn no_room_is_made_for_what_will_be_refused() {
 }
 
 #[test]
-fn a_file_that_was_made_for_a_large_batch_looks_like_no_damage() {
+fn unused_file_preallocated_for_a_large_batch_is_not_a_torn_tail() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
     machine.turn();
     machine.finish_sync();
     machine.allocate_all();
-    // It goes into the next segment, which is never written.
+    // The batch belongs in the next segment, which is never written.
     machine.effects.push(Effect::Configure {
         group: GROUP,
         config: LogConfig { segment_bytes: 4096, segment_ms: i64::MAX },
@@ -131,9 +131,9 @@ fn a_file_that_was_made_for_a_large_batch_looks_like_no_damage() {
     assert!(!machine.after_kill().open(GROUP).1.torn);
 }
 
-/// The write says what is wrong, and whoever waits is answered.
+/// The write then reports the cause, so the producer gets a response.
 #[test]
-fn entries_go_on_if_no_room_can_be_made_for_them() {
+fn entries_are_admitted_when_preallocation_fails_or_times_out() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.disk.set_capacity(Some(100_000));
@@ -141,7 +141,7 @@ fn entries_go_on_if_no_room_can_be_made_for_them() {
     machine.allocate_all();
     let admitted = machine.executor.admit(Monotonic::ZERO, [], |_| true, &mut machine.world);
     assert_eq!(admitted.len(), 1);
-    // A file system that does not come to an end is found out elsewhere.
+    // The wait also ends if the file system hangs. Other checks detect the hang.
     machine.disk.set_capacity(None);
     assert_eq!(machine.produce(vec![produce(4000)]), [0; 0]);
     machine.wait_for_deadline();

@@ -1,4 +1,4 @@
-//! Entries for followers, and searches, that other threads read.
+//! Tests of replication reads and offset searches on reader threads.
 
 use super::*;
 use raftline_raft::types::{Replicated, Role};
@@ -8,7 +8,7 @@ const LAST: u64 = 100;
 fn filled() -> Machine {
     let mut machine = Machine::new();
     machine.open(GROUP);
-    // The times of a batch go up to its number of records.
+    // The largest timestamp of a batch equals its number of records.
     machine.append(1, &(0..60).map(|nth| 20 + nth + nth * 7 % 30).collect::<Vec<_>>());
     machine.append(2, &(0..40).map(|nth| 90 - nth).collect::<Vec<_>>());
     machine.turn();
@@ -16,7 +16,7 @@ fn filled() -> Machine {
     machine
 }
 
-/// Orders each entry by itself, and says how many left at once.
+/// Requests each entry separately, and returns how many were sent at once.
 fn order_all(machine: &mut Machine) -> usize {
     let order = |index| world::replicate_effect((Index(index), Index(index + 1)), 1, Term(2));
     machine.effects.extend((1..=LAST).map(order));
@@ -25,7 +25,7 @@ fn order_all(machine: &mut Machine) -> usize {
     answers
 }
 
-/// A machine, and how many orders wait in it: some ranges of the simulated disk are never in memory.
+/// Returns a machine and its number of pending reads. Some ranges of the simulated disk are never cached.
 fn behind() -> (Machine, usize) {
     let mut machine = filled();
     machine.finish_sync();
@@ -45,12 +45,12 @@ fn finish_reads(machine: &mut Machine) -> Vec<Event<Payload>> {
 }
 
 #[test]
-fn the_live_tail_leaves_in_its_turn() {
+fn recent_entries_are_sent_in_the_same_turn() {
     assert_eq!(order_all(&mut filled()) as u64, LAST);
 }
 
 #[test]
-fn cold_entries_leave_once_another_thread_has_read_them() {
+fn uncached_entries_are_sent_after_a_background_read() {
     let (mut machine, waiting) = behind();
     let answers = finish_reads(&mut machine);
     assert_eq!((answers.len(), machine.world.sent.len(), machine.executor.waiting()), (waiting, waiting, 0));
@@ -68,7 +68,7 @@ fn cold_entries_leave_once_another_thread_has_read_them() {
 }
 
 #[test]
-fn nothing_leaves_for_a_leadership_that_has_ended() {
+fn pending_reads_send_nothing_after_leadership_ends() {
     let (mut machine, waiting) = behind();
     let deposed =
         Effect::LeaderChanged { group: GROUP, term: Term(3), leader: Some(PEER), role: Role::Follower };
@@ -80,7 +80,7 @@ fn nothing_leaves_for_a_leadership_that_has_ended() {
 }
 
 #[test]
-fn cold_entries_that_are_damaged_close_the_replica() {
+fn corrupt_uncached_entries_close_the_replica() {
     let (mut machine, _) = behind();
     let file = Path::new("/data/groups/7").join(&machine.disk.list(Path::new("/data/groups/7")).unwrap()[0]);
     machine.disk.damage(&file, 64, &vec![1; 400_000]).unwrap();
@@ -89,7 +89,7 @@ fn cold_entries_that_are_damaged_close_the_replica() {
 }
 
 #[test]
-fn searches_find_elsewhere_what_the_log_finds() {
+fn background_searches_match_direct_searches() {
     let mut machine = filled();
     let end = machine.next.1.0;
     let times = (0..120).step_by(7).map(|time| FindBy::AtOrAfter(Timestamp(time)));

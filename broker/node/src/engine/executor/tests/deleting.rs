@@ -1,4 +1,4 @@
-//! Groups that go, with their topics or to other nodes, and what is left when that is cut short.
+//! Tests of replica deletion, including crashes in the middle of it.
 
 use super::world::{GROUP, Machine};
 use super::*;
@@ -11,7 +11,7 @@ fn a_deleted_group_is_gone_even_after_a_power_cut() {
     machine.turn();
     machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
     machine.turn();
-    // The round that is in flight syncs its directory, and says nothing about it any more.
+    // The round in flight still fsyncs the directory, but reports nothing for the deleted group.
     assert!(machine.finish_sync().is_empty());
     assert_eq!(machine.world.syncs_failed, 0);
     machine.turn();
@@ -27,13 +27,13 @@ fn a_deleted_group_is_gone_even_after_a_power_cut() {
         assert_eq!(left, Vec::<String>::new(), "seed {seed}");
     }
     assert_eq!(machine.executor.groups_found().unwrap(), []);
-    // Deleting what is not there is no failure: a crash may come between the removal and the commit's replay.
+    // Deleting a missing group succeeds, because a restart may replay the deletion after the removal.
     machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
     assert!(machine.turn().is_empty());
 }
 
 #[test]
-fn nothing_waits_for_trash_to_be_freed_and_a_start_finds_it() {
+fn unfreed_trash_blocks_nothing_and_is_freed_after_a_restart() {
     let mut machine = Machine::new();
     for nth in 1..=4 {
         machine.world.never_frees = true;
@@ -51,9 +51,9 @@ fn nothing_waits_for_trash_to_be_freed_and_a_start_finds_it() {
     assert_eq!(machine.disk.list(Path::new("/data/groups")).unwrap(), Vec::<String>::new());
 }
 
-/// Moved away and back, perhaps while something is still done elsewhere for the log that was there before.
+/// The replica moves away and back, possibly while background jobs for the old log are still running.
 #[test]
-fn a_replica_that_comes_back_begins_with_nothing() {
+fn recreated_replica_starts_empty() {
     for elsewhere in [false, true] {
         let mut machine = Machine::new();
         (machine.world.opens_elsewhere, machine.world.removes_elsewhere) = (elsewhere, elsewhere);
@@ -62,7 +62,7 @@ fn a_replica_that_comes_back_begins_with_nothing() {
             machine.turn();
         };
         open(&mut machine);
-        // The first log is opened only after its group was deleted, and came back.
+        // The first open job finishes only after its group was deleted and created again.
         let late = machine.world.opens.pop();
         if !elsewhere {
             machine.append(1, &[1, 1]);
@@ -109,8 +109,8 @@ fn a_replica_that_comes_back_begins_with_nothing() {
 }
 
 #[test]
-fn a_death_within_a_deletion_leaves_no_group_that_looks_damaged() {
-    // After how many of a deletion's steps it comes, and what it takes of the page cache with it, if anything.
+fn crash_during_deletion_leaves_no_group_that_looks_corrupt() {
+    // Each case is the number of steps before the crash, and the seed of a power cut or `None` for a kill.
     let deaths = [0, 1, 2, 3, 4]
         .into_iter()
         .flat_map(|steps| [(steps, None)].into_iter().chain((0..20).map(move |seed| (steps, Some(seed)))));
@@ -130,7 +130,7 @@ fn a_death_within_a_deletion_leaves_no_group_that_looks_damaged() {
             }
         }
         let mut after = power_cut.map_or_else(|| machine.after_kill(), |seed| machine.after_power_cut(seed));
-        // A start that does not know of the deletion opens the group, unless it was followed: then it knows that it has to.
+        // A restart opens the group unless the state file has recorded the index of its deletion.
         if after.executor.followed() < Index(5) {
             after.open(GROUP);
             assert_eq!(after.world.failed, [], "{steps} steps, power cut: {power_cut:?}");
@@ -141,7 +141,7 @@ fn a_death_within_a_deletion_leaves_no_group_that_looks_damaged() {
 }
 
 #[test]
-fn a_full_disk_keeps_no_deletion_from_making_room() {
+fn deletion_frees_space_on_a_full_disk() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
@@ -149,7 +149,7 @@ fn a_full_disk_keeps_no_deletion_from_making_room() {
     machine.finish_sync();
     machine.disk.set_capacity(Some(0));
     let mut deleted = 0;
-    // Until there is no room in the state file either.
+    // Delete groups until the state file is full too.
     for group in 100..10_000 {
         machine.effects.push(Effect::Delete { group: GroupId(group), followed: Index(group) });
         machine.turn();
@@ -168,7 +168,7 @@ fn a_full_disk_keeps_no_deletion_from_making_room() {
 }
 
 #[test]
-fn a_failed_sync_of_the_groups_directory_ends_everything() {
+fn failed_fsync_of_the_groups_directory_stops_all_effects() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);

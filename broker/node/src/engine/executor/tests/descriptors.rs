@@ -1,11 +1,12 @@
-//! A process without a descriptor left: what would need one is refused and tried again. Only a sync of what was open can fail.
+//! Tests of a process that has run out of file descriptors. Work that needs one is rejected and retried, and only an
+//! fsync of an open file is fatal.
 
 use super::*;
 use crate::engine::payload::OutReply;
 
 const OTHER: GroupId = GroupId(9);
 
-/// Until every group has let go of its files.
+/// Runs turns until every log has closed its files.
 fn rest(machine: &mut Machine) {
     while machine.executor.deadline().is_some() {
         machine.wait_for_deadline();
@@ -16,7 +17,7 @@ fn rest(machine: &mut Machine) {
     }
 }
 
-/// Logs of five entries whose files are closed.
+/// Returns a machine with three idle logs of five entries, whose files are closed.
 fn three_at_rest() -> (Machine, [GroupId; 3]) {
     let mut machine = Machine::new();
     let groups = [GroupId(1), GroupId(2), GroupId(3)];
@@ -31,7 +32,7 @@ fn three_at_rest() -> (Machine, [GroupId; 3]) {
 }
 
 #[test]
-fn a_scrub_that_finds_nothing_wakes_no_log() {
+fn clean_scrub_does_not_activate_idle_logs() {
     let (mut machine, groups) = three_at_rest();
     for group in groups {
         let end = raftline_storage::Suspect { group, sequence: 1, at: u64::MAX };
@@ -42,7 +43,7 @@ fn a_scrub_that_finds_nothing_wakes_no_log() {
 }
 
 #[test]
-fn reads_are_refused_and_close_nothing() {
+fn reads_fail_without_closing_the_replica() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1; 20]);
@@ -61,13 +62,13 @@ fn reads_are_refused_and_close_nothing() {
 }
 
 #[test]
-fn appends_to_new_groups_are_refused_and_what_was_open_goes_on() {
+fn appends_fail_only_for_logs_without_an_open_file() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.open(OTHER);
     machine.append(1, &[1]);
     machine.turn();
-    // The round has its descriptors already: that of the new directory, too.
+    // The round already holds its descriptors, including one for the new directory.
     machine.disk.set_descriptors_max(Some(0));
     let answers = machine.finish_sync();
     assert!(matches!(answers[..], [Event::LogDurable { group: GROUP, .. }]), "{answers:?}");
@@ -91,7 +92,7 @@ fn votes_need_no_descriptor() {
     machine.open(GROUP);
     let vote = |term| HardState { term: Term(term), voted_for: Some(NodeId(2)), ..HardState::default() };
     machine.disk.set_descriptors_max(Some(0));
-    // More than the state file takes before it is written anew.
+    // Write enough votes to trigger a rewrite of the state file.
     for term in 1..2000 {
         machine.effects.push(Effect::SaveHardState { group: GROUP, hard_state: vote(term) });
         machine.turn();
@@ -124,9 +125,9 @@ fn a_log_that_could_not_be_opened_is_opened_later() {
     assert!(after.world.failed.is_empty());
 }
 
-/// Simulator seed 1069: its files could be read once, and not again.
+/// Found by simulator seed 1069: the log's files could be opened once, but not a second time.
 #[test]
-fn a_log_that_cannot_be_replayed_for_want_of_a_descriptor_is_replayed_later() {
+fn replay_is_retried_after_a_descriptor_shortage() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1; 3]);
@@ -169,14 +170,15 @@ fn a_deleted_group_waits_for_a_descriptor() {
     assert_eq!(machine.world.deleted, [GROUP]);
 }
 
-/// The kernel tells a write-back error once for each descriptor, and the allocator's sync may be the one that hears it.
+/// The kernel reports a write-back error once per descriptor, and the preallocator's fsync may be the call that
+/// receives it.
 #[test]
-fn a_failed_sync_of_the_allocator_stops_the_process() {
+fn failed_fsync_of_a_preallocation_stops_the_process() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1; 40]);
     machine.turn();
-    let (group, allocation) = machine.world.allocations.pop().expect("room is wanted");
+    let (group, allocation) = machine.world.allocations.pop().expect("a preallocation was requested");
     machine.disk.fail_next_sync();
     let result = allocation.run();
     assert!(result.is_err());
@@ -184,9 +186,9 @@ fn a_failed_sync_of_the_allocator_stops_the_process() {
     assert_eq!(machine.world.syncs_failed, 1);
 }
 
-/// Simulator seed 3000226: the shard had given up what was to go.
+/// Found by simulator seed 3000226: the shard had already dropped the truncated entries.
 #[test]
-fn a_log_at_rest_is_cut_without_a_descriptor_left() {
+fn idle_log_is_truncated_without_a_free_descriptor() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1; 5]);
@@ -196,32 +198,32 @@ fn a_log_at_rest_is_cut_without_a_descriptor_left() {
     machine.disk.set_descriptors_max(Some(machine.disk.descriptors()));
     machine.effects.push(Effect::Truncate { group: GROUP, from: Index(4) });
     machine.turn();
-    assert_eq!(machine.executor.log(GROUP).expect("it goes on").last().index, Index(3));
+    assert_eq!(machine.executor.log(GROUP).expect("it is still available").last().index, Index(3));
     machine.disk.set_descriptors_max(None);
     machine.append_to_at(GROUP, 4, 2);
     machine.wait_for_deadline();
     machine.turn();
     machine.finish_sync();
-    assert_eq!(machine.executor.log(GROUP).expect("it goes on").durable().index, Index(4));
+    assert_eq!(machine.executor.log(GROUP).expect("it is still available").durable().index, Index(4));
     assert!(machine.world.failed.is_empty());
 }
 
-/// Simulator seed 1009649: the reserve had gone to the first, and there was nothing left to hold another.
+/// Found by simulator seed 1009649: the first truncation used the spare descriptor, and no new spare could be opened.
 #[test]
-fn the_next_log_to_be_cut_gets_a_descriptor_of_those_that_can_wait() {
+fn later_truncations_take_descriptors_from_other_logs() {
     let (mut machine, groups) = three_at_rest();
     machine.disk.set_descriptors_max(Some(machine.disk.descriptors()));
     for group in groups {
         machine.effects.push(Effect::Truncate { group, from: Index(4) });
         machine.turn();
-        assert_eq!(machine.executor.log(group).expect("it goes on").last().index, Index(3));
+        assert_eq!(machine.executor.log(group).expect("it is still available").last().index, Index(3));
     }
     assert!(machine.world.failed.is_empty());
 }
 
-/// What a cut opened to read is of no use to the next one, though the log waits for a sync.
+/// Files that one truncation opened for reading must be closed for the next, although their log awaits an fsync.
 #[test]
-fn logs_are_cut_in_one_turn_without_a_descriptor_left() {
+fn several_logs_are_truncated_in_one_turn_without_a_free_descriptor() {
     for more in 0..8 {
         let (mut machine, groups) = three_at_rest();
         machine.disk.set_descriptors_max(Some(machine.disk.descriptors() + more));
@@ -229,14 +231,14 @@ fn logs_are_cut_in_one_turn_without_a_descriptor_left() {
         machine.turn();
         assert!(machine.world.failed.is_empty(), "{more} left: {:?}", machine.world.failed);
         for group in groups {
-            assert_eq!(machine.executor.log(group).expect("it goes on").last().index, Index(3));
+            assert_eq!(machine.executor.log(group).expect("it is still available").last().index, Index(3));
         }
     }
 }
 
-/// A process that holds more logs than it has descriptors for keeps some for its connections, from its start on.
+/// A process with more logs than descriptors must leave some for its connections, even during startup.
 #[test]
-fn logs_have_as_many_files_open_as_they_may() {
+fn logs_stay_within_the_open_file_limit() {
     const MANY: u64 = 40;
     let mut machine = Machine::new();
     for group in (0..MANY).map(GroupId) {

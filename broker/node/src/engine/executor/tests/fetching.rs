@@ -1,11 +1,11 @@
-//! Reads that other threads do.
+//! Tests of fetches on reader threads.
 
 use super::*;
 use crate::engine::payload::OutReply;
 use raftline_raft::types::Role;
 use raftline_shard::types::{FetchError, FetchRequest, LogRead};
 
-/// Batches, of a hundred records each: more than is read in a turn.
+/// The number of batches of 100 records, which is too much to read during a turn.
 const BATCHES: u64 = 30;
 const END: u64 = BATCHES * 100;
 
@@ -37,7 +37,7 @@ fn complete(machine: &mut Machine, request: u64) {
     machine.executor.admit(machine.now.monotonic, [event], |_| true, &mut machine.world);
 }
 
-/// Of each answer, its request and how many batches it has.
+/// Returns the request id and batch count of each response.
 fn answered(machine: &mut Machine) -> Vec<(u64, u64)> {
     let count = |(request, reply): (RequestId, OutReply)| match reply {
         OutReply::Fetched(fetched) => (request.0, fetched.batches.len() as u64),
@@ -47,7 +47,7 @@ fn answered(machine: &mut Machine) -> Vec<(u64, u64)> {
 }
 
 #[test]
-fn large_reads_are_done_elsewhere_a_few_at_a_time_while_appends_go_on() {
+fn large_reads_run_in_the_background_with_bounded_concurrency() {
     let mut machine = filled();
     let requests = 0..3 * limits::READS_OUT_MAX as u64;
     requests.clone().for_each(|request| drop(fetch(&mut machine, request, 1)));
@@ -64,15 +64,15 @@ fn large_reads_are_done_elsewhere_a_few_at_a_time_while_appends_go_on() {
 }
 
 #[test]
-fn a_read_that_comes_back_short_waits_on_unless_its_client_has_given_up() {
+fn short_read_is_parked_unless_its_client_stopped_waiting() {
     let mut machine = filled();
     fetch(&mut machine, 1, 1 << 20);
     assert!(matches!(finish_read(&mut machine)[..], [Event::ReadShort { .. }]));
-    // While it is read.
+    // The client stops waiting during the read.
     fetch(&mut machine, 2, 1 << 20);
     complete(&mut machine, 2);
     assert!(finish_read(&mut machine).is_empty());
-    // In the turn in which it came.
+    // The client stops waiting in the turn in which the fetch arrives.
     complete(&mut machine, 3);
     fetch(&mut machine, 3, 1 << 20);
     assert!(finish_read(&mut machine).is_empty());
@@ -80,17 +80,17 @@ fn a_read_that_comes_back_short_waits_on_unless_its_client_has_given_up() {
 }
 
 #[test]
-fn damage_that_another_thread_comes_upon_closes_the_replica() {
+fn corruption_found_by_a_background_read_closes_the_replica() {
     let mut machine = filled();
     fetch(&mut machine, 1, 1);
     let file = Path::new("/data/groups/7").join(&machine.disk.list(Path::new("/data/groups/7")).unwrap()[0]);
     machine.disk.damage(&file, 15_000, b"rot").unwrap();
     assert!(matches!(finish_read(&mut machine)[..], [Event::Failed { cause: FailureCause::Damage, .. }]));
-    assert_eq!(answered(&mut machine), [(1, 1)], "what is sound before it");
+    assert_eq!(answered(&mut machine), [(1, 1)], "the intact prefix is returned");
 }
 
 #[test]
-fn a_replica_that_has_gone_meanwhile_gives_nothing_and_has_not_failed() {
+fn read_of_a_deleted_replica_returns_an_error_without_a_storage_failure() {
     let mut machine = filled();
     fetch(&mut machine, 1, 1);
     machine.effects.push(Effect::Delete { group: GROUP, followed: Index(1) });
@@ -101,7 +101,7 @@ fn a_replica_that_has_gone_meanwhile_gives_nothing_and_has_not_failed() {
 }
 
 #[test]
-fn reads_from_before_an_election_tell_no_high_watermark() {
+fn reads_started_before_an_election_return_no_high_watermark() {
     let (mut machine, before) = (filled(), 2 * limits::READS_OUT_MAX);
     (0..before).for_each(|request| drop(fetch(&mut machine, request as u64, 1)));
     machine.effects.push(Effect::LeaderChanged {

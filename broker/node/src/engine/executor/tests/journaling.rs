@@ -1,11 +1,12 @@
-//! Logs behind the journal, and what has to wait for its checkpoint.
+//! Tests of journaled logs, and of work that must wait for a checkpoint.
 
 use super::*;
 use raftline_shard::types::RepairOrder;
 
 const OTHER: GroupId = GroupId(8);
 
-/// Two logs that have been written to together twice. Says how many the journal carried the second time.
+/// Writes twice to two logs together. Returns the machine and the number of logs that the journal covered the second
+/// time.
 fn two_logs(may_journal: bool) -> (Machine, u64) {
     let mut machine = Machine::new();
     machine.executor = machine.executor.with_laps_of(8192, limits::LAP_AGE);
@@ -42,25 +43,25 @@ fn records_left(machine: &Machine) -> usize {
 }
 
 #[test]
-fn no_journal_is_made_before_its_feature_level() {
+fn journal_is_not_created_before_its_feature_level() {
     let (machine, journaled) = two_logs(false);
     assert_eq!(machine.disk.list(Path::new("/data/shard-0")).unwrap(), ["floors", "state"]);
     assert_eq!((journaled, two_logs(true).1), (0, 2));
 }
 
 #[test]
-fn a_start_finds_what_the_journal_alone_had() {
+fn restart_recovers_entries_that_only_the_journal_held() {
     let (machine, _) = two_logs(true);
     let mut after = Machine::on_shard(machine.disk.durable(), 0);
     assert_eq!([GROUP, OTHER].map(|group| after.open(group).1.last), [id(1, 2); 2]);
 }
 
 #[test]
-fn a_bad_record_makes_logs_as_careful_as_a_torn_tail_does() {
+fn corrupt_journal_record_marks_logs_as_torn() {
     let (machine, _) = two_logs(true);
     let opened = |disk| Machine::on_shard(disk, 0).open(OTHER).1;
     assert!(!opened(machine.disk.durable()).torn);
-    // No floor that is durable knows of the entry, and its segment has zeros there.
+    // No durable floor covers the entry, and its segment has only zeros there.
     let cut = machine.disk.durable();
     cut.damage(Path::new("/data/shard-0/journal"), 8192 + 400, b"bad").unwrap();
     let found = opened(cut);
@@ -68,7 +69,7 @@ fn a_bad_record_makes_logs_as_careful_as_a_torn_tail_does() {
 }
 
 #[test]
-fn a_replica_that_begins_anew_gets_nothing_of_the_one_before() {
+fn recreated_replica_gets_no_journal_records_of_its_predecessor() {
     let (mut machine, _) = two_logs(true);
     machine.effects.push(Effect::Delete { group: GROUP, followed: Index(5) });
     settle(&mut machine);
@@ -81,7 +82,7 @@ fn a_replica_that_begins_anew_gets_nothing_of_the_one_before() {
 }
 
 #[test]
-fn a_closed_log_is_worked_on_only_after_its_checkpoint() {
+fn closed_log_is_repaired_only_after_its_checkpoint() {
     let (mut machine, _) = two_logs(true);
     machine.effects.push(Effect::Repair { group: GROUP, order: RepairOrder::Discard });
     machine.turn();
@@ -91,7 +92,7 @@ fn a_closed_log_is_worked_on_only_after_its_checkpoint() {
 }
 
 #[test]
-fn a_stop_and_idleness_empty_the_journal() {
+fn shutdown_and_idleness_empty_the_journal() {
     let (mut machine, _) = two_logs(true);
     assert_eq!(records_left(&machine), 2);
     machine.executor.shutdown(&mut machine.world).unwrap();

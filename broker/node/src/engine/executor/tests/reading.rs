@@ -1,4 +1,4 @@
-//! Fetches, retention, replay, and letting go of files.
+//! Tests of fetches, retention, replay, and the closing of idle files.
 
 use super::*;
 use crate::engine::payload::OutReply;
@@ -6,7 +6,7 @@ use raftline_proto::command::TrimReason;
 use raftline_shard::types::{Outlived, Trim};
 
 #[test]
-fn idle_groups_let_go_of_their_files() {
+fn idle_logs_close_their_files() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
@@ -30,7 +30,7 @@ fn idle_groups_let_go_of_their_files() {
 }
 
 #[test]
-fn a_large_log_is_replayed_in_bounded_bits() {
+fn large_log_is_replayed_in_bounded_chunks() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     let count = limits::REPLAY_ENTRIES_MAX + 10;
@@ -61,20 +61,20 @@ fn a_fetch_from_the_middle_of_a_batch_gets_the_whole_batch() {
     let offsets: Vec<_> =
         batches.iter().map(|batch| batch::check_crc(batch).unwrap().base_offset.0).collect();
     assert_eq!(offsets, [3, 6]);
-    // Nothing at or above the high watermark.
+    // Nothing at or above the high watermark is returned.
     let (batches, _) = machine.read(0, 3, 1, u64::MAX);
     assert_eq!(batches.len(), 1);
-    // Too little, and more may come.
+    // A read below the minimum size waits for more data.
     let (batches, short) = machine.read(6, 9, 1 << 20, u64::MAX);
     assert_eq!((batches.len(), short), (0, true));
-    // Too little, but the next batch would be too much.
+    // A read below the minimum size returns if the next batch would exceed the maximum.
     let most = world::batch_of(3).len() as u64 + 10;
     let (batches, short) = machine.read(0, 9, most, most);
     assert_eq!((batches.len(), short), (1, false));
 }
 
 #[test]
-fn a_group_that_is_not_open_is_answered_in_words() {
+fn reads_of_a_closed_group_return_a_descriptive_error() {
     let mut machine = Machine::new();
     machine.effects.push(world::read_effect(0, 9, 1, 1));
     machine.turn();
@@ -101,7 +101,7 @@ fn trim(below: Offset, kept_from: Option<Index>) -> Effect<Payload> {
 }
 
 #[test]
-fn retention_tells_the_new_start() {
+fn retention_reports_the_new_log_start() {
     let mut machine = Machine::new();
     machine
         .effects
@@ -125,7 +125,7 @@ fn retention_tells_the_new_start() {
         panic!("{answers:?}");
     };
     machine.effects.push(trim(below, Some(first_left)));
-    assert_eq!(machine.turn().len(), 0, "nothing is held back any more, and nothing has gone yet");
+    assert_eq!(machine.turn().len(), 0, "no trim is held back, and no segment is removed yet");
     let answers = machine.finish_sync();
     let Some(&Event::Trimmed { group: GROUP, start: LogStart { previous, offset } }) =
         answers.iter().find(|answer| matches!(answer, Event::Trimmed { .. }))
@@ -139,7 +139,7 @@ fn retention_tells_the_new_start() {
 }
 
 #[test]
-fn a_fetch_that_retention_overtakes_is_out_of_range_and_told_the_start() {
+fn fetch_overtaken_by_retention_is_out_of_range_with_the_new_start() {
     let mut machine = Machine::new();
     machine
         .effects
@@ -150,7 +150,7 @@ fn a_fetch_that_retention_overtakes_is_out_of_range_and_told_the_start() {
     }
     machine.turn();
     machine.finish_sync();
-    // The shard knows nothing of the new start when it lets the fetch pass.
+    // The shard does not yet know the new start when it accepts the fetch.
     machine.effects.push(trim(Offset(300), None));
     machine.turn();
     let answers = machine.finish_sync();
@@ -166,7 +166,7 @@ fn a_fetch_that_retention_overtakes_is_out_of_range_and_told_the_start() {
     let OutReply::Shard(Reply::Fetched(Err(error))) = reply else { panic!("{reply:?}") };
     let (asked, high_watermark) = (Offset(0), Offset(600));
     assert_eq!(error, FetchError::OffsetOutOfRange { asked, start_offset: start.offset, high_watermark });
-    // A query by time looks at what is left.
+    // A query by timestamp searches the remaining records.
     let by = FindBy::AtOrAfter(Timestamp(0));
     let request = RequestId(2);
     machine.effects.push(Effect::FindOffset {
@@ -184,7 +184,7 @@ fn a_fetch_that_retention_overtakes_is_out_of_range_and_told_the_start() {
     );
 }
 
-/// One replica has let go of the segments with that term's records, another has them still.
+/// One replica may have deleted the segments of that term while another still has them.
 #[test]
 fn a_term_whose_records_are_deleted_ends_where_the_log_begins() {
     let mut machine = Machine::new();

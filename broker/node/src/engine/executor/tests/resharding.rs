@@ -1,4 +1,4 @@
-//! Executors on a directory whose number of shards has changed, though the process or the machine died meanwhile.
+//! Tests of changing a data directory's number of shards, with a kill or power cut at any step.
 
 use super::*;
 use crate::engine::readmission::Readmitted;
@@ -19,14 +19,15 @@ fn groups_of(shard: u32, shards: u32) -> impl Iterator<Item = GroupId> {
     (0..6).map(GroupId).filter(move |group| is_on(*group, shard, shards))
 }
 
-/// A data directory, and what its identity says.
+/// A data directory, and the generations that its identity records.
 struct Directory {
     disk: SimDisk,
     promised: Vec<u64>,
 }
 
 impl Directory {
-    /// After `kill -9`. Each group has voted, and has a second entry that is durable in a journal alone.
+    /// Returns a directory after `kill -9`. Each group has voted, and has a second entry that is durable only in a
+    /// journal.
     fn of(shards: u32) -> Self {
         let disk = SimDisk::new();
         for shard in 0..shards {
@@ -58,7 +59,7 @@ impl Directory {
         Self { disk, promised: self.promised.clone() }
     }
 
-    /// All that a start does before its executors are made.
+    /// Runs the startup steps that precede creating the executors.
     fn start(&mut self, wanted: u32) -> Result<u32, ShardDirsError> {
         let promised = Mutex::new(self.promised.clone());
         let started = start_on(&self.disk, &promised, wanted);
@@ -66,7 +67,7 @@ impl Directory {
         started
     }
 
-    /// The directory before each step of a start.
+    /// Returns a copy of the directory from before each step of a start.
     fn steps(&self, wanted: u32) -> Vec<Self> {
         let promised = Arc::new(Mutex::new(self.promised.clone()));
         let stepping = Stepping { disk: self.disk.kill(), promised, steps: Arc::default() };
@@ -75,7 +76,7 @@ impl Directory {
         std::mem::take(&mut stepping.steps.lock())
     }
 
-    /// As the offline tools read them.
+    /// Reads the group states as the offline tools do.
     fn states(&self) -> BTreeMap<GroupId, GroupState> {
         shard_dirs::check_promised(&self.disk, data(), &self.promised, Copies::Refused).unwrap();
         let shards = shard_dirs::count(&self.promised);
@@ -117,7 +118,7 @@ fn start_on(disk: &impl Disk, identity: &Mutex<Vec<u64>>, wanted: u32) -> Result
 }
 
 #[test]
-fn a_death_at_any_step_of_resharding_loses_nothing() {
+fn crash_at_any_step_of_resharding_loses_nothing() {
     for (before, wanted) in [(1, 3), (3, 2)] {
         let first = Directory::of(before);
         let (live, recorded) = (first.states(), first.recorded());
@@ -167,7 +168,7 @@ fn a_death_at_any_step_of_resharding_loses_nothing() {
 }
 
 #[test]
-fn a_torn_journal_makes_its_logs_careful_on_their_new_shards() {
+fn torn_journal_marks_its_logs_as_torn_on_their_new_shards() {
     let mut first = Directory::of(3);
     first.disk = first.disk.durable();
     first.disk.damage(Path::new("/data/shard-2/journal"), 8192 + 400, b"bad").unwrap();
@@ -178,16 +179,16 @@ fn a_torn_journal_makes_its_logs_careful_on_their_new_shards() {
             let opened = || Machine::on_shard(directory.disk.clone(), 5 % next).open(GroupId(5)).1;
             let found = opened();
             assert_eq!((found.last, found.torn), (id(1, 1), true), "step {seed}, then {next}");
-            assert!(!opened().torn, "for one process, as without a change");
+            assert!(!opened().torn, "the mark lasts for one process, as without resharding");
         }
     }
 }
 
 #[test]
-fn a_full_disk_starts_with_the_shards_that_it_had() {
+fn full_disk_starts_with_the_previous_number_of_shards() {
     let first = Directory::of(1);
     let mut started = BTreeSet::new();
-    // From what any start needs on.
+    // Begin with the space that any start needs.
     for room in (132..400).step_by(4) {
         let mut directory = first.on(first.disk.kill());
         directory.disk.set_capacity(Some(directory.disk.used_bytes() + (room << 10)));
@@ -205,7 +206,7 @@ fn resharding_waits_for_a_shard_that_does_not_know_its_groups() {
 }
 
 #[test]
-fn a_readmission_after_resharding_has_more_on_record_than_before() {
+fn readmission_after_resharding_raises_the_recorded_count() {
     let mut directory = Directory::of(3);
     let readmitted = || Readmitted { groups: BTreeMap::new(), followed: Index(9) };
     (0..3).for_each(|shard| directory.lose_votes(shard, 5, readmitted()));
@@ -216,7 +217,7 @@ fn a_readmission_after_resharding_has_more_on_record_than_before() {
 }
 
 #[test]
-fn resharding_hides_no_part_that_is_old_or_missing() {
+fn resharding_rejects_outdated_or_missing_state_files() {
     let mut first = Directory::of(3);
     let mut directory = first.on(first.disk.kill());
     directory.promised[2] += 1;
@@ -224,7 +225,7 @@ fn resharding_hides_no_part_that_is_old_or_missing() {
     directory.disk.remove_dir_all(&shard_dir(data(), 2)).unwrap();
     assert!(matches!(directory.start(2), Err(ShardDirsError::Missing { .. })));
 
-    // An identity from before a change.
+    // The identity dates from before a resharding.
     for (promised, wanted) in [(1, 1), (1, 2), (2, 2), (4, 4)] {
         let mut directory = Directory { disk: first.disk.kill(), promised: vec![1; promised] };
         let refused = directory.start(wanted);
@@ -236,10 +237,10 @@ fn resharding_hides_no_part_that_is_old_or_missing() {
     first.start(2).unwrap();
     drop(StateFile::open(first.disk.clone(), &staged_dir(data(), 1, 2), 1).unwrap());
     first.start(2).unwrap();
-    assert_eq!(first.states(), states, "a staged folder that comes back replaces nothing");
+    assert_eq!(first.states(), states, "a restored staged directory replaces nothing");
 }
 
-/// A disk that keeps how it was before each change of a name, and before each sync.
+/// A disk that saves a copy of itself before each directory change and each fsync.
 #[derive(Clone)]
 struct Stepping {
     disk: SimDisk,
@@ -283,7 +284,7 @@ impl Disk for Stepping {
         self.disk.open(path).and_then(|_| self.step().remove(path))
     }
 
-    /// File by file, as a real one does it.
+    /// Removes the files one by one, as a real disk does.
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()> {
         self.list(dir)?.iter().try_for_each(|name| self.remove(&dir.join(name)))?;
         self.step().remove_dir_all(dir)

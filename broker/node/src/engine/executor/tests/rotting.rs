@@ -1,4 +1,4 @@
-//! Bytes that change or go under a running process: they are never given away, and one replica is closed.
+//! Tests of data that is corrupted or lost while the process runs. It is never served, and only its replica is closed.
 
 use super::*;
 use crate::engine::payload::OutReply;
@@ -9,7 +9,7 @@ use raftline_storage::DiskFile;
 
 const OTHER: GroupId = GroupId(9);
 
-/// A machine with two groups of twenty entries.
+/// Returns a machine with two groups of twenty entries.
 fn machine() -> Machine {
     let mut machine = Machine::new();
     machine.open(GROUP);
@@ -25,7 +25,7 @@ fn segment(group: GroupId) -> std::path::PathBuf {
     format!("/data/groups/{group}/0000000000000001.segment").into()
 }
 
-/// Flips a bit of the payload of [`GROUP`]'s entry.
+/// Flips one bit in the payload of the given entry of [`GROUP`].
 fn flip(machine: &Machine, entry: u64) {
     let bytes = machine.disk.read(&segment(GROUP)).unwrap();
     let size = 48 + world::batch_of(1).len();
@@ -48,7 +48,7 @@ fn fetch(machine: &mut Machine, from: u64) -> (OutReply, Vec<Event<Payload>>) {
     (reply, answers)
 }
 
-/// Entries of another group can still be read and sent.
+/// Asserts that the other group is still open and accepts appends.
 fn other_goes_on(machine: &mut Machine) {
     assert_eq!(machine.executor.log(OTHER).unwrap().last().index, Index(20));
     machine.append_to_at(OTHER, 21, 1);
@@ -58,7 +58,7 @@ fn other_goes_on(machine: &mut Machine) {
 }
 
 #[test]
-fn a_fetch_gets_what_is_sound_and_the_replica_is_closed() {
+fn fetch_returns_the_intact_prefix_and_closes_the_replica() {
     let mut machine = machine();
     flip(&machine, 10);
     let (reply, answers) = fetch(&mut machine, 0);
@@ -70,7 +70,7 @@ fn a_fetch_gets_what_is_sound_and_the_replica_is_closed() {
 }
 
 #[test]
-fn a_fetch_of_the_damage_itself_is_refused_and_the_replica_is_closed() {
+fn fetch_of_a_corrupt_entry_fails_and_closes_the_replica() {
     let mut machine = machine();
     flip(&machine, 10);
     let (reply, answers) = fetch(&mut machine, 9);
@@ -86,7 +86,7 @@ fn a_fetch_of_the_damage_itself_is_refused_and_the_replica_is_closed() {
 }
 
 #[test]
-fn a_follower_gets_what_is_sound_and_the_replica_is_closed() {
+fn replication_sends_the_intact_prefix_and_closes_the_replica() {
     let mut machine = machine();
     flip(&machine, 10);
     let (outcome, up_to, bytes) = machine.replicate(1, 21, u64::MAX, 1);
@@ -97,7 +97,7 @@ fn a_follower_gets_what_is_sound_and_the_replica_is_closed() {
 }
 
 #[test]
-fn slow_clients_get_a_batch_at_a_time_once_much_is_held() {
+fn fetches_return_one_batch_while_slow_clients_hold_too_much_data() {
     let mut machine = machine();
     let dir = Path::new("/data/much");
     let file = machine.disk.create(dir).unwrap();
@@ -114,7 +114,7 @@ fn slow_clients_get_a_batch_at_a_time_once_much_is_held() {
 }
 
 #[test]
-fn a_scrub_finds_what_nobody_reads() {
+fn scrub_finds_corruption_in_unread_data() {
     let mut machine = machine();
     flip(&machine, 10);
     let mut scrub = raftline_storage::Scrub::new(machine.disk.clone(), "/data/groups".into());
@@ -132,9 +132,9 @@ fn a_scrub_finds_what_nobody_reads() {
     other_goes_on(&mut machine);
 }
 
-/// What was acknowledged a moment before the process was killed is no torn tail.
+/// An entry that was acknowledged just before the kill must not be treated as a torn tail.
 #[test]
-fn the_last_entries_that_were_synced_are_not_cut_after_a_kill() {
+fn fsynced_entries_are_not_truncated_after_a_kill() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1; 3]);
@@ -156,9 +156,9 @@ fn the_last_entries_that_were_synced_are_not_cut_after_a_kill() {
     }
 }
 
-/// One flipped bit in the cluster's metadata keeps no broker from its start, where a snapshot says the same.
+/// A flipped bit in the metadata log must not prevent a start if a snapshot holds the same state.
 #[test]
-fn the_coordinators_log_does_without_what_a_snapshot_says() {
+fn metadata_log_drops_corrupt_parts_that_a_snapshot_covers() {
     let mut machine = Machine::new();
     machine.open(GroupId::COORDINATOR);
     let part = || {
@@ -187,5 +187,5 @@ fn the_coordinators_log_does_without_what_a_snapshot_says() {
     let mut after = machine.after_kill();
     after.disk.damage(Path::new("/data/groups/0/0000000000000005.segment"), 90, &[0xff; 8]).unwrap();
     after.effects.push(world::open_effect(GroupId::COORDINATOR));
-    assert_eq!(failed(&after.turn()), [GroupId::COORDINATOR], "nothing says that again");
+    assert_eq!(failed(&after.turn()), [GroupId::COORDINATOR], "no snapshot covers the last segment");
 }

@@ -1,9 +1,9 @@
-//! Hard states, floors and what vouches for them.
+//! Tests of the state file: hard states, durable floors, and the records that mark them as fsynced.
 
 use super::*;
 
 #[test]
-fn hard_states_are_told_durable_after_the_sync_and_survive() {
+fn hard_states_are_reported_durable_after_the_sync_and_survive_a_crash() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     let hard_state = HardState { term: Term(4), voted_for: Some(NodeId(2)), ..HardState::default() };
@@ -20,7 +20,7 @@ fn hard_states_are_told_durable_after_the_sync_and_survive() {
 }
 
 #[test]
-fn a_vote_is_vouched_for_although_nothing_else_is_written() {
+fn vote_is_marked_as_fsynced_without_further_writes() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     let hard_state = HardState { term: Term(4), voted_for: Some(NodeId(2)), ..HardState::default() };
@@ -30,10 +30,11 @@ fn a_vote_is_vouched_for_although_nothing_else_is_written() {
     assert!(machine.turn().is_empty());
     machine.wait_for_deadline();
     machine.turn();
-    assert!(machine.finish_sync().is_empty(), "a record that tells nobody anything");
+    assert!(machine.finish_sync().is_empty(), "the marker record yields no event");
     machine.turn();
     assert!(machine.world.rounds.is_empty(), "and no more than one");
-    // Slot 0 is the header, 1 the vote: damage to it is no torn tail, which would be cut and forgotten.
+    // Slot 0 is the header and slot 1 is the vote. Corruption there must not pass for a torn tail, which would be
+    // dropped.
     let path = Path::new("/data/shard-0/state");
     machine.disk.damage(path, 64, &[0; 64]).unwrap();
     let opened = StateFile::open(machine.disk.crash(1), Path::new("/data/shard-0"), 0);
@@ -41,7 +42,7 @@ fn a_vote_is_vouched_for_although_nothing_else_is_written() {
 }
 
 #[test]
-fn a_vote_right_before_a_stop_is_vouched_for() {
+fn vote_just_before_shutdown_is_marked_as_fsynced() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     let hard_state = HardState { term: Term(4), voted_for: Some(NodeId(2)), ..HardState::default() };
@@ -56,12 +57,12 @@ fn a_vote_right_before_a_stop_is_vouched_for() {
 }
 
 #[test]
-fn a_vote_waits_for_room_on_a_full_disk() {
+fn vote_waits_for_space_on_a_full_disk() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.disk.set_capacity(Some(0));
     let mut hard_state = HardState::default();
-    // Some fit into the room that the file has already.
+    // The first votes fit into the file's preallocated space.
     for term in 1..10_000 {
         hard_state = HardState { term: Term(term), voted_for: Some(NodeId(1)), ..HardState::default() };
         machine.effects.push(Effect::SaveHardState { group: GROUP, hard_state });
@@ -84,7 +85,7 @@ fn a_vote_waits_for_room_on_a_full_disk() {
 }
 
 #[test]
-fn floors_are_flushed_once_things_have_been_quiet_for_a_while() {
+fn floors_are_flushed_after_the_lazy_interval() {
     let mut machine = Machine::new();
     machine.open(GROUP);
     machine.append(1, &[1]);
@@ -98,14 +99,14 @@ fn floors_are_flushed_once_things_have_been_quiet_for_a_while() {
     assert!(machine.finish_sync().is_empty());
     machine.turn();
     assert!(machine.world.rounds.is_empty());
-    // All that is left to do is to let go of files.
+    // The only remaining deadline is for closing idle files.
     assert!(
         machine
             .executor
             .deadline()
             .is_some_and(|deadline| { deadline.since(machine.now.monotonic) > Duration::from_secs(10) })
     );
-    // Damage below the floor is not a torn tail any more.
+    // Corruption below the floor no longer counts as a torn tail.
     let path = Path::new("/data/groups/7/0000000000000001.segment");
     machine.disk.damage(path, 64 + 100, b"xx").unwrap();
     let mut after = machine.after_power_cut(1);
@@ -116,7 +117,7 @@ fn floors_are_flushed_once_things_have_been_quiet_for_a_while() {
         "{answers:?}"
     );
     assert_eq!(after.world.failed.len(), 1);
-    // The others go on.
+    // Other groups still open.
     after.open(GroupId(9));
 }
 

@@ -1,4 +1,4 @@
-//! The world of the executor's tests: a simulated disk, and a notebook in place of everything outside.
+//! The fixtures of the executor's tests: a simulated disk, and an environment that records every call.
 
 use super::*;
 use crate::engine::payload::{OutReply, SendOutcome};
@@ -9,13 +9,13 @@ use raftline_shard::image::MetadataImage;
 use raftline_shard::types::{CoordinatorCommand, FetchRequest, LogRead, OpenedGroup, ServedBy, ShardAlarm};
 use std::sync::Arc;
 
-/// The group that most tests are about.
+/// The group that most tests use.
 pub const GROUP: GroupId = GroupId(7);
 
-/// The follower that entries go to.
+/// The follower that receives replicated entries.
 pub const PEER: NodeId = NodeId(2);
 
-/// What was asked of the world.
+/// An environment that records the executor's calls.
 #[derive(Default)]
 pub struct World {
     pub sent: Vec<PeerMessage>,
@@ -123,14 +123,14 @@ impl Outside<SimDisk> for World {
     fn drained(&mut self) {}
 }
 
-/// A machine with one executor.
+/// A simulated machine with one executor.
 pub struct Machine {
     pub disk: SimDisk,
     pub executor: Executor<SimDisk>,
     pub world: World,
     pub effects: Vec<Effect<Payload>>,
     pub now: Now,
-    /// The next entry of [`GROUP`].
+    /// The index and offset of the next entry of [`GROUP`].
     pub next: (Index, Offset),
 }
 
@@ -159,17 +159,17 @@ impl Machine {
         }
     }
 
-    /// Another process on the disk as a power cut leaves it.
+    /// Starts a new process on the disk after a power cut.
     pub fn after_power_cut(&self, seed: u64) -> Self {
         Self::on(self.disk.crash(seed))
     }
 
-    /// Another process on the disk as a `kill -9` leaves it.
+    /// Starts a new process on the disk after a `kill -9`.
     pub fn after_kill(&self) -> Self {
         Self::on(self.disk.kill())
     }
 
-    /// Opens a group through to the end, and gives what was found.
+    /// Opens and replays a group's log, and returns its entries and recovered state.
     pub fn open(&mut self, group: GroupId) -> (Vec<EntryInfo>, OpenedGroup) {
         self.effects.push(open_effect(group));
         let mut found = Vec::new();
@@ -184,7 +184,7 @@ impl Machine {
         }
     }
 
-    /// Orders the next entries, one a batch with so many records.
+    /// Queues one append per element of `batches`, which gives the batch's number of records.
     pub fn append(&mut self, term: u64, batches: &[u32]) {
         let (index, offset) = self.next;
         self.append_from(index.0, offset, term, batches);
@@ -198,7 +198,7 @@ impl Machine {
         self.order(group, (Index(1), Offset(0)), term, batches);
     }
 
-    /// One more entry of another group, with one record a batch so far.
+    /// Queues an append at `index`, for a log whose batches all have one record.
     pub fn append_to_at(&mut self, group: GroupId, index: u64, term: u64) {
         self.order(group, (Index(index), Offset(index - 1)), term, &[1]);
     }
@@ -227,13 +227,13 @@ impl Machine {
         self.effects.push(Effect::Accept { group: GROUP, entries, skip_bytes: skipped, payload });
     }
 
-    /// A repeated append of which nothing is new.
+    /// Accepts a repeated append without new entries.
     pub fn accept_again(&mut self, run: &[EntryInfo], skip: usize, bytes: &Bytes) {
         self.accept(run, skip, bytes);
         self.turn();
     }
 
-    /// A turn: performs what was ordered and gives the answers.
+    /// Performs the queued effects, ends the turn, and returns the answers.
     pub fn turn(&mut self) -> Vec<Event<Payload>> {
         let mut answers = Vec::new();
         self.executor.perform(&mut self.effects, &mut self.world, &mut answers);
@@ -241,7 +241,7 @@ impl Machine {
         answers
     }
 
-    /// Runs the round in flight and gives the answers.
+    /// Runs the round in flight and returns the answers.
     pub fn finish_sync(&mut self) -> Vec<Event<Payload>> {
         let mut answers = Vec::new();
         let round = self.world.rounds.pop().expect("a round is in flight");
@@ -255,7 +255,7 @@ impl Machine {
         self.now.monotonic = self.now.monotonic.max(deadline);
     }
 
-    /// Sends entries, without ending the turn: outcome, the end of what was sent, and its bytes.
+    /// Replicates entries without ending the turn. Returns the outcome, the end of the sent range, and the sent bytes.
     pub fn replicate(
         &mut self,
         from: u64,
@@ -278,7 +278,7 @@ impl Machine {
         (outcome, up_to.0, all.freeze())
     }
 
-    /// Fetches: the batches, or that there was too little.
+    /// Fetches, and returns the batches and whether the read was too short.
     pub fn read(&mut self, from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> (Vec<Bytes>, bool) {
         self.effects.push(read_effect(from, up_to, bytes_min, bytes_max));
         let mut answers = Vec::new();
@@ -299,7 +299,7 @@ pub fn open_effect(group: GroupId) -> Effect<Payload> {
     Effect::Open { group, config: LogConfig { segment_bytes: 64 << 20, segment_ms: i64::MAX } }
 }
 
-/// Sends the entries from one up to another to [`PEER`].
+/// Returns the effect that sends a range of entries to [`PEER`].
 pub fn replicate_effect((from, up_to): (Index, Index), bytes_max: u64, term: Term) -> Effect<Payload> {
     let message = Message::Append {
         term,
@@ -335,7 +335,7 @@ pub fn read_effect(from: u64, up_to: u64, bytes_min: u64, bytes_max: u64) -> Eff
     Effect::Read(LogRead { fetch, up_to: Offset(up_to), force: false, start_offset: Offset::ZERO })
 }
 
-/// A batch of so many records.
+/// Builds a batch with the given number of records.
 pub fn batch_of(records: u32) -> Bytes {
     let mut builder = Builder::new(Codec::None);
     for number in 0..records {
