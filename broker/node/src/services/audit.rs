@@ -1,9 +1,9 @@
-//! Who changed what, when and from where, and who was refused: a line in the log, and a record of JSON in the topic `__audit`.
+//! The audit log of changes and rejected requests. Each event becomes a log line and a JSON record in the topic
+//! `__audit`.
 //!
-//! A door runs a request [`on_behalf`](AuditLog::on_behalf) of its client, and what makes a change calls [`recorded`]. So no way
-//! to a change has to carry the client along, and none can forget to. What brokers do by themselves has no client, and no event.
-//!
-//! In reading order: this file, `changes` (what is said of a command), `refusal_limit`.
+//! A request runs [`on_behalf`](AuditLog::on_behalf) of its client, which is kept in a task-local, and code that makes
+//! a change calls [`recorded`]. No function in between has to pass the client along, so none can forget to. Changes
+//! that brokers make by themselves have no client and are not audited.
 
 pub(crate) mod changes;
 mod refusal_limit;
@@ -23,16 +23,16 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use tokio::sync::{Mutex, mpsc, oneshot};
 
 pub(crate) struct AuditLog {
-    /// `None` where nothing is written to the topic: refusals are logged all the same.
+    /// `None` if the audit topic is disabled. Rejected requests are still logged.
     queue: Option<mpsc::Sender<QueuedEvent>>,
     pub(super) queued: Mutex<mpsc::Receiver<QueuedEvent>>,
     node: NodeId,
     clock: Clock,
-    /// Whether the last append has failed. Nobody waits for the next one then.
+    /// True if the last append failed. Requests do not wait for their events while it is set.
     is_stalled: AtomicBool,
     refusals: parking_lot::Mutex<RefusalLimit>,
     failures: parking_lot::Mutex<RefusalLimit>,
-    /// Events that found the queue full.
+    /// The number of events that were dropped because the queue was full.
     pub(super) dropped: Count,
 }
 
@@ -42,10 +42,10 @@ pub(super) struct QueuedEvent {
     _written: oneshot::Sender<()>,
 }
 
-/// What somebody has asked for. Nothing in it is a secret.
+/// A change that a client requested. It must not contain secrets.
 pub(crate) struct AuditedChange {
     pub(crate) action: &'static str,
-    /// `TYPE:NAME`.
+    /// The affected resource, as `TYPE:NAME`.
     pub(crate) resource: String,
     pub(crate) details: Value,
 }
@@ -54,9 +54,9 @@ pub(crate) struct AuditedChange {
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Outcome {
     Done,
-    /// It was allowed, and the cluster did not take it.
+    /// The change was authorised, but the cluster rejected it.
     Failed,
-    /// It may be done: no answer came, or the client did not wait for it.
+    /// The change may have happened: no result arrived, or the client disconnected first.
     Unknown,
     Denied,
     WouldBeDenied,
@@ -68,7 +68,8 @@ tokio::task_local! {
     static CLIENT: (Arc<AuditLog>, Arc<RequestContext>);
 }
 
-/// Does `work`, and writes down for whom and with which outcome.
+/// Runs `work` and audits `changes` with the outcome, if the task serves a client. Waits briefly for the events to
+/// commit.
 pub(crate) async fn recorded<T>(
     changes: impl FnOnce() -> Vec<AuditedChange>,
     work: impl Future<Output = T>,
@@ -87,7 +88,7 @@ pub(crate) async fn recorded<T>(
     done
 }
 
-/// A client that hangs up ends the request's task, and not the change.
+/// A guard that audits an unknown outcome when dropped. A disconnect cancels the request's task, but not the change.
 struct ChangesUnderWay {
     log: Arc<AuditLog>,
     request: Arc<RequestContext>,
@@ -95,7 +96,7 @@ struct ChangesUnderWay {
 }
 
 impl ChangesUnderWay {
-    /// Gives what ends when the last of them is committed.
+    /// Logs and queues the events. Returns a receiver that completes when the last event is committed.
     fn write(&mut self, outcome: Outcome) -> Option<oneshot::Receiver<()>> {
         let mut written = None;
         for mut change in self.changes.drain(..) {
@@ -135,7 +136,7 @@ impl AuditLog {
         })
     }
 
-    /// What `work` changes is that client's doing. A task that it spawns needs this again.
+    /// Attributes the changes that `work` makes to the request's client. Each spawned task needs its own call.
     pub(super) fn on_behalf<F: Future>(
         self: &Arc<Self>,
         request: &Arc<RequestContext>,
@@ -144,7 +145,8 @@ impl AuditLog {
         CLIENT.scope((Arc::clone(self), Arc::clone(request)), work)
     }
 
-    /// Anybody can cause these: each is written only now and then, and the next one says how many were not.
+    /// Audits a rejected request. Anyone can cause these, so they are rate-limited, and each event counts those omitted
+    /// before it.
     pub(super) fn refusal(
         &self,
         request: &RequestContext,
@@ -164,7 +166,8 @@ impl AuditLog {
         self.enqueue(event, outcome);
     }
 
-    /// Whether it is to be written. To fail costs a client as little as to be refused.
+    /// Returns whether to audit a failed change. Failures are as cheap to cause as denials, so they are rate-limited
+    /// too.
     fn admit_failure(&self, request: &RequestContext, change: &mut AuditedChange) -> bool {
         let what = (&request.listener, change.action, &change.resource, change.details.to_string());
         let left_out =
@@ -188,7 +191,7 @@ impl AuditLog {
         self.is_stalled.store(is_stalled, Relaxed);
     }
 
-    /// Events that are not on their way into the topic yet.
+    /// Returns the number of queued events that the writer has not taken yet.
     pub(super) fn waiting(&self) -> usize {
         self.queue.as_ref().map_or(0, |queue| AUDIT_QUEUE_MAX - queue.capacity())
     }

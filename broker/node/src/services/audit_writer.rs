@@ -1,4 +1,4 @@
-//! From a broker's queue of events into the audit topic, on whichever broker leads it: in order, and at least once.
+//! Writes this broker's audit events to the leader of the audit topic, in order and at least once.
 
 use super::audit::AuditLog;
 use super::cluster::Cluster;
@@ -49,7 +49,7 @@ impl AuditWriter {
         }
     }
 
-    /// Makes the topic, and appends what is queued until the process stops.
+    /// Creates the audit topic, then appends queued events until the process stops.
     pub(super) async fn run(self: Arc<Self>) {
         let log = &self.audit;
         let (mut queued, mut events) = (log.queued.lock().await, Vec::new());
@@ -91,7 +91,7 @@ impl AuditWriter {
         }
     }
 
-    /// `None` unless this broker leads the topic and a majority has the batch.
+    /// Appends a batch of events on this broker. Returns `None` unless it leads the audit topic and the batch commits.
     pub(crate) async fn append_audit(&self, bytes: Bytes) -> Option<()> {
         let topic = self.cluster.topic(AUDIT.name)?;
         let (writable, group) = (Writable::by_brokers(&topic), self.partitions.find(&topic, 0).ok()?.group);

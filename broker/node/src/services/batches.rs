@@ -121,7 +121,7 @@ impl RecordVisitor for RecordRules {
     }
 }
 
-/// A record's key or value, if it has one.
+/// Returns the record's key or value, or `None` if that is null.
 const fn part_of<'a>(record: &Record<'a>, part: RecordPart) -> Option<&'a [u8]> {
     match part {
         RecordPart::Key => record.key,
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn records_have_times_that_the_topic_takes() {
+    fn records_outside_the_topics_timestamp_range_are_rejected() {
         let bound = |name: &str| (format!("message.timestamp.{name}.max.ms"), "1000".to_owned());
         let configs = BTreeMap::from([bound("before"), bound("after")]);
         for codec in [Codec::None, Codec::Lz4] {
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn records_of_compacted_topics_have_keys() {
+    fn compacted_topics_reject_records_without_keys() {
         let configs = |policy: &str| BTreeMap::from([("cleanup.policy".to_owned(), policy.to_owned())]);
         for codec in [Codec::None, Codec::Lz4, Codec::Zstd] {
             let batch = |keys: &[Option<&[u8]>]| {

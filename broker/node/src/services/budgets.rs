@@ -12,13 +12,13 @@ pub struct Budgets {
     pub produce: Arc<Semaphore>,
     /// Bytes of large Kafka requests that are arriving or being served.
     pub(crate) kafka_frames: FairBudget,
-    /// The same for gRPC messages.
+    /// Bytes of large gRPC messages that are arriving or being served.
     pub(crate) grpc_messages: FairBudget,
-    /// The same for HTTP bodies.
+    /// Bytes of large HTTP bodies that are arriving or being served.
     pub(crate) http_bodies: FairBudget,
     /// Data that gRPC connections buffer for their handlers, in steps of [`requests::READ_AHEAD_STEP_BYTES`].
     pub(crate) read_ahead: Arc<Semaphore>,
-    /// How many subscriptions there are.
+    /// The number of open subscription streams.
     subscriptions: AtomicU64,
 }
 
@@ -51,12 +51,12 @@ impl Budgets {
     }
 }
 
-/// One subscription's part of [`limits::SUBSCRIBED_BYTES`]. A reply stays with its stream until the client reads it, and with permits one
-/// client that does not would stop all. So replies are the smaller, the more streams there are.
+/// One subscription's share of [`limits::SUBSCRIBED_BYTES`]. A reply occupies memory until its client reads it, so with
+/// permits one stalled client could block all others. Instead, replies shrink as the number of streams grows.
 pub(crate) struct SubscriptionShare<'a>(&'a AtomicU64);
 
 impl SubscriptionShare<'_> {
-    /// What its next reply may hold.
+    /// Returns the size limit of the subscription's next reply.
     pub(crate) fn bytes(&self) -> u64 {
         (limits::SUBSCRIBED_BYTES / self.0.load(Ordering::Relaxed)).max(limits::SUBSCRIPTION_BYTES_MIN)
     }

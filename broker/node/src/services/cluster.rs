@@ -1,5 +1,5 @@
-//! What the cluster decides: topics made, changed, grown and deleted, and ids for producers. Any broker answers: it asks its
-//! own replica if that leads the coordinator group, and else the broker that does.
+//! Metadata changes, such as creating topics and allocating producer ids. Any broker accepts a command, and forwards it
+//! unless it is the controller.
 
 pub(crate) mod access;
 pub(crate) mod configs;
@@ -35,34 +35,34 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// What new topics are like where their creators do not say.
+/// The defaults for new topics.
 #[derive(Clone, Copy, Debug)]
 pub struct NewTopics {
-    /// Whether topics that clients name are made.
+    /// Whether a metadata request may create a missing topic.
     pub auto_create: bool,
-    /// Replicas; `None`: 3, or as many as there are brokers.
+    /// The replication factor. `None` means 3, or the number of brokers if that is lower.
     pub replication: Option<u32>,
     pub partitions: u32,
-    /// `segment.bytes`, where this is not the built-in default.
+    /// The value of `segment.bytes`, if it differs from the built-in default.
     pub segment_bytes: Option<u64>,
     /// Further configs. They do not apply to internal topics.
     pub configs: crate::config::TopicConfigDefaults,
 }
 
-/// Why there is no topic to tell a client of.
+/// The reason why a topic lookup or change failed.
 #[derive(Clone, Debug)]
 pub(crate) enum NoTopic {
-    /// There is none of this name.
+    /// No topic has this name.
     Unknown,
-    /// There may be one that this broker has not heard of yet.
+    /// The topic may exist, but this broker's metadata is not current.
     PerhapsThere,
-    /// There is none, and the client may not make it.
+    /// The topic does not exist, and the client may not create it.
     Denied,
-    /// It was to be made, and could not be.
+    /// The controller rejected the creation or change, or could not be reached.
     Refused(Refused),
 }
 
-/// The cluster, as this broker's clients ask it.
+/// The service that looks up topics and sends commands to the controller.
 pub struct Cluster {
     pub(super) identity: Arc<Identity>,
     pub(super) view: Arc<NodeView>,
@@ -71,7 +71,7 @@ pub struct Cluster {
     forwarder: Arc<Forwarder>,
     new_topics: NewTopics,
     producer_ids: ProducerIds,
-    /// For lines about internal topics, which each request tries to make.
+    /// Limits the warnings about internal topics, because every request retries their creation.
     internal_topic_lines: LogLimit,
     stop: CancellationToken,
 }
@@ -92,23 +92,22 @@ impl Cluster {
         }
     }
 
-    /// What new topics are like.
     pub(crate) const fn new_topics(&self) -> NewTopics {
         self.new_topics
     }
 
-    /// How many replicas a new topic has that does not say.
+    /// Returns the replication factor for a new topic that specifies none.
     pub(crate) fn default_replication(&self) -> u32 {
         let brokers = || self.view.image().brokers_expected(&self.identity.members());
         self.new_topics.replication.unwrap_or_else(|| u32::try_from(brokers().clamp(1, 3)).unwrap_or(1))
     }
 
-    /// Has the command decided. When this returns, a topic that was made is there, and led, as a rule, and replicas that are to
-    /// move are known here to do so. Where there is nobody to
-    /// decide, it is tried again until the deadline, but not for long.
+    /// Executes and audits a controller command. Retries until the deadline, up to a fixed limit, while there is no
+    /// controller. On success, waits briefly until this broker sees a new topic's leaders, or the start of a replica
+    /// move.
     ///
     /// # Errors
-    /// As the coordinator refuses it, or it has no leader for long.
+    /// Fails if the controller rejects the command or cannot be reached in time.
     pub(crate) async fn execute(
         &self,
         command: CoordinatorCommand,
@@ -137,7 +136,7 @@ impl Cluster {
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
         let decided = loop {
             let decided = self.attempt(command.clone(), deadline.since(self.clock.monotonic())).await;
-            // Nothing was done, or it changes nothing: whoever leads by now is asked.
+            // Retry only if the command was not executed, or changes nothing.
             let again = |refused: &Refused| match refused.reason {
                 Reason::NotLeader | Reason::Busy => true,
                 Reason::OutcomeUnknown => command == CoordinatorCommand::ConfirmMetadata,
@@ -157,7 +156,7 @@ impl Cluster {
         decided
     }
 
-    /// Asks whoever leads now, once; waits at most so long for somebody to lead.
+    /// Sends the command to the controller once. Waits up to `at_most` for a controller to be elected.
     pub(super) async fn attempt(
         &self,
         command: CoordinatorCommand,
@@ -175,14 +174,14 @@ impl Cluster {
             failed => {
                 self.forwarder.forget(node);
                 let status = failed.and_then(Result::err);
-                tracing::debug!(%node, ?status, "the coordinator's leader did not answer");
+                tracing::debug!(%node, ?status, "the controller did not respond");
                 Err(CoordinatorError::OutcomeUnknown.into())
             }
         }
     }
 
-    /// Whether the brokers that somebody wants replicas on answer. The coordinator would have them wait for one that is down;
-    /// those that it does not know are its to refuse.
+    /// Rejects an assignment to a broker that is down, for which the controller would wait indefinitely. Unknown
+    /// brokers are left for the controller to reject.
     fn check_places(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
         let (own, alive, image) = (self.identity.node(), self.view.alive(), self.view.image());
         let coming;
@@ -208,10 +207,11 @@ impl Cluster {
         })
     }
 
-    /// The metadata with everything that anybody was told of before this was asked; `None` if this broker does not hear of it in time.
+    /// Returns metadata that includes every change acknowledged before this call, or `None` if this broker does not
+    /// catch up in time.
     ///
     /// # Errors
-    /// Nobody can say how much that is.
+    /// Fails if the controller cannot confirm its commit index.
     pub(crate) async fn confirmed_image(
         &self,
         deadline: Option<Monotonic>,
@@ -229,10 +229,10 @@ impl Cluster {
         Ok(Some(self.view.image()).filter(|image| image.applied >= through))
     }
 
-    /// Says what the coordinator would say, as far as this broker knows the cluster; changes nothing.
+    /// Checks a command against this broker's metadata without executing it.
     ///
     /// # Errors
-    /// What it would refuse.
+    /// Returns the error with which the controller would reject the command.
     pub(crate) fn validate(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
         self.check_places(command)?;
         let mut alive = self.view.alive();
@@ -245,7 +245,7 @@ impl Cluster {
         plan(situation, command).map(drop).map_err(Refused::from)
     }
 
-    /// The command that makes a topic; zero partitions or replicas mean the cluster's default.
+    /// Builds the command that creates a topic. Zero partitions or replicas select the default.
     pub(crate) fn creation(
         &self,
         name: String,
@@ -263,34 +263,34 @@ impl Cluster {
             id: TopicId(rand::random()),
             name,
             partitions: (partitions != 0).then_some(partitions),
-            // Said here, so that a default never shrinks to the brokers that happen to be registered by now.
+            // Always explicit, so that the default does not shrink to the number of brokers registered so far.
             replication: Some(if replication == 0 { self.default_replication() } else { replication }),
             configs,
             assignment,
         }
     }
 
-    /// The topic of this name, if this broker knows it.
+    /// Returns the topic, if this broker's metadata has it.
     pub(crate) fn topic(&self, name: &str) -> Option<Arc<TopicImage>> {
         let image = self.view.image();
         image.topics.named(name).cloned()
     }
 
-    /// The topic of this name.
+    /// Looks up a topic by name.
     ///
     /// # Errors
-    /// [`NoTopic`] says whether there is none, or whether this broker cannot say.
+    /// [`NoTopic`] says whether the topic does not exist or this broker's metadata is not current.
     pub(crate) fn find(&self, name: &str) -> Result<Arc<TopicImage>, NoTopic> {
-        // Asked first: the missing metadata may arrive between the two.
+        // Read this first: the missing metadata may arrive between the two reads.
         let may_be_there = self.view.may_lack_topics(self.identity.node());
         self.topic(name).ok_or(if may_be_there { NoTopic::PerhapsThere } else { NoTopic::Unknown })
     }
 
-    /// The topic of this name. If there is none, makes it with the defaults, where the client wants that and may, and this broker's
-    /// configuration (`auto-create-topics`) allows it.
+    /// Looks up a topic. Creates a missing one with the defaults if the client asks for that and has permission, and
+    /// `auto-create-topics` is on.
     ///
     /// # Errors
-    /// [`NoTopic`] says why there is none to tell of.
+    /// [`NoTopic`] says why the topic was neither found nor created.
     pub(crate) async fn find_or_create(
         &self,
         admission: &Admission,
@@ -306,7 +306,7 @@ impl Cluster {
         self.make_default_topic(name).await
     }
 
-    /// Makes a topic with the defaults, unless somebody else does.
+    /// Creates a topic with the defaults. A concurrent creation counts as success.
     async fn make_default_topic(&self, name: &str) -> Result<Arc<TopicImage>, NoTopic> {
         if let Some(topic) = InternalTopic::named(name) {
             self.make_internal_topic(topic).await.map_err(NoTopic::Refused)?;
@@ -314,7 +314,7 @@ impl Cluster {
             let creation = self.creation(name.to_owned(), (0, 0), BTreeMap::new(), Vec::new());
             match self.execute(creation, None).await {
                 Ok(_) => {}
-                // Somebody else made it meanwhile: just as good.
+                // Another client has just created the topic.
                 Err(refused) if refused.reason == Reason::TopicExists => {
                     self.wait_until(|| self.is_led(name)).await;
                 }
@@ -324,15 +324,15 @@ impl Cluster {
         self.topic(name).ok_or(NoTopic::PerhapsThere)
     }
 
-    /// Makes an internal topic. That another broker did meanwhile is just as good; any other failure that may pass shows in
-    /// that the topic is not there, and the client asks again.
+    /// Creates an internal topic. A concurrent creation or a temporary failure is not an error: the caller checks
+    /// whether the topic exists, and its client retries.
     ///
     /// # Errors
-    /// It cannot be made before somebody changes the cluster.
+    /// Fails if the topic cannot be created until an operator changes the cluster.
     pub(crate) async fn make_internal_topic(&self, topic: &InternalTopic) -> Result<(), Refused> {
         let numbers = (topic.partitions, 0);
         let creation = self.creation(topic.name.to_owned(), numbers, topic.first_configs(), Vec::new());
-        // The brokers' doing, whichever client gave the occasion.
+        // Not audited: the broker makes this change, even if a client's request triggered it.
         if let Err(refused) = self.decide(creation, None).await {
             let is_final = matches!(refused.reason, Reason::LimitExceeded | Reason::InvalidRequest);
             if is_final && self.internal_topic_lines.admit(self.clock.monotonic()).is_some() {
@@ -342,7 +342,11 @@ impl Cluster {
                     "failed to create an internal topic: features that depend on it are unavailable"
                 );
             } else {
-                tracing::debug!(error = refused.text, topic = topic.name, "an internal topic was not made");
+                tracing::debug!(
+                    error = refused.text,
+                    topic = topic.name,
+                    "an internal topic was not created"
+                );
             }
             if is_final {
                 return Err(refused);
@@ -352,19 +356,19 @@ impl Cluster {
         Ok(())
     }
 
-    /// The coordinator has committed something; this broker's image follows. Whoever asked here should find it here.
+    /// Waits briefly until this broker's view reflects a committed change, so that the client can find the result here.
     async fn wait_until(&self, is_there: impl Fn() -> bool) {
         let mut changes = self.view.changes();
         let ready = async { while !is_there() && changes.changed().await.is_ok() {} };
-        // Whatever is there by then has to do.
+        // After the timeout, the caller responds with the view as it is.
         drop(tokio::time::timeout(TOPIC_READY_WAIT, ready).await);
     }
 
-    /// Whether this broker knows what that command did.
+    /// Returns whether this broker's view shows the effect of the command.
     fn sees(&self, command: &CoordinatorCommand) -> bool {
         match command {
             CoordinatorCommand::CreateTopic { name, .. } => self.is_led(name),
-            // Where they go back to was never said.
+            // A cancelled move names no target replicas to wait for.
             CoordinatorCommand::PlacePartition { replicas, .. } if replicas.is_empty() => true,
             CoordinatorCommand::PlacePartition { name, index, replicas, .. } => {
                 let topic = self.topic(name);
@@ -375,17 +379,18 @@ impl Cluster {
         }
     }
 
-    /// Whether the topic is known here, and who leads it, so that the first produce does not begin with a refusal.
+    /// Returns whether this broker knows a leader for each partition of the topic, so that the first produce is not
+    /// rejected.
     fn is_led(&self, name: &str) -> bool {
         let has_leader = |group| self.view.leader(group).is_some_and(|known| known.leader.is_some());
         let led = |topic: &TopicImage| topic.partitions.iter().all(|partition| has_leader(partition.group));
         self.topic(name).is_some_and(|topic| led(&topic))
     }
 
-    /// An id that no other producer of the cluster ever has.
+    /// Returns a producer id that is unique in the cluster.
     ///
     /// # Errors
-    /// There is none in stock, and the coordinator gives none.
+    /// Fails if this broker has no ids left and the controller allocates none.
     pub(crate) async fn producer_id(self: &Arc<Self>) -> Result<u64, Refused> {
         let id = self.producer_ids.give(limits::FORWARD_TIMEOUT, || self.block_of_ids()).await?;
         if self.producer_ids.is_low() {
@@ -395,13 +400,12 @@ impl Cluster {
         Ok(id)
     }
 
-    /// Has a block in reserve. Without a leader there is nothing to be had: the next client that wants an id has it tried
-    /// again.
+    /// Fetches a spare block of ids. A failure is ignored, because the next request for an id tries again.
     pub(crate) async fn stock_producer_ids(&self) {
         let _ = self.producer_ids.stock(self.block_of_ids()).await;
     }
 
-    /// [`PRODUCER_IDS_BLOCK`] ids that nobody else gives away.
+    /// Has the controller allocate [`PRODUCER_IDS_BLOCK`] ids to this broker.
     async fn block_of_ids(&self) -> Result<Range<u64>, Refused> {
         match self.execute(CoordinatorCommand::AllocateProducerIds, None).await? {
             CoordinatorReply::ProducerId(first) => Ok(first.0..first.0 + PRODUCER_IDS_BLOCK),
@@ -415,7 +419,7 @@ impl Cluster {
     }
 }
 
-/// How long a created topic may take to get here and to elect its leaders before the answer goes out anyway.
+/// How long a response waits for a new topic to reach this broker and elect its leaders.
 const TOPIC_READY_WAIT: Duration = Duration::from_secs(3);
 
 const SEGMENT_BYTES: &str = "segment.bytes";
@@ -433,8 +437,8 @@ pub(super) mod tests {
     use raftline_shard::types::{Event, Reply};
     use tokio::io::AsyncReadExt;
 
-    /// Node 1, which takes it that `leader` leads the coordinator group; node 2 is at `peer`. Its own coordinator answers
-    /// these, one after the other.
+    /// Returns the service of node 1, which believes that `leader` is the controller. Node 2 is at `peer`. The local
+    /// controller returns `answers` in order.
     pub(in crate::services) fn cluster(
         directory: &std::path::Path,
         leader: NodeId,
@@ -454,9 +458,9 @@ pub(super) mod tests {
                 let Some(Event::Coordinate { request, .. }) =
                     submissions.pop().map(|submission| submission.event)
                 else {
-                    panic!("the coordinator is asked for something else")
+                    panic!("the controller received an unexpected event")
                 };
-                let sink = here.sinks().take(0, request).expect("somebody waits");
+                let sink = here.sinks().take(0, request).expect("the request has a sink");
                 sink.send(OutReply::Shard(Reply::Coordinated(answer)));
             }
         };
@@ -473,7 +477,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn who_leads_by_now_is_asked_if_nothing_was_done() {
+    async fn a_command_is_retried_after_not_leader() {
         let directory = tempfile::tempdir().unwrap();
         let answers = vec![Err(CoordinatorError::NotLeader { leader: None }), Ok(CoordinatorReply::Done)];
         let cluster = cluster(directory.path(), NodeId(1), String::new(), answers);
@@ -481,7 +485,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn a_coordinator_that_is_busy_or_gone_is_asked_again_where_that_does_no_harm() {
+    async fn busy_and_unknown_outcomes_are_retried_when_that_is_safe() {
         let directory = tempfile::tempdir().unwrap();
         let through = || Ok(CoordinatorReply::Through(Index(7)));
         for (command, refused) in [
@@ -494,14 +498,14 @@ pub(super) mod tests {
     }
 
     #[tokio::test]
-    async fn a_change_that_may_be_made_is_told_as_such_and_not_sent_again() {
+    async fn a_change_with_an_unknown_outcome_is_reported_and_not_retried() {
         let directory = tempfile::tempdir().unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let cluster = cluster(directory.path(), NodeId(2), address, Vec::new());
         let heard = tokio::spawn(async move {
             let (mut stream, _) = listener.accept().await.unwrap();
-            // The preface and the first frames, perhaps the question: whoever hangs up then may have heard it.
+            // Read the preface and first frames, then disconnect. The sender cannot know whether the command arrived.
             stream.read_exact(&mut [0; 64]).await.unwrap();
         });
         let refused = cluster.execute(change(), None).await.map(drop).unwrap_err();

@@ -67,7 +67,7 @@ pub(crate) struct ConnectionSlot {
 
 #[derive(Debug)]
 struct Holder {
-    /// When bytes moved last.
+    /// When the connection last read or wrote bytes.
     busy: Mutex<Instant>,
     /// The task that waits for bytes.
     waits: Mutex<Option<Waker>>,
@@ -120,18 +120,18 @@ impl ConnectionSlots {
         [&self.established, &self.pending].iter().map(|pool| pool.count - pool.free.available_permits()).sum()
     }
 
-    /// How often somebody found none.
+    /// Returns how many connections have been refused.
     pub(crate) fn refused(&self) -> u64 {
         self.refused.get()
     }
 
-    /// Somebody found no place, or no descriptor for one.
+    /// Records that a connection found no free slot or file descriptor.
     pub(crate) fn note_short(&self) {
         *self.short.lock() = Some(Instant::now());
         self.refused.add(1);
     }
 
-    /// Whether somebody found no place `within` the last moments.
+    /// Returns whether a connection was refused during the last `within`.
     pub(crate) fn were_short(&self, within: Duration) -> bool {
         self.short.lock().is_some_and(|at| at.elapsed() < within)
     }
@@ -191,14 +191,13 @@ impl ConnectionSlot {
         }
     }
 
-    /// Moves a connection that has authenticated to the established pool. Returns false if that pool has no room.
+    /// Moves a connection that has authenticated to the established pool. Returns false if that pool is full.
     pub(crate) fn promote(&mut self) -> bool {
         let Some(slots) = &self.pending_in else { return true };
         slots.take().map(|slot| *self = slot).is_some()
     }
 
-    /// Nothing has arrived: whether there is no use in waiting, since the place is given up. If not, `context` is woken when
-    /// it is.
+    /// Returns whether the connection has been evicted. Otherwise `context` is woken by a later eviction.
     pub(crate) fn is_given_up(&self, context: &Context<'_>) -> bool {
         *self.holder.waits.lock() = Some(context.waker().clone());
         self.holder.goes()
@@ -226,14 +225,14 @@ mod tests {
     }
 
     #[test]
-    fn the_idlest_gives_its_place_up_and_nobody_who_is_busy() {
+    fn the_longest_idle_connection_is_evicted_and_an_active_one_is_not() {
         let places = ConnectionSlots::with_idle_min(2, Duration::ZERO);
         let (one, two) = (places.take().unwrap(), places.take().unwrap());
         one.is_busy();
         let three = places.take().unwrap();
         assert!(!goes(&one) && goes(&two) && !goes(&three));
         drop(two);
-        assert_eq!(places.taken(), 2, "its place is another one's");
+        assert_eq!(places.taken(), 2, "the evicted connection's slot was already reused");
         drop((one, three));
         assert_eq!(places.taken(), 0);
 
@@ -241,7 +240,7 @@ mod tests {
         let one = places.take().unwrap();
         assert!(!places.were_short(Duration::MAX));
         assert!(places.take().is_none());
-        assert!(!goes(&one), "it has moved bytes a moment ago");
+        assert!(!goes(&one), "a recently active connection is not evicted");
         assert!(places.were_short(Duration::MAX) && !places.were_short(Duration::ZERO));
     }
 }

@@ -116,7 +116,7 @@ impl CopyChecks {
         let image = self.view.image();
         let partition =
             image.topics.get(check.topic).and_then(|topic| topic.partitions.get(check.index.0 as usize));
-        // Another shard may act on new metadata a moment before the view has them.
+        // Another shard may act on new metadata a moment before the view has it.
         let is_current = |partition: &PartitionRecord| {
             let assignment = partition.changes.as_ref().map_or(0, |changes| changes.wish);
             assignment < check.assignment || (assignment == check.assignment && partition.is_moving())
@@ -170,7 +170,7 @@ impl CopyChecks {
             .await?;
             let step = step?;
             scrub = returned;
-            // No segment has sequence 0, so the last question only asks whether the log is open.
+            // No segment has sequence 0, so the final query only checks that the log is open.
             let suspect = step.suspect.or(step.is_end.then_some(Suspect { group, sequence: 0, at: 0 }));
             if let Some(suspect) = suspect
                 && !self.shards.is_intact_at(suspect).await
@@ -184,17 +184,17 @@ impl CopyChecks {
     }
 }
 
-/// Partitions for which a leader asks other brokers at the same time.
+/// The number of partitions whose scrubs a leader polls concurrently.
 const REQUESTS_MAX: usize = 16;
 
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// Shorter than the timeout of an inquiry.
+/// How long a request waits for a scrub to finish. It must be shorter than the timeout of an inquiry.
 const RESULT_WAIT: Duration = Duration::from_millis(300);
 
-/// Long enough for a leader with thousands of partitions to ask again.
+/// How long an intact result is remembered: enough for a leader with thousands of partitions to ask again.
 const RESULT_KEPT: Duration = Duration::from_secs(600);
 
-/// The most that one blocking call reads.
+/// The maximum number of bytes that one blocking call reads.
 const STEP_BYTES: u64 = 4 << 20;

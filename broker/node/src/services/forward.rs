@@ -1,4 +1,4 @@
-//! Finding whoever has to answer in our place, and keeping a connection to each other broker.
+//! Finds the broker that must handle a request, and keeps a connection to each other broker.
 
 use super::inquiry::{Inquiry, decoded, json_text};
 use super::local_node::LocalNode;
@@ -17,20 +17,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Connections to the other brokers' API, made on first use.
+/// The service that connects to other brokers, on first use, to forward requests.
 pub(crate) struct Forwarder {
     identity: Arc<Identity>,
     view: Arc<NodeView>,
     peers: Peers,
-    /// Each with the address that it is connected to.
+    /// The open connection to each broker, with the address that was dialled.
     connected: Mutex<BTreeMap<NodeId, (String, OtherBroker)>>,
 }
 
-/// Who leads a group.
+/// The location of a Raft group's leader.
 pub(crate) enum LeaderRoute {
-    /// This node.
+    /// This broker is the leader.
     Here,
-    /// Another one, over this connection.
+    /// Another broker is the leader, and is reached through this connection.
     There(NodeId, OtherBroker),
 }
 
@@ -44,7 +44,7 @@ impl Forwarder {
         }
     }
 
-    /// Who leads the group; waits a while for somebody to, but not longer than `at_most`.
+    /// Returns the group's leader. Waits for an election for up to `at_most`, capped by a fixed limit.
     pub(crate) async fn leader(&self, group: GroupId, at_most: Duration) -> Result<LeaderRoute, Refused> {
         let mut changes = self.view.changes();
         let known = async {
@@ -66,7 +66,7 @@ impl Forwarder {
         }
     }
 
-    /// A connection to the broker, as it is registered, or else as it is configured.
+    /// Returns a connection to the broker's registered address, or to its configured address if it is not registered.
     pub(crate) async fn connection(&self, node: NodeId) -> Result<OtherBroker, Refused> {
         let address = self.view.image().brokers.get(&node).map(|record| record.grpc_address.clone());
         let address = address.or_else(|| self.peers.states().get(&node).map(|(address, _)| address.clone()));
@@ -90,11 +90,11 @@ impl Forwarder {
         Ok(broker)
     }
 
-    /// What the other broker answers; `None` if it falls silent meanwhile: somebody else is to be asked then.
+    /// Awaits `call`. Returns `None` if the broker's heartbeats stop first, so that the caller can try another broker.
     pub(crate) async fn unless_down<T>(&self, node: NodeId, call: impl Future<Output = T>) -> Option<T> {
         let mut changes = self.view.changes();
         let down = async {
-            // One that was not heard of before was dialled all the same: it has the whole time.
+            // A broker that has not sent a heartbeat yet may still be reachable, so it gets the full timeout.
             let mut was_up = false;
             loop {
                 let is_up = self.view.is_alive(node);
@@ -127,17 +127,17 @@ impl Forwarder {
         decoded(inquiry.timeout(), asked).await
     }
 
-    /// The connection failed: the next call makes a new one.
+    /// Drops a failed connection, so that the next call reconnects.
     pub(crate) fn forget(&self, node: NodeId) {
         self.connected.lock().remove(&node);
     }
 
-    /// Waits for news of who leads what, or a moment.
+    /// Waits for the next change of the view, such as a new leader, or for a short pause.
     pub(crate) async fn news(&self) {
         let mut changes = self.view.changes();
         drop(tokio::time::timeout(NEWS_WAIT, changes.changed()).await);
     }
 }
 
-/// A leader that does not know yet that it leads, or not any more, finds out within this.
+/// The pause before a retry: long enough for a broker to learn that it has won or lost a leadership.
 const NEWS_WAIT: Duration = Duration::from_millis(100);

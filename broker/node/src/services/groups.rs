@@ -1,7 +1,7 @@
-//! The coordinators of consumer groups: the machine [`Groups`] over the partitions of `__consumer_offsets`. Which of them a group belongs
-//! to, and the way there.
+//! The group coordinators on this broker: one [`Groups`] state machine for each partition of `__consumer_offsets` that
+//! it leads.
 //!
-//! In reading order: this file (the coordinators on this node), `routing` (any).
+//! `routing` reaches the coordinators on other brokers.
 
 mod commit_counts;
 pub(crate) mod routing;
@@ -25,14 +25,14 @@ use tokio_util::sync::CancellationToken;
 
 pub(crate) use routing::{Coordinated, no_group_coordinator};
 
-/// The coordinators on this node.
+/// The service that runs this broker's group coordinators.
 pub(crate) struct GroupCoordinators {
     config: GroupsConfig,
     machines: Arc<Machines<Groups>>,
     pub(super) commits: Commits,
 }
 
-/// What the coordinators are to the node.
+/// Describes the group coordinator to the generic state machine runner.
 fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
     let of_each = config.clone();
     MachineKind {
@@ -44,25 +44,25 @@ fn kind(config: &GroupsConfig) -> MachineKind<Groups> {
 }
 
 impl GroupCoordinators {
-    /// None yet: [`GroupCoordinators::follow_leaderships`] starts them.
+    /// Creates the service without coordinators. [`GroupCoordinators::follow_leaderships`] starts them.
     pub(crate) fn new(links: Links, config: GroupsConfig, stop: CancellationToken) -> Self {
         let machines = Arc::new(Machines::new(links, kind(&config), stop));
         Self { config, machines, commits: Commits::default() }
     }
 
-    /// Starts and ends coordinators as leaderships come and go, until the process stops.
+    /// Starts and stops coordinators as this broker gains and loses partitions, until the process stops.
     pub(crate) fn follow_leaderships(&self) -> impl Future<Output = ()> + use<> {
         Arc::clone(&self.machines).follow_leaderships()
     }
 
-    /// Which partition of the internal topic a group belongs to; `None` while there is no such topic.
+    /// Returns the partition of `__consumer_offsets` that stores a group, or `None` if that topic does not exist yet.
     pub(crate) fn partition_of(&self, group: &str) -> Option<PartitionRecord> {
         let topic = self.machines.topic()?;
         let count = u32::try_from(topic.partitions.len()).ok().filter(|count| *count > 0)?;
         topic.partitions.get(usize::try_from(coordinator_partition(group, count)).ok()?).cloned()
     }
 
-    /// Asks the coordinator of the request's group, which has to be here.
+    /// Sends a request to its group's coordinator, which must be on this broker.
     pub(crate) async fn ask(&self, request: GroupRequest) -> Answer {
         if let GroupRequest::OffsetCommit(commit) = &request {
             self.commits.count(&commit.group);
@@ -70,7 +70,7 @@ impl GroupCoordinators {
         self.ask_with(request.freshness(), request).await
     }
 
-    /// The same for who can do with less than a client may expect.
+    /// Sends a request with an explicit freshness, for internal callers that accept a stale answer.
     pub(super) async fn ask_with(&self, freshness: Freshness, request: GroupRequest) -> Answer {
         match request.group().and_then(|group| self.partition_of(group)) {
             Some(partition) => self.ask_one(partition.group, request, freshness).await,
@@ -78,7 +78,8 @@ impl GroupCoordinators {
         }
     }
 
-    /// The groups that are coordinated here; and why some of them are not among these, if one of the coordinators refuses.
+    /// Lists the groups that this broker coordinates. Also returns an error if a coordinator failed and the list is
+    /// incomplete.
     pub(crate) async fn list(&self, list: &ListGroups) -> (CoordinatedGroups, Option<GroupError>) {
         let topic = self.machines.topic();
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
@@ -92,7 +93,7 @@ impl GroupCoordinators {
                     found.groups.extend(groups);
                     found.partitions.push(number);
                 }
-                // Its new coordinator lists them.
+                // The partition's new coordinator lists these groups.
                 Ok(_) | Err(GroupError::NotCoordinator) => {}
                 Err(error) => refused = Some(error),
             }
@@ -110,17 +111,16 @@ impl GroupCoordinators {
         })
     }
 
-    /// How many partitions the internal topic has; none before the first group.
+    /// Returns the number of partitions of `__consumer_offsets`, or 0 before the first group creates it.
     pub(crate) fn partitions(&self) -> u32 {
         self.machines.topic().map_or(0, |topic| u32::try_from(topic.partitions.len()).unwrap_or(u32::MAX))
     }
 
-    /// What the coordinators go by.
     pub(crate) const fn config(&self) -> &GroupsConfig {
         &self.config
     }
 
-    /// Who leads a partition of the internal topic, as far as this node knows.
+    /// Returns the leader of a partition of `__consumer_offsets`, as far as this broker knows.
     pub(crate) fn leader_of(&self, partition: &PartitionRecord) -> Option<NodeId> {
         self.machines.leader_of(partition)
     }

@@ -1,5 +1,5 @@
-//! Whether this broker's process turns, serves clients, and can be stopped without harm: one judgement, which the HTTP door,
-//! gRPC's health service and `raftline cluster health` tell.
+//! Decides whether this broker is live, ready and safe to stop. The HTTP API, the gRPC health service and `raftline
+//! cluster health` all report these results.
 
 pub(crate) use crate::engine::view::TROUBLE_KEPT;
 
@@ -24,10 +24,10 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-/// So many partitions are named of many.
+/// The maximum number of partitions that one reason names.
 const PLACES_NAMED: usize = 3;
 
-/// The replicas that were behind are looked at as often.
+/// How often lagging replicas are checked after the start.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The service that reports whether this broker is live, ready and safe to stop.
@@ -40,9 +40,9 @@ pub(crate) struct Health {
     liveness: Arc<BrokerLiveness>,
     replicas: Arc<ReplicaQueries>,
     slots: ListenerSlots,
-    /// Cancelled when the broker is asked to stop. It goes on for as long as it hands leaderships over.
+    /// Cancelled when a graceful shutdown begins. The broker keeps serving while it transfers its leaderships.
     pub(crate) stopping: CancellationToken,
-    /// The replicas that have not caught up since the start, with their names; `None` until they were looked at.
+    /// The names of the replicas that have not caught up since the start. `None` before the first check.
     behind: Mutex<Option<BTreeMap<GroupId, String>>>,
 }
 
@@ -70,14 +70,14 @@ impl Health {
         }
     }
 
-    /// What is against that the process goes on as it is; empty if nothing is. Otherwise it has to be started again.
+    /// Returns the reasons why the process must be restarted, or none if it is live.
     pub(crate) fn not_live(&self) -> Vec<String> {
         let stuck = self.view.condition(self.identity.node()).stuck;
         let told = |shard| format!("shard {shard} is stalled: its thread or its disk hangs");
         stuck.into_iter().map(told).collect()
     }
 
-    /// What is against that clients are sent here; empty if nothing is.
+    /// Returns the reasons why clients should not be sent to this broker, or none if it is ready.
     pub(crate) fn not_ready(&self) -> Vec<String> {
         let mut reasons = self.not_live();
         if self.stopping.is_cancelled() {
@@ -110,7 +110,7 @@ impl Health {
         reasons
     }
 
-    /// What needs an operator though the broker serves.
+    /// Returns the problems that need an operator but do not stop the broker from serving.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = self.security.warnings(self.clock.now().wall);
         if self.audit.is_stalled() {
@@ -134,14 +134,14 @@ impl Health {
         self.slots.by_api().iter().any(|(_, slots)| slots.were_short(TROUBLE_KEPT))
     }
 
-    /// What is against stopping the broker now: partitions that too few other replicas would serve on. Empty if there are none.
+    /// Returns the reasons against stopping this broker: the partitions that would be left with too few replicas.
     pub(crate) async fn not_safe_to_stop(&self) -> Vec<String> {
         let (votes, coordinator) =
             (self.votes_elsewhere().await, self.replicas.report(GroupId::COORDINATOR).await);
         let (own, outlook, image) = (self.identity.node(), self.liveness.outlook(), self.view.image());
         let (mut last, mut majority, mut unknown) = (Vec::new(), Vec::new(), Vec::new());
         let mut judge = |record: &PartitionRecord, name: &dyn Fn() -> String| {
-            // One that is closed here serves nobody.
+            // A replica that is closed here is already unavailable.
             if self.view.failure(record.group).is_some() {
                 return;
             }
@@ -160,7 +160,7 @@ impl Health {
                 majority.push(name());
             }
         };
-        // The metadata say who is to vote, which may be long before they do.
+        // The metadata names the intended voters, which can differ from the actual voters for a long time.
         let wanted = image.coordinators.as_ref().map(|now| now.voters.clone());
         let mut quorums = vec![wanted.unwrap_or_else(|| self.identity.members())];
         if let ReplicaReport::Open(replica) = coordinator {
@@ -190,8 +190,9 @@ impl Health {
         last.into_iter().chain(majority).chain(unknown).collect()
     }
 
-    /// Where each of the other brokers could help to elect a leader, by its own word of this moment; without those that hang or say nothing.
-    /// What leaders have told is not enough: a replica that has lost its votes holds all records, and of the coordinator's none tells.
+    /// Asks the other brokers in which groups they can vote now, omitting brokers that hang or do not respond. The
+    /// leaders' reports are not enough: a replica that lost its votes can still be in sync, and the metadata group has
+    /// no such report.
     async fn votes_elsewhere(&self) -> BTreeMap<NodeId, Votes> {
         let goes_on = |node: &NodeId| self.view.condition(*node).stuck.is_empty();
         let told = self.replicas.terms_on(self.view.alive().into_iter().filter(goes_on)).await;
@@ -202,8 +203,8 @@ impl Health {
         votes.collect()
     }
 
-    /// Follows the replicas that are here at the start until each has caught up with its leader once, or is closed: of such a
-    /// one the health of the cluster tells, and clients are served all the same.
+    /// Tracks this broker's replicas after the start until each has caught up once or is closed. A closed replica shows
+    /// in the cluster's health, and does not keep this broker from being ready.
     pub(crate) async fn catch_up(self: Arc<Self>) {
         self.view.current().await;
         let (own, image) = (self.identity.node(), self.view.image());
@@ -221,7 +222,7 @@ impl Health {
             let (mut left, mut names) = (BTreeMap::new(), BTreeMap::new());
             let image = self.view.image();
             for (group, (topic, at, name)) in behind {
-                // The topic may be gone by now, or the replica have moved away.
+                // The topic may have been deleted, or the replica moved away.
                 let record = image.topics.get(topic).and_then(|topic| topic.partitions.get::<usize>(at));
                 let Some(record) = record.filter(|record| record.replicas.contains(&own)) else { continue };
                 match self.progress(record).await {
@@ -232,7 +233,7 @@ impl Health {
                 left.insert(group, (topic, at, name));
             }
             behind = left;
-            // Who has no leader gets one only with news of other brokers.
+            // A leaderless partition can only get a leader after a change of the view.
             let waits_for_others = names.is_empty();
             *self.behind.lock() = Some(names);
             if behind.is_empty() || (waits_for_others && changes.changed().await.is_err()) {
@@ -259,7 +260,7 @@ impl Health {
             {
                 Progress::CaughtUp
             }
-            // It is not counted before the move is done, which may wait for other brokers.
+            // An adding replica is not in sync until the move finishes, which may depend on other brokers.
             Some(_) if record.adding().any(|node| node == own) => Progress::CaughtUp,
             Some(_) => Progress::Behind,
             None if record.quorums().all(|voters| is_majority(&voters, is_open)) => Progress::Behind,
@@ -268,10 +269,10 @@ impl Health {
     }
 }
 
-/// In which groups a broker can vote.
+/// The Raft groups in which a broker can vote.
 enum Votes {
     In(BTreeSet<GroupId>),
-    /// In all: it is of a version that does not start without its votes.
+    /// All groups: the broker runs an older version, which does not start if it has lost its votes.
     NeverLost,
 }
 
@@ -284,11 +285,11 @@ impl Votes {
     }
 }
 
-/// How far a replica has got since the start.
+/// Whether a replica has caught up since the start.
 enum Progress {
     CaughtUp,
     Behind,
-    /// There is nobody to catch up with, and cannot be: too few of the others are open. It keeps no client from this broker.
+    /// Too few replicas are open to elect a leader. This does not keep the broker from being ready.
     Leaderless,
 }
 

@@ -1,20 +1,20 @@
-//! What the machine says of this process and its disk.
+//! Reads the resource usage of this process and its disk from the operating system.
 
 use std::io;
 use std::path::Path;
 
-/// How much room a disk has; zeros where the system does not say.
+/// The size and free space of a file system. All values are zero if they are unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct DiskRoom {
     pub(crate) size_bytes: u64,
     pub(crate) free_bytes: u64,
-    /// Files that can be made yet.
+    /// The number of free inodes.
     pub(crate) files_free: u64,
-    /// As many as there can be.
+    /// The total number of inodes.
     pub(crate) files_max: u64,
 }
 
-/// The room on the disk of a directory.
+/// Returns the space on the file system that holds `directory`.
 pub(crate) fn disk(directory: &Path) -> DiskRoom {
     let Ok(facts) = rustix::fs::statvfs(directory) else { return DiskRoom::default() };
     DiskRoom {
@@ -25,10 +25,10 @@ pub(crate) fn disk(directory: &Path) -> DiskRoom {
     }
 }
 
-/// How many descriptors this process has open, and how many it may have; zeros where the system does not say.
+/// Returns the number of open file descriptors and their limit, or zeros if they are unavailable.
 pub(crate) fn descriptors() -> (u64, u64) {
     let max = rustix::process::getrlimit(rustix::process::Resource::Nofile).current.unwrap_or(0);
-    // Linux 6.2 and newer say it as the folder's size. To count them takes longer than all other metrics together.
+    // Since Linux 6.2, the directory's size is the count. Listing it takes longer than all other metrics together.
     let told = std::fs::metadata("/proc/self/fd").map_or(0, |folder| folder.len());
     if told > 0 {
         return (told, max);
@@ -41,22 +41,22 @@ fn open_descriptors(listed: io::Result<u64>, max: u64) -> u64 {
     match listed {
         Ok(count) => count,
         Err(error) if error.kind() == io::ErrorKind::NotFound => 0,
-        // Counting them takes one, and there is none.
+        // Listing the directory needs a descriptor, so assume that none is left.
         Err(_) => max,
     }
 }
 
-/// What this process uses; zeros where the system does not say.
+/// The resource usage of this process. All values are zero if they are unavailable.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(crate) struct ProcessUse {
-    /// Since it began, of all its threads.
+    /// The CPU time of all threads since the start.
     pub(crate) cpu_seconds: f64,
     pub(crate) threads: u64,
     pub(crate) virtual_bytes: u64,
     pub(crate) resident_bytes: u64,
 }
 
-/// Of all threads of this process, to the nanosecond.
+/// Returns the CPU time of all threads of this process, with nanosecond resolution.
 pub(crate) fn cpu_time() -> std::time::Duration {
     rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime).try_into().unwrap_or_default()
 }
@@ -66,10 +66,10 @@ pub(crate) fn process() -> ProcessUse {
     read_stat(&text, rustix::param::clock_ticks_per_second(), rustix::param::page_size() as u64)
 }
 
-/// Reads `/proc/PID/stat` (proc_pid_stat(5)).
+/// Parses `/proc/PID/stat` (proc_pid_stat(5)).
 #[allow(clippy::cast_precision_loss, reason = "for people")]
 fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUse {
-    // The second field is the program's name, with whatever is in it; the third one follows its last bracket.
+    // Field 2 is the program's name and can contain anything. Field 3 follows the last closing parenthesis.
     let fields: Vec<&str> =
         text.rsplit_once(')').map(|(_, rest)| rest.split_whitespace().collect()).unwrap_or_default();
     let field = |number: usize| fields.get(number - 3).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
@@ -81,16 +81,16 @@ fn read_stat(text: &str, ticks_per_second: u64, page_bytes: u64) -> ProcessUse {
     }
 }
 
-/// How much memory this process and those beside it in its control group may use, in bytes; 0 if there is no limit.
+/// Returns the memory limit of this process's cgroup in bytes, or 0 if there is none.
 pub(crate) fn memory_limit() -> u64 {
     let limit = |path| std::fs::read_to_string(path).ok()?.trim().parse::<u64>().ok();
     let found =
         limit("/sys/fs/cgroup/memory.max").or_else(|| limit("/sys/fs/cgroup/memory/memory.limit_in_bytes"));
-    // The older kind says a number that no machine has where there is none.
+    // cgroup v1 reports a huge number when there is no limit.
     found.filter(|bytes| *bytes < 1 << 60).unwrap_or(0)
 }
 
-/// What the page cache did not have, since the start; 0 where the system does not say (proc_pid_io(5)).
+/// Returns the bytes read from disk since the start, excluding page cache hits, or 0 if unavailable (proc_pid_io(5)).
 pub(crate) fn bytes_read_from_disk() -> u64 {
     let text = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
     text.lines().find_map(|line| line.strip_prefix("read_bytes: ")?.parse().ok()).unwrap_or(0)
@@ -102,10 +102,10 @@ mod tests {
     use std::fs::File;
 
     #[test]
-    fn whoever_cannot_count_them_has_none_left() {
+    fn a_failure_to_list_descriptors_counts_as_all_in_use() {
         assert_eq!(open_descriptors(Ok(7), 100), 7);
         assert_eq!(open_descriptors(Err(io::Error::from_raw_os_error(24)), 100), 100);
-        assert_eq!(open_descriptors(Err(io::ErrorKind::NotFound.into()), 100), 0, "no such system");
+        assert_eq!(open_descriptors(Err(io::ErrorKind::NotFound.into()), 100), 0, "the system has no /proc");
     }
 
     #[test]
@@ -114,7 +114,7 @@ mod tests {
         let more: Vec<_> = (0..50).map(|_| File::open("/proc/self/stat").unwrap()).collect();
         assert!(
             descriptors().0 >= before.saturating_sub(20) + more.len() as u64,
-            "others close theirs meanwhile"
+            "the margin allows for other tests that close files"
         );
     }
 

@@ -6,14 +6,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// Its names are part of the protocol between brokers.
+/// A query to a broker. The variant and field names are part of the protocol between brokers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Inquiry {
     Broker,
-    /// By group. The answer has an item for each, null where there is no replica.
+    /// The log state of these Raft groups. The answer has one item per group, null if the broker has no replica.
     Replicas(Vec<u64>),
-    /// Of groups that the broker leads, each up to so many records. The answer has an item for the first few: an
-    /// `Excerpt`, or why there is none.
+    /// Up to `records_max` records from each of these Raft groups, which the broker leads. The answer covers the first
+    /// few groups, each with an `Excerpt` or an error.
     Excerpts {
         places: Vec<(u64, BrowseFrom)>,
         records_max: u64,
@@ -23,9 +23,9 @@ pub(crate) enum Inquiry {
         group: u64,
         assignment: u64,
     },
-    /// By group. Answered with a `CopyState`.
+    /// The broker's copy of this Raft group. Answered with a `CopyState`.
     Copy(u64),
-    /// For the controller. Answered with its reason to refuse this recovery, or null.
+    /// Sent to the controller, which answers with its reason to reject this unsafe recovery, or null.
     Recovery {
         topic: String,
         partition: u32,
@@ -33,21 +33,21 @@ pub(crate) enum Inquiry {
     },
 }
 
-/// An offset that is not there stands for the nearest that is.
+/// The position at which the message browser starts. An offset outside the log is clamped to the nearest end.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) enum BrowseFrom {
     Offset(u64),
-    /// So many offsets before the end.
+    /// This many offsets before the end of the log.
     Last(u64),
-    /// In milliseconds since 1970.
+    /// The first record at or after this time, in milliseconds since 1970.
     Time(i64),
 }
 
 /// The error for a broker that does not know an inquiry, or whose answer is not understood.
 pub(crate) const OTHER_VERSION: &str = "it is of another version";
 
-/// As JSON text. Long lists are to come as types of their own: a tree of `Value`s allocates for each field, and `json!` copies it for each
-/// level, all on a thread that clients wait for.
+/// Serialises `value`. Pass long lists as typed structs: a `Value` tree allocates for each field and `json!` copies it
+/// at each level, all on a thread that serves clients.
 pub(crate) fn json_text(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("it has no map whose keys are not strings")
 }
@@ -68,6 +68,6 @@ pub(super) async fn decoded<T: DeserializeOwned>(
     asked: impl Future<Output = Result<(String, Vec<Bytes>), String>>,
 ) -> Result<(T, Vec<Bytes>), String> {
     let (answer, batches) =
-        tokio::time::timeout(timeout, Box::pin(asked)).await.map_err(|_| "no answer came in time")??;
+        tokio::time::timeout(timeout, Box::pin(asked)).await.map_err(|_| "the request timed out")??;
     Ok((serde_json::from_str(&answer).map_err(|_| OTHER_VERSION)?, batches))
 }

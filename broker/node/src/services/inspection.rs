@@ -1,6 +1,8 @@
-//! Questions that one broker asks another about itself, its replicas and its records: for the console, and for the checks before data is deleted.
+//! Answers and sends inquiries about brokers, replicas and records, for the console and for the checks before data is
+//! deleted.
 //!
-//! In reading order: this file (the questions), [`survey`] (all brokers at a glance), [`excerpts`] (records), [`recent`] (shared answers).
+//! [`survey`] summarises all brokers, [`excerpts`] reads records, and [`recent`] caches answers for the console's
+//! pages.
 
 pub(crate) mod excerpts;
 pub(crate) mod recent;
@@ -29,7 +31,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// What a replica says of its log. `last`, `commit` and `durable` are indexes of entries, `start` and `end` offsets.
+/// The state of a replica's log. `last`, `commit` and `durable` are entry indexes; `start` and `end` are offsets.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged)]
 pub(crate) enum ToldLog {
@@ -79,7 +81,8 @@ impl Inspection {
         }
     }
 
-    /// Asks a broker, which may be this one. Gives its answer with the batches that were read; or why there is none, for people.
+    /// Sends an inquiry to any broker, including this one. Returns the answer with any record batches, or a message for
+    /// operators.
     pub(crate) async fn inquire<T: DeserializeOwned>(
         self: &Arc<Self>,
         node: NodeId,
@@ -110,7 +113,7 @@ impl Inspection {
         answers
     }
 
-    /// In JSON, with the batches that were read.
+    /// Answers an inquiry about this broker. Returns JSON and any record batches.
     pub(crate) async fn answer_inquiry(self: &Arc<Self>, inquiry: Inquiry) -> (String, Vec<Bytes>) {
         match inquiry {
             Inquiry::Broker => (json_text(&self.own_report()), Vec::new()),

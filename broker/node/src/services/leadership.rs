@@ -1,4 +1,4 @@
-//! Handing the leadership of a partition over.
+//! Leadership transfers that an operator or a client requests.
 
 use super::audit::{self, changes};
 use super::forward::{Forwarder, LeaderRoute};
@@ -15,20 +15,20 @@ use serde_json::json;
 use std::sync::Arc;
 use tokio::time::timeout;
 
-/// Why a leadership stays where it is.
+/// The reason why a leadership transfer did not start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NotHandedOver {
-    /// The node that was to lead has no replica: these have.
+    /// The target has no replica. These brokers have one.
     NoReplica(Vec<NodeId>),
-    /// Its replica is closed, and why, if it is this node's own.
+    /// The target's replica is closed. The cause is known only if the target is this broker.
     Closed(Option<String>),
-    /// The node that was to lead does.
+    /// The target is already the leader.
     Leads(NodeId),
     /// No other replica that could lead is up.
     Nobody,
-    /// Nobody leads that is known here, or this node does not any more, or cannot be reached.
+    /// No leader is known, or the named one is unreachable or no longer leads.
     NotLeader(Option<NodeId>),
-    /// Too much waits: nothing was done.
+    /// The leader's shard is overloaded, and did nothing.
     Busy,
 }
 
@@ -50,10 +50,11 @@ impl LeaderTransfers {
         }
     }
 
-    /// Begins to hand the leadership over, on whichever broker it is: to this node, or to whoever is furthest. Tells who hands over.
+    /// Asks the group's leader, on any broker, to transfer its leadership to `to`, or else to the most up-to-date
+    /// replica. Returns the old leader once the transfer has started.
     ///
     /// # Errors
-    /// It did not begin, as far as is known.
+    /// Fails if the transfer is not known to have started.
     pub(crate) async fn transfer_leadership(
         &self,
         group: GroupId,
@@ -105,10 +106,11 @@ impl LeaderTransfers {
         }
     }
 
-    /// Has that node lead the group, or any other than now. Tells who has taken over; `None` if it was given up, or takes longer.
+    /// Transfers the leadership and waits for the new leader. Returns `None` if the transfer was abandoned or is still
+    /// running at the timeout.
     ///
     /// # Errors
-    /// It was not even begun, as far as is known.
+    /// Fails if the transfer is not known to have started.
     pub(crate) async fn have_lead(
         &self,
         group: GroupId,
@@ -123,7 +125,7 @@ impl LeaderTransfers {
         Ok(successor())
     }
 
-    /// Whether the node has a replica that could lead, as far as is known here.
+    /// Checks that `node` has an open replica, as far as this broker knows.
     fn check_replica(&self, group: GroupId, node: NodeId) -> Result<(), NotHandedOver> {
         let image = self.view.image();
         let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
@@ -138,7 +140,7 @@ impl LeaderTransfers {
         if self.view.is_closed_on(node, group) { Err(NotHandedOver::Closed(None)) } else { Ok(()) }
     }
 
-    /// The same where it has to be this node's.
+    /// Starts a transfer of a leadership that this broker holds.
     pub(crate) async fn hand_over(&self, group: GroupId, to: Option<NodeId>) -> HandOver {
         let leader = self.view.leader(group).and_then(|known| known.leader);
         if leader != Some(self.identity.node()) {

@@ -1,5 +1,5 @@
-//! Whether a broker's disk may be struck off. The coordinator only counts replicas; whether the others hold all that was acknowledged,
-//! their leaders know (docs/decisions/0020).
+//! Checks whether a broker with a lost disk can be removed. The controller only counts replicas; only the partition
+//! leaders know whether the other replicas hold every acknowledged record (docs/decisions/0020).
 
 use super::cluster::Cluster;
 use super::forward::Forwarder;
@@ -17,7 +17,7 @@ use raftline_shard::types::{CoordinatorCommand, CoordinatorError, Removal};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long elections that are under way are waited for.
+/// How long to wait for running elections.
 const LEADERS_WAIT: Duration = Duration::from_secs(3);
 
 /// The service that checks whether a broker can be removed without losing acknowledged records.
@@ -47,18 +47,18 @@ impl DiskLossCheck {
         }
     }
 
-    /// Whether others lead all partitions of a disk that is lost: a leader holds all that is committed.
+    /// Checks that another broker leads each partition of the lost disk, because a leader holds every committed record.
     ///
     /// # Errors
-    /// Some have no other leader, or this broker cannot tell which partitions there are.
+    /// Fails if a partition has no other leader, or this broker cannot confirm the list of partitions.
     pub(crate) async fn check_loss(
         &self,
         disk: (NodeId, Incarnation),
         deadline: Option<Monotonic>,
     ) -> Result<(), Refused> {
-        // What is against it by what is known here says more than that the coordinator has no leader.
+        // Check locally first: that error is more useful than "there is no controller".
         self.until_others_lead(disk).await?;
-        // A broker that has just started may not know the partition yet of which the disk has the last copy.
+        // A broker that has just started may not yet know a partition whose last copy is on the disk.
         self.cluster.confirmed_image(deadline).await?.ok_or(CoordinatorError::Busy)?;
         self.until_others_lead(disk).await
     }
@@ -66,7 +66,7 @@ impl DiskLossCheck {
     async fn until_others_lead(&self, (node, incarnation): (NodeId, Incarnation)) -> Result<(), Refused> {
         let until = self.clock.after(LEADERS_WAIT);
         while let Some(why) = self.why_irreplaceable(node, incarnation).await {
-            // The coordinator's own reasons say more.
+            // If the controller would reject the removal anyway, its error is more useful.
             let removal = Removal::LostWithRecords;
             self.cluster.validate(&CoordinatorCommand::RemoveBroker { node, incarnation, removal })?;
             if self.clock.monotonic() >= until {
@@ -77,7 +77,8 @@ impl DiskLossCheck {
         Ok(())
     }
 
-    /// By what the brokers say now: one that stood still takes itself for the leader of what the lost one has led since.
+    /// Returns why the disk is still needed, if it is. Asks the brokers directly: one that was paused may believe that
+    /// it leads a partition which the lost broker has led since.
     async fn why_irreplaceable(&self, node: NodeId, incarnation: Incarnation) -> Option<String> {
         let image = self.view.image();
         image.brokers.get(&node).filter(|broker| broker.incarnation == incarnation)?;

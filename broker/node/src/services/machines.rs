@@ -1,7 +1,7 @@
-//! State machines over the partitions of an internal topic: for each partition that is led here, a task runs one
-//! ([`raftline_machines`]) over its log.
+//! Runs state machines ([`raftline_machines`]) over the partitions of an internal topic, with one task for each
+//! partition that this broker leads.
 //!
-//! In reading order: this file (who leads which machine, and the way to it), `pump` (one partition's task).
+//! This module starts the tasks and routes requests to them. `pump` is the task.
 
 pub(super) mod pump;
 
@@ -22,19 +22,19 @@ use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// What a machine is to a node.
+/// The description of one type of state machine.
 pub(crate) struct MachineKind<M> {
-    /// What operators call one.
+    /// The machine's name in log lines.
     pub(crate) name: &'static str,
-    /// The internal topic whose partitions they ride on.
+    /// The internal topic whose partitions store the machines' state.
     pub(crate) topic: &'static str,
-    /// What their runtimes keep to.
+    /// The timeouts and snapshot interval of each runtime.
     pub(crate) pace: Pace,
-    /// Makes one that has seen nothing.
+    /// Creates a machine with empty state.
     pub(crate) make: Box<dyn Fn() -> M + Send + Sync>,
 }
 
-/// All machines of one kind on this node.
+/// The running state machines of one type on this broker.
 pub(crate) struct Machines<M: Machine> {
     links: Links,
     kind: MachineKind<M>,
@@ -42,13 +42,13 @@ pub(crate) struct Machines<M: Machine> {
     at_work: Mutex<HashMap<GroupId, AtWork<M>>>,
 }
 
-/// What a task works with.
+/// The engine handles that a machine's task uses.
 #[derive(Clone)]
 pub(crate) struct Links {
     pub(crate) shards: Shards,
     pub(crate) view: Arc<NodeView>,
     pub(crate) clock: Clock,
-    /// This node.
+    /// The id of this broker.
     pub(crate) own: NodeId,
 }
 
@@ -63,20 +63,20 @@ impl Links {
     }
 }
 
-/// One partition's machine.
+/// The handle of one partition's running machine.
 struct AtWork<M: Machine> {
     term: Term,
     requests: mpsc::Sender<Asked<M>>,
-    /// Ends the task.
+    /// Cancelled to stop the task.
     ended: CancellationToken,
 }
 
-/// Why a machine does not answer.
+/// The reason why a state machine did not answer a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Unanswered {
-    /// It is led elsewhere, or by nobody.
+    /// This broker does not lead the partition.
     Elsewhere,
-    /// Too much waits for it.
+    /// The machine's request queue is full.
     Busy,
 }
 
@@ -88,12 +88,12 @@ where
     M::Record: Send,
     M::Cursor: Send,
 {
-    /// None yet: [`Machines::follow_leaderships`] starts them.
+    /// Creates the set without machines. [`Machines::follow_leaderships`] starts them.
     pub(crate) fn new(links: Links, kind: MachineKind<M>, stop: CancellationToken) -> Self {
         Self { links, kind, stop, at_work: Mutex::default() }
     }
 
-    /// Starts and ends machines as leaderships come and go, until the process stops.
+    /// Starts and stops machines as this broker gains and loses partitions, until the process stops.
     pub(crate) async fn follow_leaderships(self: Arc<Self>) {
         let mut changes = self.links.view.changes();
         loop {
@@ -112,7 +112,7 @@ where
         }
     }
 
-    /// One look at who leads what.
+    /// Makes the running machines match the current leaderships and terms.
     pub(super) fn arrange(self: &Arc<Self>) {
         let topic = self.topic();
         let partitions = topic.iter().flat_map(|topic| &topic.partitions);
@@ -143,7 +143,7 @@ where
         tokio::spawn(async move {
             pump.run(told.clone()).await;
             if !told.is_cancelled() {
-                // It leads still, as far as is known, and could not go on: another one reads the log anew.
+                // The machine failed while this broker still seems to lead. Start a new one, which reloads the log.
                 tokio::time::sleep(limits::GROUP_RESTART_PAUSE).await;
                 again.arrange();
             }
@@ -151,20 +151,20 @@ where
         AtWork { term, requests, ended }
     }
 
-    /// The internal topic, once there is one.
+    /// Returns the internal topic, if it exists.
     pub(crate) fn topic(&self) -> Option<Arc<TopicImage>> {
         self.links.view.image().topics.named(self.kind.topic).cloned()
     }
 
-    /// The machine of a partition, if it is here: in which term it leads, and what ends it.
+    /// Returns the term and the stop token of a partition's machine, if it runs on this broker.
     pub(super) fn at_work(&self, group: GroupId) -> Option<(Term, CancellationToken)> {
         self.at_work.lock().get(&group).map(|machine| (machine.term, machine.ended.clone()))
     }
 
-    /// Asks the machine of a partition, which has to be here.
+    /// Sends a request to a partition's machine, which must run on this broker.
     ///
     /// # Errors
-    /// Why there is no answer. Nothing was done then, as far as is known.
+    /// Fails if the machine is not running or is overloaded. The request is not known to have had any effect.
     pub(crate) async fn ask(
         &self,
         group: GroupId,
@@ -180,7 +180,7 @@ where
         }
     }
 
-    /// Who leads a partition of the internal topic, as far as this node knows.
+    /// Returns the leader of a partition of the internal topic, as far as this broker knows.
     pub(crate) fn leader_of(&self, partition: &PartitionRecord) -> Option<NodeId> {
         self.links.view.leader(partition.group).and_then(|known| known.leader)
     }

@@ -1,7 +1,7 @@
-//! What is told to whoever watches this broker. `docs/metrics.md` is the same list for people; a test compares them.
+//! Collects the broker's metrics for a scrape. A test checks that `docs/metrics.md` lists the same metrics.
 //!
-//! In reading order: this file (what requests count on their way), `table` (all names), `traffic` (by topic), `groups` (by consumer group),
-//! `apis`, `topics` (their partitions and sizes), `gathering` (all of it at one moment), `exposition` (as text).
+//! `table` declares every metric. `gathering`, `topics`, `groups` and `traffic_shares` read the values, and
+//! `exposition` formats them.
 
 pub(crate) mod exposition;
 mod gathering;
@@ -86,10 +86,10 @@ const WORKS: [(Work, &str); 5] = [
     (Work::Alter, "alter"),
 ];
 
-/// One value, with what it is of.
+/// One value of a metric, with its labels.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sample {
-    /// In the order of the table's labels.
+    /// The label values, in the order of the metric's label names.
     pub(crate) labels: Vec<String>,
     pub(crate) value: SampleValue,
 }

@@ -1,14 +1,14 @@
-//! The brokers as this one sees them: who answers, whose process is gone, and which of them clients are not told of, because
-//! they have been down for a while, as Kafka's controller fences them (KIP-631).
+//! Tracks which brokers are up, and fences those that have been down for a while: clients' metadata omits them
+//! (KIP-631).
 //!
-//! Kafka's controller decides this for the whole cluster. Here each broker goes by what it hears itself, and only while
-//! it hears a majority. One that is cut off cannot tell whether it is the others that are gone. It goes on telling of
-//! all, as a broker of Kafka's does that has lost its controller: a client that knows no other broker finds the rest of
-//! the cluster through it once the network is whole again.
+//! In Kafka the controller fences brokers for the whole cluster. Here each broker decides from the heartbeats that it
+//! receives, and only while it hears a majority. An isolated broker cannot tell which side has failed, so it keeps
+//! listing all brokers, like a Kafka broker without a controller. A client that knows only this broker can then find
+//! the others when the network recovers.
 //!
-//! Nor are brokers fenced that may lead what nobody else can: those out of reach that have the majority of a partition's
-//! replicas between them. Clients may reach them although this broker does not. A broker whose host says that no such process
-//! runs leads nothing.
+//! Unreachable brokers that together hold a majority of a partition's replicas are not fenced either. Only they can
+//! lead that partition, and clients may still reach them. This does not apply to a broker whose host reports that the
+//! process is gone.
 
 use super::local_node::LocalNode;
 use super::partitions::fetches::ReadRoute;
@@ -26,19 +26,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The brokers as this one sees them at one moment.
+/// A snapshot of which brokers are up, as seen from this one.
 #[derive(Debug)]
 pub(crate) struct Outlook {
     own: NodeId,
-    /// The peers that answer.
+    /// The peers whose heartbeats arrive.
     heard: BTreeSet<NodeId>,
-    /// Those whose hosts say that no such process runs.
+    /// The peers whose hosts report that the process is not running.
     gone: BTreeSet<NodeId>,
-    /// Those that clients are not told of. Never this one.
+    /// The brokers that clients' metadata omits. This broker is never among them.
     fenced: BTreeSet<NodeId>,
 }
 
-/// How the term that a client knows differs from ours.
+/// How a client's leader epoch differs from the term that this broker knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OtherTerm {
     Earlier,
@@ -51,11 +51,12 @@ pub(crate) struct BrokerLiveness {
     view: Arc<NodeView>,
     peers: Peers,
     clock: Clock,
-    /// How long clients are still told of a broker that is down.
+    /// How long a broker that is down stays in clients' metadata.
     session_timeout: Duration,
-    /// When the doors were opened, just before the peers were first called: who was not heard of is silent since then.
+    /// When this service started, just before the peers were first dialled. A peer that never sent a heartbeat counts
+    /// as silent since then.
     opened: Monotonic,
-    /// With the count of changes that it goes by, and when it was made.
+    /// The cached snapshot, with the view's change count and the time at which it was taken.
     last: Mutex<Option<(u64, Monotonic, Arc<Outlook>)>>,
 }
 
@@ -72,7 +73,7 @@ impl BrokerLiveness {
         }
     }
 
-    /// How things look at present.
+    /// Returns the current snapshot, from the cache if the view has not changed.
     pub(crate) fn outlook(&self) -> Arc<Outlook> {
         let (change, now) = (self.view.change_count(), self.clock.monotonic());
         let mut last = self.last.lock();
@@ -105,10 +106,10 @@ impl BrokerLiveness {
         outlook
     }
 
-    /// Compares the term in which a client takes a partition to be led with the latest one that is known here.
+    /// Compares a client's leader epoch with the partition's latest known term.
     ///
     /// # Errors
-    /// They differ: who is behind has to look again before it reads.
+    /// Fails if they differ: the side that is behind must refresh its metadata before the read.
     pub(crate) fn check_term(&self, record: &PartitionRecord, known: Term) -> Result<(), OtherTerm> {
         let latest = self.view.leader_and_epoch(record.group).map_or(Term(0), |(_, epoch)| epoch);
         if known < latest {
@@ -120,8 +121,8 @@ impl BrokerLiveness {
         }
     }
 
-    /// Whom clients are sent to as a partition's leader, if there is anybody, and the latest term that is known of it. The term
-    /// never goes back; 0 if nothing was heard of the partition since the start.
+    /// Returns the broker that clients should treat as the partition's leader, if any, and the latest known term. The
+    /// term never decreases, and is 0 until this broker hears of the partition.
     pub(crate) fn leader_told(&self, outlook: &Outlook, record: &PartitionRecord) -> (Option<NodeId>, Term) {
         let (leader, epoch) = self.known_leader(outlook, record);
         let leader = leader.or_else(|| {
@@ -138,7 +139,7 @@ impl BrokerLiveness {
         (leader.filter(|node| outlook.tells(*node) && !outlook.is_gone(*node)), epoch)
     }
 
-    /// Its leader, if that is heard here, and who is in sync.
+    /// Returns the partition's leader, if it is up, and its in-sync replicas.
     pub(crate) fn standing(
         &self,
         outlook: &Outlook,
@@ -149,7 +150,8 @@ impl BrokerLiveness {
         (leader, outlook.replicas(&self.view, record, leader).in_sync)
     }
 
-    /// For a consumer in this rack; empty if it names none. Only replicas that are in sync are read from.
+    /// Chooses the replica from which a consumer in `rack` reads. Only in-sync replicas qualify, and an empty rack
+    /// selects the leader.
     pub(crate) fn read_route(&self, record: &PartitionRecord, rack: &str) -> ReadRoute {
         let from_leader = ReadRoute::Here(ServedBy::Leader);
         if rack.is_empty() {
@@ -168,7 +170,7 @@ impl BrokerLiveness {
 }
 
 impl Outlook {
-    /// What is known of a partition's replicas.
+    /// Returns the partition's in-sync and offline replicas.
     pub(crate) fn replicas(
         &self,
         view: &NodeView,
@@ -178,23 +180,23 @@ impl Outlook {
         replicas(view, (self.own, &self.heard), record, leader)
     }
 
-    /// Whether the broker answers, or is this one.
+    /// Returns whether the broker sends heartbeats, or is this one.
     pub(crate) fn hears(&self, node: NodeId) -> bool {
         node == self.own || self.heard.contains(&node)
     }
 
-    /// Whether clients are told of the broker.
+    /// Returns whether clients' metadata includes the broker.
     pub(crate) fn tells(&self, node: NodeId) -> bool {
         !self.fenced.contains(&node)
     }
 
-    /// Whether the broker's host says that no such process runs.
+    /// Returns whether the broker's host reports that the process is not running.
     fn is_gone(&self, node: NodeId) -> bool {
         node != self.own && !self.heard.contains(&node) && self.gone.contains(&node)
     }
 
-    /// Where clients find out about a partition that can be led out of reach alone: the last leader, if it is there, else
-    /// each of those there in turn. One that does not lead tells them who does, in a later epoch.
+    /// Guesses the leader of a partition whose majority is unreachable: the last leader if it is in that majority,
+    /// otherwise each member in turn. A wrong guess redirects the client, with a later epoch.
     fn where_led_out_of_reach(
         &self,
         replicas: &[NodeId],
@@ -207,12 +209,12 @@ impl Outlook {
         last.filter(|node| there.contains(node)).or(next)
     }
 
-    /// Whether a partition can only be led out of reach: its replicas on this side follow nobody.
+    /// Returns whether only unreachable brokers can lead the partition, so that the reachable replicas have no leader.
     pub(crate) fn is_led_out_of_reach(&self, replicas: &[NodeId]) -> bool {
         !self.majority_out_of_reach(replicas).is_empty()
     }
 
-    /// The replicas that are out of reach, and not known to be gone, if they are a majority; else none.
+    /// Returns the replicas that are unreachable but may be running, if they are a majority. Otherwise returns none.
     fn majority_out_of_reach(&self, replicas: &[NodeId]) -> Vec<NodeId> {
         let is_there = |node: &NodeId| !self.hears(*node) && !self.is_gone(*node);
         let there: Vec<NodeId> = replicas.iter().copied().filter(is_there).collect();
@@ -220,7 +222,7 @@ impl Outlook {
     }
 }
 
-/// The brokers that were silent for the whole of `session_timeout`; none unless a majority was not.
+/// Returns the brokers that have been silent for `session_timeout`, or none unless they are a minority.
 fn lapsed(
     brokers: &BTreeSet<NodeId>,
     session_timeout: Duration,
@@ -231,21 +233,22 @@ fn lapsed(
     if lapsed.len() * 2 < brokers.len() { lapsed } else { BTreeSet::new() }
 }
 
-/// After so many the thread does what else waits for it: clients would notice milliseconds.
+/// The number of partitions after which a scan yields to other tasks, because clients would notice milliseconds of
+/// delay.
 pub(super) const PARTITIONS_AT_ONCE: usize = 256;
 
-/// An outlook is not made anew more often than this, unless the node's view has changed.
+/// How long a snapshot is reused while the view is unchanged.
 const OUTLOOK_AGE_MAX: Duration = Duration::from_millis(100);
 
-/// For how long clients are sent to one of several brokers out of reach.
+/// How long one unreachable broker is named as the guessed leader before the next one is.
 const TURN_MICROS: u64 = 2_000_000;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Asserts where clients of a partition with these replicas are sent by broker 3, which hears 4 and 5 and knows that
-    /// broker 6's process is gone, after so many seconds.
+    /// Asserts the leader that broker 3 guesses after `seconds`. It hears brokers 4 and 5, and knows that the process
+    /// of broker 6 is gone.
     fn check_out_of_reach(replicas: &[u32], last: Option<u32>, seconds: u64, expected: Option<u32>) {
         let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<BTreeSet<_>>();
         let outlook =
@@ -257,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_brokers_out_of_reach_can_lead_is_sought_there() {
+    fn clients_are_sent_to_an_unreachable_majority() {
         check_out_of_reach(&[1, 2, 3], Some(2), 0, Some(2));
         check_out_of_reach(&[1, 2, 3], Some(3), 0, Some(1));
         check_out_of_reach(&[1, 2, 3], None, 2, Some(2));
@@ -269,7 +272,7 @@ mod tests {
         check_out_of_reach(&[1, 6, 2], Some(6), 0, Some(1));
     }
 
-    /// Asserts which of the brokers 1, 2 … are fenced that were silent for so many seconds.
+    /// Asserts which of the brokers 1, 2, … are fenced after these silences, in seconds.
     fn check(silences: &[u64], expected: &[u32]) {
         let brokers = (1..).zip(silences).map(|(node, _)| NodeId(node)).collect();
         let silence = |node: NodeId| Duration::from_secs(silences[node.0 as usize - 1]);
@@ -279,11 +282,11 @@ mod tests {
     }
 
     #[test]
-    fn who_was_silent_for_a_session_is_fenced() {
+    fn a_broker_that_is_silent_for_the_session_timeout_is_fenced() {
         check(&[0, 0, 0], &[]);
         check(&[0, 8, 0], &[]);
         check(&[0, 9, 0], &[2]);
-        // The third one may be back in a moment.
+        // Broker 3 has not timed out yet, so it still counts towards the majority.
         check(&[0, 90, 8], &[2]);
         check(&[0, 0, 10, 0, 11], &[3, 5]);
     }

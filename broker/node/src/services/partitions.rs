@@ -1,4 +1,4 @@
-//! The partitions that have a replica here: written, read, asked and cut, whatever the client speaks.
+//! Produce, fetch, offset queries and record deletion on this broker's replicas, for every API.
 
 pub(crate) mod fetches;
 pub(super) mod traffic;
@@ -36,7 +36,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use traffic::Traffic;
 
-/// The way to the partitions.
+/// The service that sends requests to this broker's partitions.
 pub(crate) struct Partitions {
     node: NodeId,
     view: Arc<NodeView>,
@@ -45,17 +45,18 @@ pub(crate) struct Partitions {
     pub(super) traffic: Traffic,
 }
 
-/// A topic that clients may write: none of those that brokers keep for themselves. Whatever changes records asks for it.
+/// Proof that a topic may be written, which for clients excludes internal topics. Every method that changes records
+/// requires it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Writable<'a>(&'a TopicImage);
 
 impl<'a> Writable<'a> {
-    /// `None` if only brokers write it.
+    /// Returns `None` for an internal topic, which only brokers may write.
     pub(crate) fn of(topic: &'a TopicImage) -> Option<Self> {
         (!is_internal(&topic.name)).then_some(Self(topic))
     }
 
-    /// For what no client has sent.
+    /// Allows a write to any topic, for records that the broker itself generates.
     pub(super) const fn by_brokers(topic: &'a TopicImage) -> Self {
         Self(topic)
     }
@@ -65,33 +66,33 @@ impl<'a> Writable<'a> {
     }
 }
 
-/// Why a partition cannot be asked here.
+/// The reason why this broker cannot serve a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NotHere<'a> {
     /// The topic has no such partition.
     Unknown,
-    /// Its replicas are on other brokers.
+    /// The partition's replicas are on other brokers.
     Elsewhere(&'a PartitionRecord),
 }
 
-/// A batch on its way to a partition.
+/// A validated batch and the options for appending it.
 pub(crate) struct Append {
     pub(crate) group: GroupId,
     pub(crate) bytes: Bytes,
-    /// What `BatchValidator::check` found.
+    /// The summary that `BatchValidator::check` returned.
     pub(crate) info: BatchInfo,
     pub(crate) durability: Durability,
     pub(crate) arrival: Arrival,
-    /// When it is refused at the latest, if too few replicas have it by then.
+    /// When the append fails if too few replicas have the batch.
     pub(crate) deadline: Monotonic,
 }
 
-/// What is to be read of a partition.
+/// A read from one partition.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fetch {
     pub(crate) group: GroupId,
     pub(crate) from: Offset,
-    /// Waits for so many bytes, until the deadline.
+    /// The fetch waits until this many bytes are available, or until the deadline.
     pub(crate) bytes_min: u64,
     pub(crate) bytes_max: u64,
     pub(crate) deadline: Monotonic,
@@ -100,24 +101,24 @@ pub(crate) struct Fetch {
     pub(crate) known_term: Option<Term>,
 }
 
-/// What an offset was asked by has led to.
+/// The result of an offset query.
 pub(crate) enum FoundOffset {
-    /// An end of the log.
+    /// The start or the end of the log.
     End(Offset),
-    /// A record, and its time.
+    /// The offset and timestamp of the matching record.
     Record(Offset, Timestamp),
-    /// No record is like that. The next one gets this offset.
+    /// No record matches the query.
     None {
         /// One past the last committed record.
         next: Offset,
     },
 }
 
-/// Where the part of a term ends.
+/// The end of a term in a partition's log (`OffsetForLeaderEpoch`).
 pub(crate) enum TermEnd {
-    /// The latest term with records up to the one asked for, and the offset after its last record.
+    /// The latest term with records that is not after the requested one, and the offset after its last record.
     At(Term, Offset),
-    /// All that is here is of later terms: the log begins there.
+    /// All records are from later terms. The offset is the start of the log.
     Before(Offset),
 }
 
@@ -149,10 +150,10 @@ impl Partitions {
         }
     }
 
-    /// The partition of this number, if this broker has a replica of it and may be asked.
+    /// Returns the partition with this index, if this broker has a replica of it.
     ///
     /// # Errors
-    /// Why not.
+    /// Fails if the partition does not exist or has no replica here.
     pub(crate) fn find<'a>(
         &self,
         topic: &'a TopicImage,
@@ -162,10 +163,10 @@ impl Partitions {
         if found.replicas.contains(&self.node) { Ok(found) } else { Err(NotHere::Elsewhere(found)) }
     }
 
-    /// Hands a batch to its partition. What becomes of it goes into `sink`, for [`produced`].
+    /// Submits a batch to its partition. The reply goes to `sink`, and [`produced`] interprets it.
     ///
     /// # Errors
-    /// [`Busy`] if the process is stopping.
+    /// Returns [`Busy`] if the process is stopping.
     pub(crate) async fn append(
         &self,
         topic: Writable<'_>,
@@ -185,42 +186,43 @@ impl Partitions {
             info.batch_bytes.into(),
             self.clock,
         );
-        // Of a request with several batches the first is followed.
+        // Only the first batch of a request is traced.
         let trace = arrival.trace.filter(|it| it.advance(trace::DOOR, tracer::QUEUE, self.clock.monotonic()));
         let timer =
             BatchTimer { partition, arrived: arrival.at, trace_id: trace.as_ref().map(|trace| trace.id) };
         self.shards.request_traced(ReplySink::Timed(Box::new((sink, timer))), trace, event).await
     }
 
-    /// Begins to read. What is found goes into `sink`, for [`fetched`].
+    /// Submits a fetch. The reply goes to `sink`, and [`fetched`] interprets it.
     ///
     /// # Errors
-    /// [`Busy`] if too much is waiting, or the process is stopping.
+    /// Returns [`Busy`] if the shard's inbox is full or the process is stopping.
     pub(super) fn begin_fetch(&self, fetch: Fetch, sink: ReplySink) -> Result<RequestId, Busy> {
         self.shards.request(sink, |request| fetch_event(request, fetch))
     }
 
-    /// Has a read that waits for more answer with what there is.
+    /// Makes a parked fetch respond now with the records that are available.
     pub(super) fn end_wait(&self, group: GroupId, request: RequestId) {
-        // A full inbox: then its deadline has to do.
+        // If the inbox is full, the fetch ends at its deadline instead.
         let _ = self.shards.submit(Event::CompleteFetch { group, request });
     }
 
-    /// The same for who waits for that answer: a fetch of thousands of partitions fills the inbox by itself.
+    /// Ends a parked fetch like `end_wait`, but waits for space in the inbox, which a fetch of thousands of partitions
+    /// can fill by itself.
     pub(super) async fn end_wait_when_room(&self, group: GroupId, request: RequestId) {
-        // The process is stopping.
+        // This fails only when the process is stopping.
         let _ = self.shards.submit_when_room(Event::CompleteFetch { group, request }).await;
     }
 
-    /// Reads; waits for a leader that is too new to know how much is committed.
+    /// Fetches records for a consumer. Waits for a new leader to learn its commit index.
     ///
     /// # Errors
-    /// As the partition refuses it.
+    /// Returns the partition's error.
     pub(crate) async fn fetch(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
         self.peek(fetch).await.inspect(|found| self.traffic.sent(fetch.group, &found.batches))
     }
 
-    /// The same for who is no consumer.
+    /// Fetches records without counting them as consumer traffic.
     pub(super) async fn peek(&self, fetch: Fetch) -> Result<FetchedBatches, FetchError> {
         self.until_known(|| async {
             let reply = self.shards.ask(|request| fetch_event(request, fetch)).await;
@@ -229,10 +231,10 @@ impl Partitions {
         .await
     }
 
-    /// Finds an offset; waits as [`Partitions::fetch`] does.
+    /// Looks up an offset, and waits for a new leader as [`Partitions::fetch`] does.
     ///
     /// # Errors
-    /// As the partition refuses it.
+    /// Returns the partition's error.
     pub(crate) async fn settled_offset(
         &self,
         group: GroupId,
@@ -241,7 +243,8 @@ impl Partitions {
         self.until_known(|| async { self.offset(group, query).await.unwrap_or(Err(FetchError::Busy)) }).await
     }
 
-    /// Asks a partition; again while its leader is too new. The shard lets each question wait for that, so this does not spin.
+    /// Retries `ask` while the leader does not know its commit index. The shard parks each attempt, so this does not
+    /// spin.
     async fn until_known<T, F>(&self, ask: impl Fn() -> F) -> Result<T, FetchError>
     where
         F: Future<Output = Result<T, FetchError>>,
@@ -255,10 +258,10 @@ impl Partitions {
         }
     }
 
-    /// Finds an offset, or is refused it by the partition.
+    /// Looks up an offset once. The inner result is the partition's answer.
     ///
     /// # Errors
-    /// [`Busy`] if too much is waiting, or the process is stopping: it was not asked.
+    /// Returns [`Busy`] if the query was not submitted, because the inbox is full or the process is stopping.
     pub(crate) async fn offset(
         &self,
         group: GroupId,
@@ -267,7 +270,7 @@ impl Partitions {
         self.ask(group, query).await.map(found_offset)
     }
 
-    /// Finds an offset as the replica here knows it, whether that leads or not.
+    /// Looks up an offset in this broker's replica, even if it is a follower.
     pub(crate) async fn peek_offset(
         &self,
         group: GroupId,
@@ -277,7 +280,7 @@ impl Partitions {
         found_offset(reply.map_err(|Busy| FetchError::Busy)?)
     }
 
-    /// The same of several, in one turn of each shard.
+    /// Looks up an offset in several of this broker's replicas, in one turn of each shard.
     pub(super) async fn peek_offsets(
         &self,
         groups: &[GroupId],
@@ -288,7 +291,8 @@ impl Partitions {
         replies.into_iter().map(|reply| found_offset(reply.map_err(|Busy| FetchError::Busy)?)).collect()
     }
 
-    /// Waits until the replica here has all that is committed by now, and says how that is known. Of the coordinator group, too.
+    /// Waits until this broker's replica has every entry that is committed now, and returns how that was confirmed. It
+    /// also works for the metadata group.
     pub(crate) async fn barrier(
         &self,
         group: GroupId,
@@ -301,10 +305,10 @@ impl Partitions {
         }
     }
 
-    /// Finds where the part of the log ends that the leader of a term has written, or is refused it by the partition.
+    /// Finds the offset at which a term's records end. The inner result is the partition's answer.
     ///
     /// # Errors
-    /// As [`Partitions::offset`].
+    /// Fails like [`Partitions::offset`].
     pub(crate) async fn end_of_term(
         &self,
         group: GroupId,
@@ -317,11 +321,11 @@ impl Partitions {
         })
     }
 
-    /// Deletes the oldest records, on every replica; says which offset is the first that is left once a majority knows, or why the
-    /// partition refuses it.
+    /// Deletes the oldest records on every replica, and audits that. The inner result is the new start offset once the
+    /// deletion has committed, or the partition's error.
     ///
     /// # Errors
-    /// As [`Partitions::offset`].
+    /// Fails like [`Partitions::offset`].
     pub(crate) async fn delete_records(
         &self,
         Writable(topic): Writable<'_>,
@@ -360,10 +364,10 @@ impl Partitions {
     }
 }
 
-/// A validated batch for a topic with these configs, as it goes to the shard, and the facts of it.
+/// Sets the batch's timestamp if the topic uses `LogAppendTime`.
 ///
-/// The time is that of the way in, not of the place in the log: batches that two connections bring at once may stand
-/// there the other way round, by as much as the shard's inbox takes to empty.
+/// The time is taken before the batch is queued. Concurrent batches of two connections can therefore reach the log with
+/// their timestamps out of order, by up to the queueing time of the shard's inbox.
 fn stamp(
     configs: &BTreeMap<String, String>,
     clock: &Clock,
@@ -395,25 +399,25 @@ fn fetch_event(request: RequestId, fetch: Fetch) -> Event<Payload> {
     Event::Fetch(FetchRequest { request, group, from, bytes_min, bytes_max, deadline, served_by, known_term })
 }
 
-/// What became of an append.
+/// Interprets a shard's reply to an append.
 ///
 /// # Errors
-/// As the partition refused it.
+/// Returns the partition's error.
 pub(crate) fn produced(reply: OutReply) -> Result<Produced, ProduceError> {
     match reply {
         OutReply::Shard(Reply::Produced(produced)) => produced,
         other => {
             unexpected(&other);
-            // Whether it was appended is not known.
+            // This error tells the client that the outcome is unknown.
             Err(ProduceError::LeadershipLost { leader: None })
         }
     }
 }
 
-/// What was read.
+/// Interprets a shard's reply to a fetch.
 ///
 /// # Errors
-/// As the partition refused it.
+/// Returns the partition's error.
 pub(crate) fn fetched(reply: OutReply) -> Result<FetchedBatches, FetchError> {
     match reply {
         OutReply::Fetched(found) => Ok(found),
@@ -426,17 +430,17 @@ pub(crate) fn fetched(reply: OutReply) -> Result<FetchedBatches, FetchError> {
     }
 }
 
-/// Why there is no answer to a read or a question.
+/// Extracts the error from a failed fetch or offset query.
 fn not_found(reply: OutReply) -> FetchError {
     match reply {
         OutReply::Shard(Reply::Fetched(Err(error)) | Reply::Offset(Err(error))) => error,
         other => {
             unexpected(&other);
-            FetchError::Storage("the partition gave an answer to another question".to_owned())
+            FetchError::Storage("the partition returned an unexpected reply".to_owned())
         }
     }
 }
 
 fn unexpected(reply: &OutReply) {
-    tracing::error!(?reply, "a partition gave an answer that was not expected");
+    tracing::error!(?reply, "a partition returned an unexpected reply");
 }

@@ -1,7 +1,7 @@
 //! The controller's check before a partition is recovered without a majority.
 //!
-//! The operator's tool chooses the surviving copy among the brokers that it can reach. The controller may reach more, and refuses a recovery
-//! that would delete a live partition or a more complete copy.
+//! The operator's tool chooses the surviving copy among the brokers that it can reach. The controller may reach more,
+//! and rejects a recovery that would delete a live partition or a more complete copy.
 
 use super::audit::{self, changes};
 use super::cluster::Cluster;
@@ -19,14 +19,14 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// What a broker knows of its own copy of a partition. The names are part of the protocol between brokers.
+/// The state of a broker's own copy of a partition. The names are part of the protocol between brokers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CopyState {
-    /// There is none, or it is closed.
+    /// The broker has no copy, or the copy is closed.
     Unusable,
-    /// It is being opened, or its shard does not answer.
+    /// The copy is being opened, or its shard does not respond.
     Unknown,
-    /// The broker runs a version that cannot be asked.
+    /// The broker runs a version that does not support this inquiry.
     Unsupported,
     Readable {
         /// The term and the index of its last entry.
@@ -60,10 +60,10 @@ impl RecoveryCheck {
         }
     }
 
-    /// Has the controller check a recovery, and writes a refusal to the audit log. Other commands pass.
+    /// Has the controller check a `RecoverPartition` command, and audits a rejection. Other commands always pass.
     ///
     /// # Errors
-    /// The controller objects, or cannot be asked.
+    /// Fails if the controller objects or cannot be reached.
     pub(crate) async fn check_recovery(&self, command: &CoordinatorCommand) -> Result<(), Refused> {
         let CoordinatorCommand::RecoverPartition { name, index, survivor, .. } = command else {
             return Ok(());
@@ -78,7 +78,7 @@ impl RecoveryCheck {
         index: PartitionIndex,
         survivor: NodeId,
     ) -> Result<(), Refused> {
-        // A broker that has just started may know an earlier controller.
+        // A broker that has just started may still name an earlier controller.
         self.cluster.confirmed_image(None).await?.ok_or(CoordinatorError::Busy)?;
         let controller = self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader);
         let controller = controller.ok_or(CoordinatorError::NotLeader { leader: None })?;
@@ -96,7 +96,7 @@ impl RecoveryCheck {
         objection.map_or(Ok(()), |why| Err(CoordinatorError::InvalidRecovery { why }.into()))
     }
 
-    /// Asks every replica's broker that this one hears. Returns the reason to refuse, if there is one.
+    /// Asks every replica's broker that is up. Returns the reason to reject the recovery, if there is one.
     pub(super) async fn objection_to_recovery(
         &self,
         topic: &str,
@@ -121,7 +121,7 @@ impl RecoveryCheck {
                 );
             }
         }
-        // A replica that an unfinished recovery has given up may still win elections among its former peers.
+        // A replica that an unfinished recovery has dropped may still win elections among its former peers.
         let is_recovering = record.recovery().is_some_and(|recovery| recovery.survivor.is_some());
         let leader = copies.iter().find(|(_, copy)| matches!(copy, CopyState::Readable { leads: true, .. }));
         let reason = match leader.filter(|_| !is_recovering) {
@@ -138,7 +138,7 @@ impl RecoveryCheck {
         if let Some(Some(log)) = self.view.waiting_logs.read().get(&group) {
             return CopyState::Readable { last: (log.last.term.0, log.last.index.0), leads: false };
         }
-        // Asked first: while its log is replayed, a replica describes only the part that was read.
+        // Read this first: while its log is replayed, a replica describes only the part that was read.
         let is_open = self.view.leaderships().has_own(group);
         match self.replicas.report(group).await {
             _ if self.view.failure(group).is_some() => CopyState::Unusable,

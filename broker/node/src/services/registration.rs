@@ -1,4 +1,4 @@
-//! Telling the coordinator where this broker is, until it knows.
+//! Registers this broker's addresses with the controller, and keeps them registered.
 
 use super::cluster::Cluster;
 use crate::identity::Identity;
@@ -9,33 +9,33 @@ use raftline_shard::types::CoordinatorCommand;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Where clients reach this cluster.
+/// The advertised addresses and the rack of this broker.
 #[derive(Clone, Debug)]
 pub struct Addresses {
-    /// Of the gRPC listener: `host:port`.
+    /// The gRPC listener, as `host:port`.
     pub grpc: String,
-    /// Of each Kafka listener, by its name.
+    /// The address of each Kafka listener, by listener name.
     pub kafka: BTreeMap<String, String>,
-    /// As `--rack` names it.
+    /// The value of `--rack`.
     pub rack: Option<String>,
 }
 
 impl Addresses {
-    /// What this broker registers.
+    /// Builds the metadata record that registers this broker.
     pub(crate) fn record(&self, identity: &Identity) -> BrokerRecord {
         let Self { grpc: grpc_address, kafka, rack } = self.clone();
         BrokerRecord { node: identity.node(), incarnation: identity.incarnation(), grpc_address, kafka, rack }
     }
 }
 
-/// Registers this broker at these addresses, and again should the cluster's metadata ever say otherwise. Returns only if
-/// the cluster refuses it for good, with its words.
+/// Registers this broker at these addresses, and again whenever the metadata differs. Returns only if the controller
+/// rejects it permanently, with the error message.
 pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
     let mut changes = cluster.view.changes();
     loop {
         changes.borrow_and_update();
         if is_registered(cluster, addresses) {
-            // Pending for ever once the engine is gone: then the process is stopping.
+            // The channel closes only when the engine has stopped, so the process is ending.
             if changes.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -51,12 +51,12 @@ pub async fn register(cluster: &Cluster, addresses: &Addresses) -> String {
             Err(refused) if refused.may_pass() => tracing::debug!(why = refused.text, "not registered yet"),
             Err(refused) => return refused.text,
         }
-        // The image follows the commit; a refusal needs a moment to become another answer.
+        // Wait for the commit to reach the image, or pause before retrying a rejection.
         drop(tokio::time::timeout(RETRY_WAIT, wait_until(cluster, addresses)).await);
     }
 }
 
-/// Waits until the cluster knows this broker at these addresses; for ever, if the process stops before.
+/// Waits until the metadata has this broker at these addresses. Never returns if the process stops first.
 pub async fn registered(cluster: &Cluster, addresses: &Addresses) {
     wait_until(cluster, addresses).await;
     if !is_registered(cluster, addresses) {

@@ -1,4 +1,4 @@
-//! Which replicas of a partition can be counted on, as far as this broker knows: the same for every door.
+//! Reports the state of replicas to every API: which are in sync, their terms, and their high watermarks.
 
 pub(crate) use crate::engine::readmission::WaitingLog;
 
@@ -21,30 +21,31 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Status;
 
-/// So many replicas are asked at once: a twelfth of what clients may have in a shard's inbox.
+/// The number of replicas that are queried at once: a twelfth of the clients' share of a shard's inbox.
 const ASKED_AT_ONCE: usize = 256;
 
-/// How long another broker has to tell its terms: less than `raftline cluster health --broker` waits for this one.
+/// How long another broker has to report its terms. It is less than `raftline cluster health --broker` waits for this
+/// broker.
 const TERMS_WAIT: Duration = Duration::from_millis(1500);
 
-/// A partition's replicas, by what is known of them; each in the order of the partition's record.
+/// A partition's in-sync and offline replicas, each in assignment order.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Replicas {
-    /// Open on brokers that answer, and caught up as the last leader saw them.
+    /// Replicas that are open on live brokers, and caught up according to the last leader.
     pub(crate) in_sync: Vec<NodeId>,
-    /// Closed, on brokers that do not answer, or lost.
+    /// Replicas that are closed, lost, or on brokers that are down.
     pub(crate) offline: Vec<NodeId>,
 }
 
-/// What this node's replica of a group says of itself.
+/// The state of this broker's replica of a Raft group.
 #[derive(Debug)]
 pub(crate) enum ReplicaReport {
     Open(Box<ReplicaDescription>),
-    /// It is being opened, or closed.
+    /// The replica is being opened, or is closed.
     Opening,
-    /// Its shard does not go on.
+    /// The replica's shard is stalled.
     Stuck,
-    /// Too much waits for it.
+    /// The shard's inbox is full.
     Busy,
 }
 
@@ -66,12 +67,13 @@ impl ReplicaQueries {
         }
     }
 
-    /// Asks this node's replica of a group.
+    /// Returns the state of this broker's replica of a Raft group.
     pub(crate) async fn report(&self, group: GroupId) -> ReplicaReport {
         self.report_of(self.shards.ask(|request| Event::Describe { request, group }).await)
     }
 
-    /// The same of many groups, in their order. One by one, each would wait for a turn of a busy shard.
+    /// Returns the states of many replicas, in order. They are queried in batches, because each single query would wait
+    /// for a turn of a busy shard.
     pub(crate) async fn reports(&self, groups: &[GroupId]) -> Vec<ReplicaReport> {
         let mut reports = Vec::with_capacity(groups.len());
         for some in groups.chunks(ASKED_AT_ONCE) {
@@ -92,14 +94,14 @@ impl ReplicaQueries {
     fn report_of(&self, reply: Result<OutReply, Busy>) -> ReplicaReport {
         match reply {
             Ok(OutReply::Described { description, .. }) => ReplicaReport::Open(description),
-            // Whoever waits for a shard that does not go on is answered as if the group were not there.
+            // Requests to a stalled shard are answered as if the group did not exist.
             Ok(_) if self.view.condition(self.identity.node()).stuck.is_empty() => ReplicaReport::Opening,
             Ok(_) => ReplicaReport::Stuck,
             Err(_) => ReplicaReport::Busy,
         }
     }
 
-    /// The term of each open replica here; `None` without metadata that are at least that far.
+    /// Returns the terms of this broker's open replicas, or `None` if its metadata has not reached `applied`.
     pub(crate) async fn terms_here(&self, applied: Index) -> Option<ReplicaTerms> {
         let (image, own) =
             (Some(self.view.image()).filter(|image| image.applied >= applied)?, self.identity.node());
@@ -120,7 +122,7 @@ impl ReplicaQueries {
         Some(told)
     }
 
-    /// The same of other brokers, asked side by side; without those that do not answer in time.
+    /// Asks other brokers for their replicas' terms concurrently, omitting those that do not respond in time.
     pub(crate) async fn terms_on(
         &self,
         nodes: impl Iterator<Item = NodeId>,
@@ -136,7 +138,7 @@ impl ReplicaQueries {
         asked.join_all().await.into_iter().flatten().flatten().collect()
     }
 
-    /// How far partitions are committed, as far as their replicas here know; without those that have none here, or none that is open.
+    /// Returns the high watermarks of the partitions that have an open replica on this broker.
     pub(crate) async fn ends_here(
         &self,
         partitions: impl Iterator<Item = GroupId>,
@@ -150,7 +152,7 @@ impl ReplicaQueries {
         ends
     }
 
-    /// How far partitions are committed, wherever they are; without those that nobody could tell of at once.
+    /// Returns the high watermarks of partitions on any broker, omitting those that are not reported in time.
     pub(crate) async fn ends(&self, partitions: HashSet<GroupId>) -> HashMap<GroupId, Offset> {
         let mut ends: HashMap<GroupId, Offset> =
             self.ends_here(partitions.iter().copied()).await.into_iter().collect();
@@ -172,8 +174,8 @@ impl ReplicaQueries {
     }
 }
 
-/// What `own`, which hears of those `alive`, knows of a partition that `leader` leads. Of one that is out of reach nothing else
-/// is known than that it leads.
+/// Classifies a partition's replicas as seen by broker `own`, which hears the `alive` peers. The leader counts as in
+/// sync even if it is unreachable.
 pub(crate) fn replicas(
     view: &NodeView,
     (own, alive): (NodeId, &BTreeSet<NodeId>),
@@ -188,7 +190,7 @@ pub(crate) fn replicas(
     let (mut in_sync, mut offline): (Vec<NodeId>, Vec<NodeId>) =
         record.replicas.iter().partition(|node| leads(node) || is_open(node));
     offline.extend(record.awaited());
-    // Before its first leader has said who is in sync, all that are up are as good.
+    // Until a leader has reported its in-sync replicas, every open replica counts as in sync.
     if let Some(caught_up) = view.in_sync(record.group) {
         in_sync.retain(|node| leads(node) || caught_up.contains(node));
     }
@@ -201,7 +203,7 @@ mod tests {
     use raftline_proto::ids::Term;
 
     #[test]
-    fn who_is_open_and_caught_up_counts_and_who_leads() {
+    fn the_leader_and_open_caught_up_replicas_are_in_sync() {
         let (view, group) = (NodeView::default(), GroupId(3));
         let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
         let record = PartitionRecord { group, replicas: nodes(&[4, 1, 2, 3]), changes: None };
@@ -210,10 +212,14 @@ mod tests {
             let Replicas { in_sync, offline } = replicas(&view, (NodeId(1), &alive), &record, leader);
             (in_sync, offline)
         };
-        assert_eq!(known(None), (nodes(&[1, 2, 3]), nodes(&[4])), "nobody has said who is in sync");
+        assert_eq!(known(None), (nodes(&[1, 2, 3]), nodes(&[4])), "no leader has reported yet");
         view.set_in_sync(group, Term(1), nodes(&[1, 2]));
         assert_eq!(known(Some(NodeId(1))), (nodes(&[1, 2]), nodes(&[4])));
-        assert_eq!(known(Some(NodeId(4))), (nodes(&[4, 1, 2]), nodes(&[])), "out of reach, and leads");
+        assert_eq!(
+            known(Some(NodeId(4))),
+            (nodes(&[4, 1, 2]), nodes(&[])),
+            "an unreachable leader is in sync"
+        );
         view.heard_of_closed(NodeId(2), vec![group]);
         view.set_closed(group, "damaged".to_owned());
         assert_eq!(known(None), (nodes(&[]), nodes(&[4, 1, 2])));

@@ -1,4 +1,4 @@
-//! Delivers what this node's partitions report to the coordinator, wherever it is.
+//! Delivers the reports of this broker's partitions to the controller.
 
 use super::cluster::Cluster;
 use crate::limits;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// Delivers each report, until the coordinator has decided it.
+/// Sends each report, and retries until the controller accepts or permanently rejects it.
 pub(crate) async fn deliver_all(cluster: Arc<Cluster>) {
     let mut under_way = JoinSet::new();
     loop {

@@ -7,33 +7,34 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Who asks for what, as far as that is known before the rest of a request is looked at.
+/// The client and the type of a request: everything that is known before its body is read.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
-    /// As Kafka writes it, `TYPE:NAME`. `User:NAME` for clients, [`ANONYMOUS`] among them; `Node:ID` for a broker with a certificate.
+    /// The client's identity in Kafka's `TYPE:NAME` form: `User:NAME` or [`ANONYMOUS`] for a client, and `Node:ID` for
+    /// a broker with a certificate.
     pub principal: Arc<str>,
-    /// What the client calls itself: of its choice, up to 32,767 bytes.
+    /// A name that the client chooses, up to 32,767 bytes.
     pub client_id: Arc<str>,
-    /// Where it comes from.
+    /// The client's socket address.
     pub address: Option<SocketAddr>,
-    /// The listener that it came in by: a name of `--kafka`, [`GRPC`], [`HTTP`] or [`BROKERS`].
+    /// The listener that received the request: a name from `--kafka`, [`GRPC`], [`HTTP`] or [`BROKERS`].
     pub listener: Arc<str>,
-    /// What is asked for, as the door's protocol calls it: `ListOffsets`, `CreateTopic`.
+    /// The name of the request type in its protocol, such as `ListOffsets` or `CreateTopic`.
     pub api: &'static str,
-    /// Of the API.
+    /// The version of the request type.
     pub version: i16,
-    /// What kind of work it makes.
+    /// The category of the request.
     pub work: Work,
-    /// When the client gives up waiting for the answer, if it said so: nothing is tried again for it then.
+    /// When the client stops waiting, if it sent a timeout. The broker does not retry after this time.
     pub deadline: Option<Monotonic>,
-    /// How far the client is over its quota, once the gate has said so.
+    /// The time for which the client is throttled. Admission sets it.
     pub throttled: Duration,
-    /// When the login ends, and with it a stream.
+    /// When the login expires, which also ends a stream.
     pub expires: Option<Monotonic>,
 }
 
 impl RequestContext {
-    /// Of somebody who has connected and said nothing yet.
+    /// Creates the context of a new connection: an anonymous client with no request yet.
     pub(crate) fn of_stranger(listener: Arc<str>, address: Option<SocketAddr>) -> Self {
         Self {
             principal: ANONYMOUS.into(),
@@ -49,7 +50,7 @@ impl RequestContext {
         }
     }
 
-    /// An IPv4 client of an IPv6 socket has its IPv4 address.
+    /// Returns the client's IP address. An IPv4 client of an IPv6 socket gets its IPv4 address.
     pub(crate) fn ip(&self) -> Option<IpAddr> {
         self.address.map(|address| address.ip().to_canonical())
     }
@@ -58,40 +59,41 @@ impl RequestContext {
         self.expires.is_some_and(|end| clock.monotonic() >= end)
     }
 
-    /// Where it comes from, as Kafka shows it: a slash and the address.
+    /// Returns the client's host in Kafka's format: a slash and the IP address.
     pub(crate) fn host(&self) -> String {
         self.address.map_or_else(String::new, |address| format!("/{}", address.ip()))
     }
 }
 
-/// The principal of those who do not say who they are.
+/// The principal of unauthenticated clients.
 pub const ANONYMOUS: &str = "User:ANONYMOUS";
 
-/// The listener of the native API.
+/// The listener name of the native API.
 pub const GRPC: &str = "GRPC";
 
-/// The listener of schemas, metrics and health.
+/// The listener name of the HTTP API: schemas, metrics, health and the console.
 pub const HTTP: &str = "HTTP";
 
-/// That of the other brokers, on the same port: they replicate, and ask for what a client of theirs was let in for.
+/// The listener name for other brokers, which use the gRPC port to replicate and to forward requests that they have
+/// admitted.
 pub const BROKERS: &str = "BROKERS";
 
-/// What kind of work a request makes: rights and quotas differ by it.
+/// The category of a request, for metrics and for a gate's decisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Records are appended.
+    /// Appends records, or prepares to.
     Produce,
-    /// Records are read.
+    /// Reads records from a partition.
     Fetch,
-    /// Members of consumer groups come, go and commit.
+    /// Joins or leaves a consumer group, sends a heartbeat, or accesses offsets.
     Groups,
-    /// Something is told, and stays as it is.
+    /// Reads metadata or status, and changes nothing.
     Describe,
-    /// The cluster changes, or what it keeps.
+    /// Changes the cluster or deletes data.
     Alter,
 }
 
-/// When a request was let in, and its trace if it is sampled.
+/// The time at which a request was admitted, and its trace if it is sampled.
 #[derive(Clone, Debug)]
 pub(crate) struct Arrival {
     pub(crate) at: Monotonic,

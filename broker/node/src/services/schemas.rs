@@ -1,7 +1,7 @@
-//! The schema registry: subjects whose versions are schemas, held by the coordinator group, read and judged by any broker.
+//! The schema registry. The metadata group stores the subjects and schemas, and any broker reads and checks them.
 //!
-//! In reading order: this file (what there is), `names` (of subjects), `contexts` (where they are), `guid` (of schemas), `settings` (what is set for them), `draft` (a schema that a client
-//! sends), `matching` (which stored schema it is), `registering` (how it becomes a version), `deleting`, `validation` (of the records that topics take), `refusal`.
+//! This module has the lookups. `draft` parses a client's schema, `matching` finds an equivalent stored one, and
+//! `registering` and `deleting` change a subject's versions. `settings` holds compatibility levels and modes.
 
 mod contexts;
 mod deleting;
@@ -41,19 +41,19 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-/// The registry, as this broker's clients ask it.
+/// The service behind the schema requests of the HTTP and gRPC APIs.
 pub(crate) struct SchemaRegistry {
     cluster: Arc<Cluster>,
     view: Arc<NodeView>,
     clock: Clock,
-    /// So many schemas are read or compared at once: a hostile one may take long.
+    /// Limits how many schemas are parsed or compared at once, because a hostile one can take long.
     readers: Arc<Semaphore>,
-    /// What types are called, by which records are looked up.
+    /// Cached record type names, for the subject naming strategies that use them.
     names: record_subjects::RecordNames,
     forms: Arc<matching::CanonicalForms>,
 }
 
-/// A version of a subject, with what it says.
+/// One version of a subject, with its schema.
 #[derive(Clone, Debug)]
 pub(crate) struct RegisteredSchema {
     pub(crate) subject: String,
@@ -62,14 +62,14 @@ pub(crate) struct RegisteredSchema {
     pub(crate) schema: Arc<Schema>,
 }
 
-/// Which version of a subject somebody means.
+/// The version of a subject that a request refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WhichVersion {
     Latest,
     Number(u32),
 }
 
-/// Whether versions count that are marked as deleted.
+/// A filter on soft-deleted versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deleted {
     LeftOut,
@@ -99,10 +99,10 @@ impl SchemaRegistry {
         }
     }
 
-    /// The metadata with everything that anybody was told of before this was asked.
+    /// Returns metadata that includes every change acknowledged before this call.
     ///
     /// # Errors
-    /// Nobody can say how much that is, or this broker does not hear of it.
+    /// Fails if the controller cannot confirm its commit index, or this broker does not catch up in time.
     pub(crate) async fn current(
         &self,
         deadline: Option<Monotonic>,
@@ -114,7 +114,7 @@ impl SchemaRegistry {
             if image.feature_level >= SCHEMAS_LEVEL {
                 break;
             }
-            // A broker that has just begun may not even know the level yet.
+            // A broker that has just started may not know the feature level yet.
             if !self.view.may_lack_topics(self.cluster.identity.node()) {
                 return Ok(image);
             }
@@ -125,10 +125,10 @@ impl SchemaRegistry {
         Ok(self.cluster.confirmed_image(Some(deadline)).await?.ok_or_else(behind)?)
     }
 
-    /// Where a schema is: in each context that has it, with its id there.
+    /// Returns the schema with this GUID, and its id in each context that has it.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if no schema has the GUID.
     pub(crate) async fn by_guid(
         &self,
         guid: Guid,
@@ -146,8 +146,8 @@ impl SchemaRegistry {
         find(&*self.current(deadline).await?).ok_or(SchemaRefusal::SchemaNotFound(None))
     }
 
-    /// The text of a schema in the form that is asked for: of Protobuf's `serialized` is what protoc makes of it, in base64. There is no
-    /// other, and whoever asks for one gets the text as it is, as from Confluent's registry.
+    /// Returns a schema's text in the requested format. `serialized` gives a Protobuf schema's file descriptor in
+    /// base64. Any other format gives the stored text, as in Confluent's registry.
     pub(crate) async fn text(
         &self,
         context: &str,
@@ -171,8 +171,8 @@ impl SchemaRegistry {
         self.beside(describe).await?
     }
 
-    /// What the console decodes records by: the texts of a schema and of those that it uses, itself last; of Protobuf an outline.
-    /// With every reference on the way, for their rights.
+    /// Returns the definition with which the console decodes records: the texts of the referenced schemas and then the
+    /// schema's own, or an outline for Protobuf. Also returns every reference used, for the permission check.
     pub(crate) async fn for_readers(
         &self,
         id: SchemaId,
@@ -235,15 +235,15 @@ impl SchemaRegistry {
         self.cluster.execute(CoordinatorCommand::ChangeSchemas { judged, change }, deadline).await
     }
 
-    /// Does something that may take long beside those who serve sockets. It is told once nobody waits for it any more, and keeps its place
-    /// until it has ended.
+    /// Runs slow work on a blocking thread. The token is cancelled if the caller stops waiting, and the work keeps its
+    /// permit until it ends.
     async fn beside<T: Send + 'static>(
         &self,
         work: impl FnOnce(&CancellationToken) -> T + Send + 'static,
     ) -> Result<T, SchemaRefusal> {
         let left = CancellationToken::new();
         let _waiting = left.clone().drop_guard();
-        // It is never closed.
+        // The semaphore is never closed, so this cannot fail.
         let reader = Arc::clone(&self.readers).acquire_owned().await;
         let work = move || {
             let _reader = reader;
@@ -253,15 +253,15 @@ impl SchemaRegistry {
     }
 }
 
-/// What a subject is now; nothing is known of one that there is not.
+/// Returns a copy of the subject's state, which is empty if the subject does not exist.
 fn subject_of(schemas: &Schemas, name: &str) -> SubjectImage {
     schemas.subject(name).map(|subject| SubjectImage::clone(subject)).unwrap_or_default()
 }
 
-/// A version of a subject.
+/// Looks up one version of a subject.
 ///
 /// # Errors
-/// There is no such subject, or it has no such version.
+/// Fails if the subject or the version does not exist.
 pub(crate) fn find(
     schemas: &Schemas,
     subject: &str,
@@ -279,10 +279,10 @@ pub(crate) fn find(
     Ok(RegisteredSchema { subject: subject.to_owned(), version, id, schema })
 }
 
-/// The versions of a subject.
+/// Returns the versions of a subject that pass the `deleted` filter.
 ///
 /// # Errors
-/// There is no such subject.
+/// Fails if there are none.
 pub(crate) fn versions(
     schemas: &Schemas,
     subject: &str,
@@ -296,23 +296,23 @@ pub(crate) fn versions(
     if found.is_empty() { Err(SchemaRefusal::SubjectNotFound(subject.to_owned())) } else { Ok(found) }
 }
 
-/// The schemas that one names, and those that they name: each before those that name it, with what it is called.
+/// Resolves references transitively. Returns each schema with its reference name, dependencies first.
 fn referenced(
     schemas: &Schemas,
     context: &str,
     references: &[SchemaReference],
 ) -> Result<Vec<(String, Arc<Schema>)>, SchemaRefusal> {
     let (mut found, mut seen) = (Vec::new(), HashSet::new());
-    // Each with whether what it names itself is there already.
+    // A depth-first stack. The flag is true once the reference's own dependencies have been pushed.
     let mut waiting: Vec<(SchemaReference, bool)> =
         references.iter().rev().map(|one| (one.clone(), false)).collect();
     while let Some((reference, is_ready)) = waiting.pop() {
         let subject = qualified(context, &reference.subject);
         let version = WhichVersion::Number(reference.version);
-        // One that was deleted since is read as long as it is there.
+        // A soft-deleted version can still be resolved.
         let schema = find(schemas, &subject, version, Deleted::Included).map_err(|_| {
             SchemaRefusal::InvalidSchema(format!(
-                "it refers to version {} of the subject '{subject}' as '{}', and there is none",
+                "it refers to version {} of the subject '{subject}' as '{}', which does not exist",
                 reference.version, reference.name
             ))
         })?;
@@ -356,7 +356,7 @@ mod tests {
     use tokio::time::timeout;
 
     #[tokio::test]
-    async fn nothing_is_read_before_all_that_was_told_is_known() {
+    async fn a_read_waits_until_the_confirmed_metadata_is_applied() {
         let directory = tempfile::tempdir().unwrap();
         let answers = vec![Ok(CoordinatorReply::Through(Index(9)))];
         let cluster = Arc::new(cluster(directory.path(), NodeId(1), String::new(), answers));
@@ -368,7 +368,10 @@ mod tests {
         view.set_image(image(8));
         let schemas = SchemaRegistry::new(cluster, Arc::clone(&view), Clock::start());
         let mut read = std::pin::pin!(schemas.current(None));
-        assert!(timeout(Duration::from_millis(200), read.as_mut()).await.is_err(), "it lacks an entry");
+        assert!(
+            timeout(Duration::from_millis(200), read.as_mut()).await.is_err(),
+            "the image is one entry behind"
+        );
         view.set_image(image(9));
         assert_eq!(read.await.unwrap().applied, Index(9));
     }

@@ -1,6 +1,6 @@
-//! The cluster's metadata at second hand. A broker whose own copy of the metadata is closed hears of no change any more: it reads
-//! what the coordinator's leader knows, whenever a peer says that it knows more, so that its clients are told what there is. Its
-//! shards go on with the partitions that they have.
+//! Keeps the metadata current on a broker whose own replica of the metadata group is closed. Whenever a peer reports
+//! newer metadata, the broker reads it from the controller, so that clients see the current topics. The shards keep
+//! only the partitions that they already have.
 
 use super::forward::{Forwarder, LeaderRoute};
 use crate::engine::view::NodeView;
@@ -11,7 +11,7 @@ use raftline_shard::coordinator::snapshots;
 use raftline_shard::image::MetadataImage;
 use std::sync::Arc;
 
-/// Keeps the doors' view of the metadata true for as long as the process runs, once that is needed.
+/// Waits until the local metadata replica is closed, then keeps the view's metadata current until the process stops.
 pub(crate) async fn keep_metadata(view: Arc<NodeView>, forwarder: Arc<Forwarder>) {
     let mut changes = view.changes();
     loop {
@@ -27,10 +27,10 @@ pub(crate) async fn keep_metadata(view: Arc<NodeView>, forwarder: Arc<Forwarder>
                     view.set_image(Arc::new(MetadataImage { applied, ..told }));
                 }
                 Ok(_) => {}
-                Err(reason) => tracing::debug!(reason, "what the coordinator's leader knows cannot be read"),
+                Err(reason) => tracing::debug!(reason, "failed to decode the controller's metadata"),
             }
         }
-        // A peer may know more than whoever was asked.
+        // Pause, because a peer may report newer metadata than the controller returned.
         tokio::time::sleep(limits::SECOND_HAND_PAUSE).await;
         view.until_behind(limits::SECOND_HAND_INTERVAL).await;
     }
@@ -44,7 +44,7 @@ async fn read(forwarder: &Forwarder) -> Option<(Index, Vec<SnapshotPart>)> {
         failed => {
             forwarder.forget(node);
             let status = failed.and_then(Result::err);
-            tracing::debug!(%node, ?status, "the coordinator's leader did not tell its metadata");
+            tracing::debug!(%node, ?status, "the controller did not return its metadata");
             None
         }
     }

@@ -1,4 +1,4 @@
-//! Guessing is slow: the logins of one address are judged one at a time, with a pause after each that fails.
+//! Slows down password guessing: the logins of one address are checked one at a time, with a pause after each failure.
 
 use crate::limits::security::{
     LOGIN_DELAY_MAX, LOGIN_DELAY_MIN, LOGIN_FAILURES_FORGOTTEN, LOGIN_PAUSE, LOGIN_QUEUES,
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
 
-/// Of one size, however many addresses there are.
+/// A fixed number of login queues that addresses are hashed into, so memory does not grow with the number of addresses.
 #[derive(Default)]
 pub(super) struct LoginQueues {
     hasher: RandomState,
@@ -24,7 +24,7 @@ struct LoginFailures {
 }
 
 impl LoginQueues {
-    /// Runs `judging` when it is this address's turn. A failure comes with how long its answer is to be held back.
+    /// Runs `judging` when the address's queue is free. An error comes with the time by which to delay the response.
     pub(super) async fn in_turn<T, E>(
         &self,
         address: Option<IpAddr>,
@@ -36,7 +36,7 @@ impl LoginQueues {
             sleep_until(before.last + LOGIN_PAUSE).await;
         }
         let count = before.map_or(0, |before| before.count);
-        // It counts as failed until it has not: a client may hang up as soon as it sees that no welcome comes.
+        // Count a failure in advance: a client may disconnect as soon as it notices that success is overdue.
         *failures = Some(LoginFailures { count: count.saturating_add(1), last: Instant::now() });
         let judged = judging.await;
         if judged.is_ok() {
@@ -48,7 +48,7 @@ impl LoginQueues {
     }
 
     fn queue(&self, address: Option<IpAddr>) -> &Mutex<Option<LoginFailures>> {
-        // One machine has a whole /64 of IPv6.
+        // One machine can own a whole IPv6 /64.
         let machine = address.map(|address| match address {
             IpAddr::V4(address) => u128::from(address.to_bits()),
             IpAddr::V6(address) => address.to_bits() >> 64 << 64,
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn failures_of_an_address_slow_it_down_and_a_success_forgives_none() {
+    async fn failures_increase_the_delay_and_a_success_does_not_reset_it() {
         let (queues, began) = (LoginQueues::default(), Instant::now());
         let mut delays = Vec::new();
         for last in 1..=6 {

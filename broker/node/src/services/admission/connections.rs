@@ -1,4 +1,4 @@
-//! How many connections a listener takes, how many of one address, and how fast (KIP-402, KIP-612).
+//! Limits on the number and rate of connections, per listener and per address (KIP-402, KIP-612).
 
 use super::Admission;
 use super::quotas::Allowance;
@@ -15,17 +15,17 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A listener, the name of a limit, and the address if that is for each.
+/// The key of a counter: the listener, the name of the limit, and the client's address for a per-address limit.
 type Counted = (Arc<str>, &'static str, Option<IpAddr>);
 
 #[derive(Default)]
 pub(crate) struct ConnectionCounts {
-    /// Invariant: none is zero.
+    /// Open connections by limit. A counter that reaches zero is removed.
     open: Mutex<HashMap<Counted, u32>>,
     pub(crate) refused: Count,
 }
 
-/// A connection is counted until this is dropped.
+/// A guard that counts a connection against its limits until it is dropped.
 pub(crate) struct ConnectionPermit {
     counts: Arc<ConnectionCounts>,
     counted: Vec<Counted>,
@@ -42,7 +42,7 @@ pub(crate) enum Counting {
 }
 
 impl Admission {
-    /// Waits until the rates allow one more. `None`: it is to be closed.
+    /// Counts a client connection, after waiting for the rate limits. Returns `None` if the connection must be closed.
     pub(crate) async fn admit_connection(
         &self,
         client: &RequestContext,
@@ -57,7 +57,7 @@ impl Admission {
         }
     }
 
-    /// Counts one that has proved nothing yet, be it a broker's. `None`: it is to be closed.
+    /// Counts an unauthenticated connection, from a client or a broker. Returns `None` if it must be closed.
     pub(crate) fn admit_unproven(&self, client: &RequestContext) -> Option<ConnectionPermit> {
         const LIMIT: &str = "too many connections of this address have not logged in";
         let max = of_listener(&self.security.config.connections.count_per_address, client)
@@ -77,7 +77,7 @@ impl Admission {
         None
     }
 
-    /// The error names the limit.
+    /// Returns the permit and the time to wait, or the name of the limit that was exceeded.
     fn count_connection(
         &self,
         client: &RequestContext,
@@ -158,14 +158,14 @@ impl ConnectionPermit {
         Ok(())
     }
 
-    /// Returns whether there is room now, and leaves the counting to [`Self::count_deferred`].
+    /// Returns whether the limit allows a connection now, and leaves the counting to [`Self::count_deferred`].
     fn defer(&mut self, counted: Counted, max: u32) -> bool {
         let has_room = self.counts.open.lock().get(&counted).is_none_or(|count| *count < max);
         self.deferred = Some((counted, max));
         has_room
     }
 
-    /// Whether there was room; `max` is at least 1.
+    /// Counts the connection and returns true, unless the counter has reached `max`, which must be at least 1.
     fn count(&mut self, counted: Counted, max: u32) -> bool {
         let mut open = self.counts.open.lock();
         let count = open.entry(counted.clone()).or_default();

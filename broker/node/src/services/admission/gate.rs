@@ -6,35 +6,35 @@ use std::time::Duration;
 
 pub use crate::services::request::{ANONYMOUS, BROKERS, GRPC, HTTP, RequestContext, Work};
 
-/// The request is not let in. Its client is told so, in the words of its protocol.
+/// The rejection of a request. The client receives its protocol's authorisation error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Denied;
 
-/// Who has a say in every request. What is not said otherwise is allowed, and not written down.
+/// A hook that sees every request. The default methods allow everything and record nothing.
 pub trait Gate: Send + Sync {
-    /// Authorisation: may the principal ask for this at all?
+    /// Decides whether the principal may make this request.
     ///
     /// # Errors
-    /// [`Denied`] if not.
+    /// Returns [`Denied`] to reject the request.
     fn authorize(&self, _request: &RequestContext) -> Result<(), Denied> {
         Ok(())
     }
 
-    /// Audit: what was asked for, and whether it was let in. Comes before anything is done.
+    /// Observes each request and the result of `authorize`, before the request is served.
     fn audit(&self, _request: &RequestContext, _verdict: Result<(), Denied>) {}
 
-    /// Quotas: for how long the client is held up. Of the native API the request waits, of Kafka's protocol the next one, and
-    /// the client is told (KIP-219).
+    /// Returns how long to throttle the client. The native API delays this request. The Kafka API reports the time to
+    /// the client and delays the next request (KIP-219).
     fn throttle(&self, _request: &RequestContext) -> Duration {
         Duration::ZERO
     }
 
-    /// Metrics: the answer was decided, or nobody waits for it any more, so long after the request was let in. Of a stream, each
-    /// request in it and each answer of it by itself, not that it begins.
+    /// Observes the time from admission until the response was ready or the client gave up. For a stream, it is called
+    /// for each message and not for the stream itself.
     fn measure(&self, _request: &RequestContext, _took: Duration) {}
 }
 
-/// Has no say of its own.
+/// A gate that allows every request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OpenGate;
 

@@ -1,4 +1,4 @@
-//! Clients prove who they are: by an exchange of SASL, or by what a request carries. All doors have the same users.
+//! Authentication by a SASL exchange or by the credentials in a request. All APIs share the same users.
 
 use super::Admission;
 use super::backoff::LoginQueues;
@@ -22,13 +22,13 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-/// What a client has proved.
+/// The identity that a client has proved.
 #[derive(Clone, Debug)]
 pub(crate) struct Login {
     pub(crate) principal: Arc<str>,
-    /// From then on it has to prove it again.
+    /// When the client must authenticate again.
     pub(crate) expires: Option<Monotonic>,
-    /// What its password was judged by.
+    /// The stored credential that the password matched. `None` for a token.
     credential: Option<Arc<UserCredential>>,
 }
 
@@ -40,25 +40,25 @@ struct UserCredential {
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoginError {
-    /// For good. The text quotes nothing that the client has sent.
+    /// A permanent failure. The text never quotes the client's input.
     #[error("{0}")]
     Refused(String),
     #[error("authentication is temporarily unavailable: try again")]
     Unavailable,
 }
 
-/// How far an exchange of SASL is.
+/// The state of a SASL exchange between two messages.
 pub(crate) enum SaslExchange {
     Begun(Mechanism),
     Challenged(ScramMechanism, Box<ScramServer>),
 }
 
 pub(crate) struct Logins {
-    /// Of this process alone: signs tickets, and hides passwords in the cache.
+    /// A random key of this process, which signs tickets and hashes the cached passwords.
     key: hmac::Key,
     queues: LoginQueues,
     lanes: Arc<Semaphore>,
-    /// Of passwords that were right, each with its credential.
+    /// Keyed hashes of verified passwords, each combined with the credential that it matched.
     verified: Mutex<HashSet<Vec<u8>>>,
     pub(crate) accepted: Count,
     pub(crate) failed: Count,
@@ -77,13 +77,14 @@ impl Default for Logins {
 }
 
 impl Logins {
-    /// The first part says what the signature is for, and only the last has a length of the client's choice.
+    /// Signs the concatenated parts. To keep that unambiguous, the first part names the purpose, and only the last may
+    /// have a length that the client chooses.
     fn sign(&self, parts: &[&[u8]]) -> Vec<u8> {
         hmac::sign(&self.key, &parts.concat()).as_ref().to_vec()
     }
 }
 
-/// Counted when it is dropped: a client may hang up as soon as it sees that no welcome comes.
+/// A guard that counts and audits a login when dropped, because a client may disconnect before the result is sent.
 struct LoginAttempt<'a> {
     admission: &'a Admission,
     request: &'a RequestContext,
@@ -96,7 +97,7 @@ impl Drop for LoginAttempt<'_> {
         let Self { admission, request, user, failure } = self;
         let Some(why) = failure else { return admission.logins.accepted.add(1) };
         admission.logins.failed.add(1);
-        // What is no user's name may be a password in the wrong field.
+        // An unknown user name is not logged: it may be a password typed in the wrong field.
         let named = admission.known_credential(user, ScramMechanism::ALL).map(|_| format!("user:{user}"));
         admission.audit.refusal(
             request,
@@ -114,7 +115,7 @@ impl From<SaslError> for LoginError {
 }
 
 impl Admission {
-    /// Takes the client's next message. Gives the answer, and the login once that is the last.
+    /// Processes the client's next SASL message. Returns the response and, after the last message, the login.
     pub(crate) async fn sasl_step(
         &self,
         request: &RequestContext,
@@ -146,7 +147,7 @@ impl Admission {
         Ok((String::new(), Some(self.log_in(request, evidence).await?)))
     }
 
-    /// Judges what a client shows in one message. A failure takes its time.
+    /// Checks a password, token or ticket. A wrong password or token is reported only after a delay.
     pub(crate) async fn log_in(
         &self,
         request: &RequestContext,
@@ -165,7 +166,7 @@ impl Admission {
                 }
                 self.attempt(request, "", async { self.check_token(&token, user.as_deref()) }).await
             }
-            // Nobody guesses one, and after a restart every client shows an old one.
+            // No backoff: a ticket cannot be guessed, and after a restart every client presents a stale one.
             Ok(Evidence::Ticket(ticket)) => self
                 .check_ticket(&ticket)
                 .ok_or_else(|| LoginError::Refused("the ticket is not valid any more: log in again".into())),
@@ -173,7 +174,7 @@ impl Admission {
         }
     }
 
-    /// Whether it has not expired, and its password has not changed.
+    /// Returns whether the login has not expired and its password has not changed.
     pub(crate) fn still_holds(&self, login: &Login) -> bool {
         let is_current = |known: &Arc<UserCredential>| {
             self.view.with_image(|image| image.access.credentials.get(&known.key) == Some(&known.credential))
@@ -182,18 +183,19 @@ impl Admission {
             && login.credential.as_ref().is_none_or(is_current)
     }
 
-    /// What stands for a login by password in later requests to this process, and for how long.
+    /// Returns a ticket that replaces the password in later requests to this process, and its lifetime.
     pub(crate) fn ticket(&self, login: &Login) -> Option<(Secret, Duration)> {
         Some((self.ticket_of(login.credential.as_ref()?, self.clock.monotonic()), self.ticket_lifetime()))
     }
 
-    /// Counts and audits a client that is turned away before it has shown anything to judge.
+    /// Counts and audits a client that is rejected before it has presented credentials.
     pub(crate) fn turn_away(&self, request: &RequestContext, why: &str) {
         self.logins.failed.add(1);
         self.audit.refusal(request, ("login", ""), Outcome::Unauthenticated, why);
     }
 
-    /// Kafka's clients give up at a failed login: none fails because this broker has only just begun.
+    /// Waits until the users are known. Kafka clients do not retry a failed login, so none may fail because the broker
+    /// has just started.
     async fn know_users(&self) -> Result<(), LoginError> {
         self.view.current().await;
         if self.view.with_image(|image| image.cluster.is_some()) {
@@ -280,7 +282,8 @@ impl Admission {
         })
     }
 
-    /// A signature, the time, the mechanism and the user. The credential is signed with them, so a new password ends it.
+    /// Encodes a signature, the issue time, the mechanism and the user. The signature also covers the credential, so a
+    /// password change invalidates the ticket.
     fn ticket_of(
         &self,
         UserCredential { key: (user, mechanism), credential }: &UserCredential,
@@ -303,7 +306,7 @@ impl Admission {
         self.security.config.mechanisms.contains(&mechanism).then_some(()).ok_or_else(refused)
     }
 
-    /// The user may have been deleted while the client was proving its password.
+    /// Creates the login, unless the user was deleted or changed while the client was proving its password.
     fn login_by(&self, proved: UserCredential) -> Result<Login, LoginError> {
         let login = Login {
             principal: format!("User:{}", proved.key.0).into(),
@@ -318,11 +321,13 @@ impl Admission {
         }
     }
 
-    /// For an unknown user one that no password fits, so that it fails where and as slowly as a wrong password does.
+    /// Returns the user's credential. For an unknown user, returns a fake one that matches no password, so that the
+    /// login fails at the same step and as slowly as with a wrong password.
     fn credential(&self, user: &str, mechanisms: &[ScramMechanism]) -> UserCredential {
         self.known_credential(user, mechanisms).unwrap_or_else(|| {
             let (mechanism, iterations) = (mechanisms[0], *SCRAM_ITERATIONS.start());
-            // The same at every broker, as a real one is. Strangers are not told the cluster's id.
+            // Like a real salt, this one is the same on every broker. Unauthenticated clients cannot learn the cluster
+            // id.
             let key = hmac::Key::new(
                 hmac::HMAC_SHA256,
                 &self.identity.cluster_id().map_or(0, |id| id.0).to_le_bytes(),
@@ -335,7 +340,7 @@ impl Admission {
         })
     }
 
-    /// That of the first of these mechanisms for which the user has one.
+    /// Returns the user's credential for the first of `mechanisms` that has one.
     fn known_credential(&self, user: &str, mechanisms: &[ScramMechanism]) -> Option<UserCredential> {
         let image = self.view.image();
         mechanisms.iter().find_map(|mechanism| {

@@ -1,4 +1,4 @@
-//! How much a client may ask of this broker (KIP-13, KIP-55, KIP-124). Nothing is refused: who has taken too much waits until that is paid for.
+//! Client quotas (KIP-13, KIP-55, KIP-124). A client that exceeds its quota is delayed, never rejected.
 
 use super::Admission;
 use crate::engine::counts::Count;
@@ -17,18 +17,19 @@ use std::time::Duration;
 pub(crate) struct Quotas {
     hasher: RandomState,
     buckets: Mutex<TokenBuckets>,
-    /// Microseconds that clients were told to wait, or made to.
+    /// Total time for which clients were throttled, in microseconds.
     pub(crate) throttled: Count,
-    /// Microseconds of requests that were counted against a quota.
+    /// Total request time that was charged to quotas, in microseconds.
     pub(crate) request_time: Count,
 }
 
-/// The quota that holds for somebody.
+/// The quota that applies to a client.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Allowance {
-    /// The same for all who share it. A hash, for a client id may have 32 KiB.
+    /// The key of the token bucket, equal for all clients that share the quota. It is a hash because a client id can
+    /// have 32 KiB.
     bucket: u64,
-    /// In a second: bytes, connections, or hundredths of a second.
+    /// Bytes, connections or hundredths of a second, per second.
     rate: f64,
 }
 
@@ -40,7 +41,8 @@ struct TokenBuckets {
 
 #[derive(Clone, Copy)]
 struct TokenBucket {
-    /// What was taken beyond the rate, in its unit, so that a higher quota pays it off sooner. Below zero: what is saved.
+    /// Usage beyond the rate; negative for unused allowance. It is an amount and not a time, so raising the quota pays
+    /// it off sooner.
     debt: f64,
     rate: f64,
     at: Monotonic,
@@ -57,7 +59,7 @@ impl Quotas {
         Allowance { bucket: self.hasher.hash_one(shared_by), rate }
     }
 
-    /// How long it takes until this and all before it is paid for.
+    /// Adds `amount` to the bucket's debt, and returns the time until the whole debt is paid off.
     pub(super) fn take(
         &self,
         Allowance { mut bucket, rate }: Allowance,
@@ -83,7 +85,8 @@ impl Quotas {
         self.take(allowance, time.as_secs_f64() * 100.0, now);
     }
 
-    /// The most exact of Kafka's eight: the user's own before the default user's before none, and within each the client id likewise.
+    /// Returns the most specific quota among Kafka's eight levels. A named user takes precedence over the default user,
+    /// and that over no user. Within each, client ids rank the same way.
     fn find(&self, access: &Access, kind: QuotaKind, user: &str, client_id: &str) -> Option<Allowance> {
         let levels = |name: &str| [Some(EntityName::Named(name.into())), Some(EntityName::Default), None];
         let of_clients = levels(client_id);
@@ -101,13 +104,13 @@ impl Quotas {
 }
 
 impl Admission {
-    /// Counts bytes against the client's quota, if it has one. Gives how long it has to wait for that and all before.
+    /// Charges `bytes` to the client's quota, if it has one. Returns the throttle time for its total debt.
     pub(crate) fn charge(&self, request: &RequestContext, kind: QuotaKind, bytes: usize) -> Duration {
         let take = |allowance| self.quotas.take(allowance, bytes as f64, self.clock.monotonic());
         self.allowance(request, kind).map(take).unwrap_or_default()
     }
 
-    /// Waits for a quota, but not beyond a stop.
+    /// Sleeps for a throttle time, or until the broker stops.
     pub(crate) async fn hold_up(&self, time: Duration) {
         if !time.is_zero() {
             self.quotas.throttled.add(micros(time));
@@ -115,14 +118,14 @@ impl Admission {
         }
     }
 
-    /// What one answer may hold, so that the wait after it is short.
+    /// Returns a limit on the size of a fetch response that keeps the following throttle time short.
     pub(crate) fn fetch_bytes_max(&self, request: &RequestContext) -> u64 {
         #[expect(clippy::cast_possible_truncation, reason = "it saturates")]
         let bytes = |allowance: Allowance| (allowance.rate * QUOTA_BURST.as_secs_f64() / 2.0).ceil() as u64;
         self.allowance(request, QuotaKind::Fetch).map_or(u64::MAX, bytes)
     }
 
-    /// Counts the time for which `work` keeps a thread busy, and not that for which it waits.
+    /// Runs `work` and charges the time spent polling it to the request quota. Waiting is not charged.
     pub(crate) async fn metered<T>(
         &self,
         request: &RequestContext,
@@ -155,7 +158,8 @@ impl Admission {
     }
 }
 
-/// Else a stranger could spend the quota of any client id, or hold up all logins.
+/// Returns whether this is an anonymous request that precedes a login or probes health. These are exempt from quotas,
+/// or an attacker could use up any client id's quota or delay all logins.
 fn is_before_login(request: &RequestContext) -> bool {
     &*request.principal == ANONYMOUS
         && matches!(request.api, "ApiVersions" | "Authenticate" | "Check" | "Watch" | "DescribeHealth")
@@ -171,7 +175,7 @@ mod tests {
     use raftline_proto::access::{AccessRecord, QuotaRate};
 
     #[test]
-    fn the_most_exact_quota_holds_and_is_shared_by_what_it_names() {
+    fn the_most_specific_quota_applies_and_its_entity_shares_one_bucket() {
         let (quotas, mut access) = (Quotas::default(), Access::default());
         let (user, users, client, clients) =
             (("user", Some("u")), ("user", None), ("client-id", Some("c")), ("client-id", None));
@@ -205,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waits_as_told_gets_the_rate_and_saves_little_by_resting() {
+    fn a_throttled_client_gets_its_rate_and_idling_saves_only_a_short_burst() {
         let quotas = Quotas::default();
         for (began, expected) in [(0, 100), (3_600_000_000, 105)] {
             let (mut now, mut requests) = (Monotonic(began), 0);
@@ -218,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn ever_new_client_ids_take_no_more_memory_and_are_held_up() {
+    fn many_client_ids_use_bounded_memory_and_are_throttled() {
         let quotas = Quotas::default();
         let waits = (0..QUOTA_BUCKETS_MAX + 10)
             .map(|client| quotas.take(quotas.allowance(client, 1.0), 1.0, Monotonic::ZERO));

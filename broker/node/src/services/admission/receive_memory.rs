@@ -1,4 +1,4 @@
-//! Memory for large requests, from when they begin to arrive until they are served. It is reserved before any permission is known.
+//! Reserves memory for a large request from its first bytes until it is served, before any permission is known.
 
 use super::Admission;
 use crate::limits::KAFKA_FRAME_TIMEOUT;
@@ -16,10 +16,10 @@ pub(crate) struct ReceiveMemory {
 }
 
 impl Admission {
-    /// Waits until `budget` has room for a request of `bytes`.
+    /// Waits until `bytes` can be reserved from `budget`.
     ///
-    /// If ACLs are enforced, the principal is limited to its share and must send at least 1 MiB per second after a grace period.
-    /// Otherwise clients are trusted, and usually have the same principal anyway.
+    /// If ACLs are enforced, the principal is limited to its share and must send at least 1 MiB per second after a
+    /// grace period. Otherwise clients are trusted, and usually have the same principal anyway.
     pub(crate) async fn reserve_memory(
         &self,
         budget: &FairBudget,

@@ -1,4 +1,4 @@
-//! Rate, errors and duration of each API of each door, found without a lock.
+//! Lock-free counters of the rate, errors and duration of each request type.
 
 use crate::engine::counts::{Count, Distribution};
 use crate::engine::trace::Trace;
@@ -25,7 +25,7 @@ impl RequestMetrics {
         Self { trace_every, ..Self::default() }
     }
 
-    /// A request was answered, or nobody waits for it any more.
+    /// Records the duration of a request that was answered or abandoned.
     pub(super) fn measure(&self, request: &RequestContext, took: Duration, trace_id: Option<u128>) {
         self.apis.of(door(request), request.api, request.work).times.add_traced(took, trace_id);
     }
@@ -35,7 +35,8 @@ impl RequestMetrics {
         self.apis.of(door(request), request.api, request.work).errors.add(1);
     }
 
-    /// By chance and not by count, which would fall into step with clients that alternate.
+    /// Starts a trace for a sample of requests. The choice is random, because every nth request would always hit the
+    /// same one of two alternating clients.
     pub(super) fn sample(&self, request: &RequestContext, now: Monotonic) -> Option<Arc<Trace>> {
         if self.trace_every == 0
             || now.0 < self.next_trace.load(Ordering::Relaxed)
@@ -52,7 +53,7 @@ impl RequestMetrics {
     }
 }
 
-/// Which of [`DOORS`] the request came by: Kafka's listeners have names of their own.
+/// Returns the index of the request's API in [`DOORS`]. Kafka listeners can have any other name.
 fn door(request: &RequestContext) -> usize {
     match &*request.listener {
         GRPC => 1,
@@ -62,16 +63,16 @@ fn door(request: &RequestContext) -> usize {
     }
 }
 
-/// From one sampled request to the next, at least: each is a line in the log.
+/// The minimum time between sampled requests, because each one writes a log line.
 const TRACE_PAUSE: Duration = Duration::from_millis(10);
 
 /// The values of the `door` metric label.
 pub(in crate::services) const DOORS: [&str; 4] = ["kafka", "grpc", "http", "brokers"];
 
-/// Several times as many as all doors' tables have names. No client chooses one.
+/// The size of the table: several times the number of request types. Clients cannot invent new types.
 const PLACES: usize = 509;
 
-/// A hash table that only grows.
+/// An insert-only hash table of counters by API and request type.
 #[derive(Debug)]
 pub(in crate::services) struct ApiTable([OnceLock<Box<ApiCounts>>; PLACES]);
 
@@ -102,7 +103,7 @@ impl ApiTable {
             .expect("there are more places than names")
     }
 
-    /// Those that were asked for since the start.
+    /// Returns the counters of the request types that have been used since the start.
     pub(in crate::services) fn iter(&self) -> impl Iterator<Item = &ApiCounts> {
         self.0.iter().filter_map(|place| place.get().map(Box::as_ref))
     }

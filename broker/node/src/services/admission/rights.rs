@@ -1,4 +1,4 @@
-//! The one place where it is decided whether a principal may do something to a resource. Doors only say what a request names.
+//! Authorisation: decides whether a principal may perform an operation on a resource. The APIs only name the resources.
 
 use super::subjects::of_subject;
 use super::{Admission, Denied};
@@ -16,28 +16,28 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Says who may not do what.
+/// A message that names the principal and the permission that it lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Denial(pub(crate) String);
 
-/// What a method of gRPC or a path of HTTP needs before its request is read.
+/// The permission that a gRPC method or an HTTP path needs before its body is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Right {
-    /// Not even a login: that itself, and what those ask who start and stop the process.
+    /// No login is needed. This is for the login itself and for health probes.
     Public,
-    /// Rights to what the request names, or to what the answer would show.
+    /// The handler checks the resources that the request names or the response would show.
     ByName,
     OnCluster(Operation),
-    /// On the subject in the path, or else on the cluster.
+    /// The operation on the schema subject in the path, or on the cluster if the path has none.
     OnSubject(Operation),
 }
 
-/// Why something is allowed, or is not.
+/// The reason why an operation is allowed or denied.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Ground<'a> {
     SuperUser,
     Acl(&'a Acl),
-    /// No ACL covers the resource, and such are open.
+    /// No ACL covers the resource, and the broker is configured to allow access in that case.
     Uncovered,
     NothingAllows,
 }
@@ -52,14 +52,14 @@ impl Ground<'_> {
     }
 }
 
-/// What was decided by the ACLs as they are now.
+/// A cache of authorisation results for the current ACLs.
 #[derive(Default)]
 pub(super) struct Decisions(RwLock<DecisionsBy>);
 
 #[derive(Default)]
 struct DecisionsBy {
     acls: Arc<Acls>,
-    /// By the hash of the question, so that asking allocates nothing.
+    /// Results by the hash of the query, so that a lookup allocates nothing.
     known: foldhash::HashMap<u64, KnownDecision>,
 }
 
@@ -72,7 +72,8 @@ struct KnownDecision {
 }
 
 impl Admission {
-    /// For what a request names. A denial is counted and audited; with `--acls log` that is all.
+    /// Requires a permission on a resource that the request names. A denial is counted and audited. With `--acls log`,
+    /// the request is then allowed anyway.
     pub(crate) fn demand(
         &self,
         request: &RequestContext,
@@ -104,7 +105,8 @@ impl Admission {
         }
     }
 
-    /// For what an answer would show without being asked for it by name. Nothing is written down.
+    /// Returns whether a response may include a resource that the request did not name. A denial is not counted or
+    /// audited.
     pub(crate) fn may(&self, request: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
         self.security.config.acls != AclMode::Enforce || self.has_right(request, operation, Some(resource))
     }
@@ -130,14 +132,14 @@ impl Admission {
         Some(TopicFilter { principal: Arc::clone(principal), address, version, allows: Arc::new(allows) })
     }
 
-    /// Who may describe the cluster is told of all groups.
+    /// Returns whether a client may see the group. Permission to describe the cluster covers all groups.
     pub(crate) fn shows_group(&self, request: &RequestContext, name: &str) -> bool {
         [Resource::CLUSTER, Resource::group(name)]
             .into_iter()
             .any(|resource| self.may(request, Operation::Describe, resource))
     }
 
-    /// The right to make any topic, or this one (KIP-277).
+    /// Requires permission to create this topic, or `create` on the cluster (KIP-277).
     pub(crate) fn demand_creation(&self, request: &RequestContext, topic: &str) -> Result<(), Denial> {
         if self.has_right(request, Operation::Create, Some(Resource::CLUSTER)) {
             return Ok(());
@@ -163,7 +165,7 @@ impl Admission {
         self.demand_creation(request, topic).map_err(|_| Denied)
     }
 
-    /// The right to write some topic (KIP-679), or the older one on the cluster.
+    /// Requires permission to write to some topic (KIP-679), or the older `idempotent-write` on the cluster.
     pub(crate) fn demand_producer_id(&self, request: &RequestContext) -> Result<(), Denial> {
         if self.has_right(request, Operation::Write, None) {
             return Ok(());
@@ -171,7 +173,8 @@ impl Admission {
         self.demand(request, Operation::IdempotentWrite, Resource::CLUSTER)
     }
 
-    /// Who gives a user a password can be that user, and no ACL is to make a super user.
+    /// Requires a super user to change a super user's password. Otherwise an ACL would let its holder become a super
+    /// user.
     pub(crate) fn demand_credential(&self, request: &RequestContext, user: &str) -> Result<(), Denial> {
         if self.security.config.acls == AclMode::Off
             || !self.is_super_user(&format!("User:{user}"))
@@ -186,7 +189,7 @@ impl Admission {
         )
     }
 
-    /// A bit for each that is allowed, by its code (KIP-430).
+    /// Returns the allowed operations as a bit set, indexed by operation code (KIP-430).
     pub(crate) fn operations(&self, request: &RequestContext, resource: Resource<'_>) -> i32 {
         let allowed = resource
             .resource_type
@@ -196,7 +199,7 @@ impl Admission {
         allowed.map(|operation| 1 << operation.code()).sum()
     }
 
-    /// As if ACLs were enforced.
+    /// Returns the decision that enforced ACLs would give, whatever the ACL mode is.
     pub(crate) fn ground<'a>(
         &self,
         acls: &'a Acls,
@@ -211,7 +214,7 @@ impl Admission {
         is_super_user(&self.security.config, principal)
     }
 
-    /// Without a resource: on some topic.
+    /// Evaluates the ACLs through the cache. Without a resource, returns whether any topic allows the operation.
     pub(super) fn has_right(
         &self,
         request: &RequestContext,
@@ -223,13 +226,13 @@ impl Admission {
         }
         self.view.with_image(|image| {
             if image.cluster.is_none() {
-                // That no ACL is known here does not say that there is none.
+                // The metadata is not loaded yet, so there may be ACLs that this broker does not know.
                 return self.is_super_user(&request.principal);
             }
             let (acls, client) = (&image.access.acls, (&*request.principal, request.ip()));
             self.decisions.recall(acls, request, operation, resource, || match resource {
                 Some(resource) => self.ground(acls, client, operation, resource).allows(),
-                // No ACL has the empty name: it stands for the topics that none names.
+                // No ACL has an empty name, so that name stands for the topics that no ACL names.
                 None => {
                     self.ground(acls, client, operation, Resource::topic("")).allows()
                         || acls.allow_some(client.0, client.1, operation, ResourceType::Topic)
@@ -298,7 +301,8 @@ fn is_super_user(config: &SecurityConfig, principal: &str) -> bool {
     config.super_users.iter().any(|known| known == principal)
 }
 
-/// By its retention. That is not for whoever looks after all topics, and needs `alter` on the cluster as well.
+/// Returns whether the operation could erase the audit topic by lowering its retention. That also needs `alter` on the
+/// cluster, so that a permission on all topics is not enough.
 fn can_erase_audit(operation: Operation, resource: Resource<'_>) -> bool {
     (operation, resource) == (Operation::AlterConfigs, Resource::topic(AUDIT.name))
 }

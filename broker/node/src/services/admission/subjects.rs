@@ -1,4 +1,5 @@
-//! Rights to schemas are rights to topics: Kafka's tools can give them, and whoever may write a topic may register its schemas.
+//! Maps permissions on schema subjects to permissions on topics. Kafka's tools can then grant them, and a topic's
+//! producers may register its schemas.
 
 use super::Admission;
 use super::rights::Denial;
@@ -9,7 +10,8 @@ use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::SchemaReference;
 use raftline_shard::image::schemas::{DEFAULT_CONTEXT, context_of};
 
-/// The topic `T` for `T-key` and `T-value` in any context, else a topic of the subject's own name; for a whole context the cluster.
+/// Returns the resource that governs a subject: topic `T` for `T-key` and `T-value` in any context, otherwise the topic
+/// with the subject's name, and the cluster for a whole context.
 pub(crate) fn of_subject(subject: &str) -> Resource<'_> {
     let subject = subject.trim_start_matches(DEFAULT_CONTEXT);
     match &subject[context_of(subject).len()..] {
@@ -25,7 +27,8 @@ impl Admission {
         self.may(request, Operation::Describe, of_subject(subject))
     }
 
-    /// The right to describe one of the subjects that have the schema, which has these ids in these contexts.
+    /// Requires permission to describe at least one subject that has the schema. `ids` lists the schema's id in each
+    /// context.
     pub(crate) fn demand_schema<'a>(
         &self,
         request: &RequestContext,
@@ -47,7 +50,8 @@ impl Admission {
         self.demand(request, Operation::Describe, resource).map_err(unnamed)
     }
 
-    /// What a schema names shows in what is said about it, and cannot be deleted any more.
+    /// Requires permission to describe each referenced subject. A reference exposes that schema in responses and blocks
+    /// its deletion.
     pub(crate) fn demand_references(
         &self,
         request: &RequestContext,
@@ -64,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_spelling_of_a_subject_is_of_one_topic() {
+    fn every_spelling_of_a_subject_maps_to_the_same_topic() {
         for subject in
             ["t", "t-key", "t-value", ":.:t-value", ":.::.:t-value", ":.shop:t-value", ":.::.shop:t-key"]
         {

@@ -1,4 +1,5 @@
-//! What the audit log says of the coordinator's commands. A new command has to say here whether it is a change.
+//! Describes controller commands and group requests as audit events. The match forces each new command to say whether
+//! it is audited.
 
 use super::{AuditedChange, Outcome};
 use crate::engine::coordinator::{Reason, Refused};
@@ -51,7 +52,7 @@ pub(crate) fn of_command(command: &CoordinatorCommand) -> Vec<AuditedChange> {
         Command::RaiseFeatureLevel { level } => one("finalize-upgrade", "cluster", json!({ "level": level })),
         Command::ChangeSchemas { change, .. } => of_schemas(change),
         Command::ChangeAccess(changes) => changes.iter().flat_map(of_access).collect(),
-        // Brokers that belong to the cluster ask to be admitted, too: their door tells them apart.
+        // Existing members also send `AdmitBroker`. The forwarding service audits it only for new brokers.
         Command::AdmitBroker { .. }
         | Command::RegisterBroker(_)
         | Command::SettlePartition { .. }
@@ -61,7 +62,7 @@ pub(crate) fn of_command(command: &CoordinatorCommand) -> Vec<AuditedChange> {
     }
 }
 
-/// What takes offsets away. Members come, go and commit too often to be of interest.
+/// Describes the requests that delete offsets. Joins, leaves and commits are too frequent to audit.
 pub(crate) fn of_group(request: &GroupRequest) -> Vec<AuditedChange> {
     match request {
         GroupRequest::DeleteGroup { group } => one("delete-group", format!("group:{group}"), json!({})),
@@ -78,7 +79,7 @@ pub(crate) fn outcome<T, E>(done: &Result<T, E>) -> Outcome {
     if done.is_ok() { Outcome::Done } else { Outcome::Failed }
 }
 
-/// Without the refusal's text, which quotes what was sent.
+/// Returns the outcome of a controller command. The error text is not audited, because it quotes the client's input.
 pub(crate) fn decided<T>(decided: &Result<T, Refused>) -> Outcome {
     match decided {
         Err(Refused { reason: Reason::OutcomeUnknown, .. }) => Outcome::Unknown,
@@ -123,7 +124,7 @@ fn of_access(change: &AccessRecord) -> Vec<AuditedChange> {
     }
 }
 
-/// No config of ours is a secret. One that there is not may be: Kafka's brokers take passwords that way.
+/// Hides the values of unknown configs. No Raftline config is a secret, but Kafka brokers accept passwords as configs.
 fn shown(configs: &BTreeMap<String, impl Serialize>) -> Value {
     let is_ours =
         |name: &str| ConfigKey::find(name).is_some() || BROKER_CONFIG_KEYS.iter().any(|key| key.name == name);

@@ -1,4 +1,5 @@
-//! Which refusals are written down. Anybody can cause them, and nobody is to hide those of others behind their own.
+//! Rate-limits the audit events for rejected requests, so that one client cannot hide the rejections of others in a
+//! flood of its own.
 
 use crate::limits::security::{REFUSAL_SHARES, SAME_REFUSAL_EVERY};
 use raftline_proto::time::Monotonic;
@@ -7,10 +8,10 @@ use std::hash::{BuildHasher, Hash, RandomState};
 use std::time::Duration;
 
 pub(super) struct RefusalLimit {
-    /// In a minute.
+    /// The maximum number of events per client and minute.
     of_one_max: usize,
     hasher: RandomState,
-    /// When, and the hashes of who and what; the newest first.
+    /// The time, client hash and event hash of recent events, newest first.
     written: VecDeque<(Monotonic, u64, u64)>,
     left_out: u64,
 }
@@ -20,7 +21,7 @@ impl RefusalLimit {
         Self { of_one_max, hasher: RandomState::new(), written: VecDeque::new(), left_out: 0 }
     }
 
-    /// If it is to be written: how many were not since one was.
+    /// Returns `None` to omit the event, or else the number of events omitted since the previous one.
     pub(super) fn admit(&mut self, who: impl Hash, what: impl Hash, now: Monotonic) -> Option<u64> {
         let (who, what) = (self.hasher.hash_one(who), self.hasher.hash_one(what));
         let within = |time| self.written.partition_point(|(at, ..)| now.since(*at) < time);
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_has_its_share_and_what_was_crowded_out_comes_later() {
+    fn each_client_has_a_share_and_omitted_events_are_admitted_later() {
         let mut limit = RefusalLimit::new(10);
         let mut written = |who: u32, minute: u64| {
             (0..15).filter(|what| limit.admit(who, what, Monotonic(minute * 60_000_000)).is_some()).count()

@@ -33,7 +33,7 @@ impl BatchValidator {
                 let reason = RecordError::SchemaRefused { part, id: id.0, of_message };
                 return Err(BatchRefusal::Invalid(BatchError::Record { at, reason }));
             }
-            // It may have been registered a moment ago, through another broker.
+            // The schema may have been registered a moment ago through another broker.
             image = self.schemas.current(None).await.map_err(|_| BatchRefusal::Undecided)?;
             is_latest = true;
         }

@@ -11,7 +11,7 @@ use raftline_shard::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorError};
 
 impl Cluster {
-    /// Users, ACLs and quotas with every change that anybody was told of before.
+    /// Returns the users, ACLs and quotas, including every change acknowledged before this call.
     pub(crate) async fn confirmed_access(&self, request: &RequestContext) -> Result<Access, Refused> {
         if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
             return Ok(Access::default());
@@ -20,7 +20,8 @@ impl Cluster {
         Ok(image.ok_or(CoordinatorError::Busy)?.access.clone())
     }
 
-    /// Each [`ACCESS_CHANGES_MAX`] of them hold together or not at all. Brokers that answer go by them when this returns.
+    /// Applies the changes, atomically in chunks of [`ACCESS_CHANGES_MAX`]. On return, all reachable brokers enforce
+    /// them.
     pub(crate) async fn change_access(
         &self,
         request: &RequestContext,
@@ -34,7 +35,7 @@ impl Cluster {
         for part in changes.chunks(ACCESS_CHANGES_MAX) {
             let command = CoordinatorCommand::ChangeAccess(part.to_vec());
             if (1..ACCESS_LEVEL).contains(&self.view.image().feature_level) {
-                // An older leader could not say what is wrong.
+                // An older controller does not know this command, and could not explain the rejection.
                 self.validate(&command)?;
             }
             self.execute(command, request.deadline).await?;
@@ -43,7 +44,7 @@ impl Cluster {
     }
 }
 
-/// From what a client has made of a password (KIP-554), which costs the broker no PBKDF2.
+/// Builds a credential from a password that the client has already salted (KIP-554), so the broker runs no PBKDF2.
 pub(crate) fn credential(
     mechanism: ScramMechanism,
     salted: &[u8],

@@ -1,4 +1,4 @@
-//! Changes of the configs of a topic or a broker, as clients ask for them.
+//! Changes the configs of a topic or a broker.
 
 use super::{Cluster, NoTopic};
 use crate::engine::coordinator::{Reason, Refused};
@@ -10,17 +10,17 @@ use raftline_shard::types::CoordinatorCommand;
 use std::collections::BTreeMap;
 use std::path::Path;
 
-/// What becomes of one config.
+/// A requested change to one config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ConfigChange {
     Set(String),
-    /// Back to its default.
+    /// Restores the default value.
     Reset,
-    /// Of a list: these words, with commas between them, come to those that it has, or go from them.
+    /// Appends these comma-separated items to a list config, or removes them.
     List(ListChange, String),
 }
 
-/// Whose configs change.
+/// The topic or broker to which configs belong.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ConfigOwner<'a> {
     Topic(&'a str),
@@ -28,11 +28,13 @@ pub(crate) enum ConfigOwner<'a> {
 }
 
 impl Cluster {
-    /// Changes the configs that are named; or only says whether it would. Words that two clients add to one list at the same time,
-    /// through two brokers, may come to it one in place of the other: lists are made up here, from what this broker knows.
+    /// Changes the named configs atomically, or only validates the changes.
+    ///
+    /// A list's new value is computed from this broker's metadata. If two clients append to one list through different
+    /// brokers at the same time, one change can be lost.
     ///
     /// # Errors
-    /// There is no such topic, or the change is refused: all of it.
+    /// Fails if the topic does not exist or any change is rejected.
     pub(crate) async fn alter_configs(
         &self,
         owner: ConfigOwner<'_>,
@@ -54,10 +56,10 @@ impl Cluster {
         self.change_configs(owner, configs, validate_only).await
     }
 
-    /// Sets the configs that are named, and resets all others; or only says whether it would.
+    /// Sets the named configs and resets all others, or only validates that change.
     ///
     /// # Errors
-    /// As [`alter_configs`](Self::alter_configs).
+    /// Fails like [`alter_configs`](Self::alter_configs).
     pub(crate) async fn replace_configs(
         &self,
         owner: ConfigOwner<'_>,
@@ -85,7 +87,7 @@ impl Cluster {
                 CoordinatorCommand::AlterBroker { node, configs }
             }
         };
-        // A coordinator of an older version would not know the command, and nothing can be set yet.
+        // An older controller does not know this command, so the local validation produces the error.
         let is_too_new =
             matches!(owner, ConfigOwner::Broker(_)) && self.view.image().feature_level < MOVES_LEVEL;
         let done = match validate_only || is_too_new {
@@ -95,7 +97,7 @@ impl Cluster {
         done.map_err(NoTopic::Refused)
     }
 
-    /// What differs from the defaults; nothing if there is no such owner.
+    /// Returns the explicitly set configs. The map is empty if the owner does not exist.
     pub(crate) fn configs_set(&self, owner: ConfigOwner<'_>) -> BTreeMap<String, String> {
         let configs = match owner {
             ConfigOwner::Topic(name) => self.topic(name).map(|topic| topic.configs.clone()),
@@ -104,7 +106,8 @@ impl Cluster {
         configs.unwrap_or_default()
     }
 
-    /// Only a broker itself knows what its data directory is called.
+    /// Validates `cordoned.log.dirs`. A path is accepted only for this broker, because no broker knows another's data
+    /// directory.
     fn check_cordoned(&self, node: NodeId, directories: &str) -> Result<(), NoTopic> {
         let is_own =
             node == self.identity.node() && Path::new(directories.trim()) == self.identity.directory();
@@ -117,7 +120,7 @@ impl Cluster {
         Err(refused(Reason::InvalidConfig, text))
     }
 
-    /// What a list becomes.
+    /// Returns the value of a list config after the change.
     fn list(
         &self,
         owner: ConfigOwner<'_>,
@@ -130,7 +133,7 @@ impl Cluster {
             ConfigOwner::Broker(_) => (BROKER_CONFIG_KEYS.iter().find(|key| key.name == name), 1),
         };
         let Some(key) = key else {
-            // The coordinator says that there is none.
+            // The controller rejects the unknown config.
             return Ok(words);
         };
         let value = effective(key, &self.configs_set(owner), replicas);

@@ -1,5 +1,5 @@
-//! Ids for idempotent producers, from a stock that each broker keeps: so clients get theirs at once, and also while the
-//! coordinator's leader is out of reach, as where a partition's majority is cut off from the rest of the cluster.
+//! Each broker's stock of ids for idempotent producers. Clients get an id immediately, even while the controller is
+//! unreachable, for example when a partition's majority is cut off from the rest of the cluster.
 
 use crate::engine::coordinator::Refused;
 use parking_lot::Mutex;
@@ -7,11 +7,11 @@ use raftline_shard::types::CoordinatorError;
 use std::ops::Range;
 use std::time::Duration;
 
-/// Two blocks of ids: while the first is given away the next one is asked for. What is left when the process ends is lost.
+/// Two blocks of ids: one is handed out while the next is fetched. Unused ids are lost when the process ends.
 #[derive(Debug, Default)]
 pub(super) struct ProducerIds {
     blocks: Mutex<Blocks>,
-    /// Held by whoever asks for a block.
+    /// Held while a block is being requested.
     asking: tokio::sync::Mutex<()>,
 }
 
@@ -43,7 +43,7 @@ impl ProducerIds {
         }
     }
 
-    /// The next id; a block is asked for where there is none left, by one at a time.
+    /// Returns the next id. If none is left, requests a block with `ask`, one caller at a time.
     pub(super) async fn give<F>(&self, patience: Duration, ask: impl Fn() -> F) -> Result<u64, Refused>
     where
         F: Future<Output = Result<Range<u64>, Refused>>,
@@ -52,7 +52,8 @@ impl ProducerIds {
             if let Some(id) = self.take() {
                 return Ok(id);
             }
-            // Whoever asks before may wait for a leader in vain, and so may all that wait for their turn.
+            // Without a controller, each caller ahead in the queue takes the full timeout, so bound the wait for the
+            // lock.
             let turn = tokio::time::timeout(patience, self.asking.lock());
             let _asking = turn.await.map_err(|_| CoordinatorError::NotLeader { leader: None })?;
             if self.is_low() {
@@ -61,7 +62,7 @@ impl ProducerIds {
         }
     }
 
-    /// Asks for a block if there is none in reserve, unless somebody does already.
+    /// Requests a spare block, unless there is one or a request is already running.
     pub(super) async fn stock(
         &self,
         ask: impl Future<Output = Result<Range<u64>, Refused>>,
@@ -82,11 +83,11 @@ mod tests {
     use std::sync::atomic::{AtomicU32, Ordering};
 
     #[test]
-    fn ids_come_once_and_in_time() {
+    fn ids_are_unique_and_a_missing_spare_block_is_reported() {
         let ids = ProducerIds::default();
         assert_eq!((ids.take(), ids.is_low()), (None, true));
         ids.put(0..3);
-        assert!(ids.is_low(), "one block is given away, none waits");
+        assert!(ids.is_low(), "there is no spare block");
         ids.put(10..12);
         assert!(!ids.is_low());
         let taken: Vec<u64> = std::iter::from_fn(|| ids.take()).collect();
@@ -94,10 +95,10 @@ mod tests {
         assert!(ids.is_low());
     }
 
-    /// Nobody leads the coordinator group, and each question takes as long as it may: whoever waits for its turn meanwhile
-    /// does not wait to ask in vain, too.
+    /// Without a controller, each request takes the full timeout. Callers in the queue must time out instead of each
+    /// sending their own.
     #[tokio::test]
-    async fn of_many_only_a_few_ask_in_vain() {
+    async fn without_a_controller_only_a_few_callers_request_a_block() {
         const PATIENCE: Duration = Duration::from_millis(50);
         let (ids, asked) = (Arc::new(ProducerIds::default()), Arc::new(AtomicU32::new(0)));
         let mut clients = tokio::task::JoinSet::new();

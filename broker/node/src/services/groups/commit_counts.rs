@@ -5,10 +5,10 @@ use raftline_machines::consumer_groups::types::GroupListing;
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
-/// Groups whose commits are counted: of new ones none beyond these, until a look at the metrics has dropped those that are gone.
+/// The maximum number of counted groups. Further groups are ignored until a scrape removes deleted ones.
 const COUNTED_MAX: usize = 10_000;
 
-/// How often each group has committed here. Those that do so most are told one by one in the metrics.
+/// The number of offset commits that each group has made on this broker.
 #[derive(Debug, Default)]
 pub(in crate::services) struct Commits(Mutex<HashMap<String, u64>>);
 
@@ -22,7 +22,8 @@ impl Commits {
         }
     }
 
-    /// Those that commit most, up to `count`, in the order of their names; and the others. Groups that are not among these are gone.
+    /// Splits `groups` into the `count` with the most commits, sorted by name, and the rest. Drops the counters of
+    /// groups that are not in `groups`. A group called `sum_name` always goes with the rest.
     pub(in crate::services) fn busiest(
         &self,
         groups: Vec<GroupListing>,
@@ -37,9 +38,10 @@ impl Commits {
             let commits = |name: &str| counts.get(name).copied().unwrap_or_default();
             groups.into_iter().map(|group| (commits(&group.group), group)).collect()
         };
-        // Stable: of equals the first by name.
+        // The sort is stable, so ties stay in name order.
         ranked.sort_by_key(|(commits, _)| Reverse(*commits));
-        // A client may choose the name of the sum, and a series that is told twice spoils the whole page.
+        // A client can name its group like the aggregate series, and a duplicate series would invalidate the whole
+        // scrape.
         let (mut others, mut busiest): (Vec<_>, Vec<_>) =
             ranked.into_iter().map(|(_, group)| group).partition(|it| it.group == sum_name);
         others.extend(busiest.drain(count.min(busiest.len())..));
@@ -56,7 +58,7 @@ mod tests {
     const OTHERS: &str = "(others)";
 
     #[test]
-    fn who_commits_most_is_told_by_name() {
+    fn the_groups_with_most_commits_are_reported_by_name() {
         let commits = Commits::default();
         let group = |name: &str| GroupListing {
             group: name.to_owned(),

@@ -1,4 +1,4 @@
-//! The way to the coordinator of a group, on whichever broker it is.
+//! Routes requests to the coordinator of a consumer group, on whichever broker it runs.
 
 use super::GroupCoordinators;
 use crate::clock::Clock;
@@ -21,29 +21,29 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// What the coordinator of a group says.
+/// The response of a group's coordinator.
 #[derive(Debug)]
 pub(crate) struct Coordinated {
     pub(crate) answer: Answer,
-    /// Where it is.
+    /// The broker that answered.
     pub(crate) coordinator: NodeId,
 }
 
-/// The groups of all coordinators.
+/// The groups collected from several coordinators.
 #[derive(Debug, Default)]
 pub(crate) struct AllGroups {
-    /// By name, each with where it is coordinated.
+    /// Each group by name, with its coordinator's broker.
     pub(crate) groups: BTreeMap<String, (GroupListing, NodeId)>,
-    /// The partitions of the internal topic whose groups these are,
+    /// The partitions of `__consumer_offsets` whose groups are included.
     pub(crate) partitions: BTreeSet<u32>,
-    /// and how many there are besides, whose groups are not known.
+    /// The number of partitions whose groups could not be listed.
     pub(crate) missing: usize,
 }
 
-/// What one try has led to.
+/// The result of one attempt to reach a coordinator.
 enum Attempt {
     Decided(Result<Coordinated, Refused>),
-    /// Nothing was done: somebody else has to be asked.
+    /// The request was not executed, and can be sent to another broker.
     Elsewhere(Refused),
 }
 
@@ -76,10 +76,11 @@ impl GroupRouter {
         }
     }
 
-    /// Asks the coordinator of the request's group; where there is none at the moment, again until there is, or the deadline.
+    /// Sends a request to its group's coordinator. Retries until the deadline while the group has none.
     ///
     /// # Errors
-    /// There was none for too long ([`Reason::NotLeader`]), or it fell silent ([`Reason::OutcomeUnknown`]).
+    /// Fails with [`Reason::NotLeader`] if no coordinator appears in time, and with [`Reason::OutcomeUnknown`] if the
+    /// coordinator does not respond.
     pub(crate) async fn ask_group_coordinator(
         &self,
         request: GroupRequest,
@@ -97,8 +98,8 @@ impl GroupRouter {
             if self.clock.monotonic() >= deadline || self.stop.is_cancelled() {
                 return Err(refused);
             }
-            // A broker without a replica of the partition knows the leader from hearsay only: once, and then it waits,
-            // so that two who each name the other are not asked in turn without end.
+            // A broker without a replica may name a stale leader. Follow one hint and then wait, so that two brokers
+            // that name each other are not asked in a tight loop.
             hint = refused.leader.filter(|_| !hinted);
             if hint.is_none() {
                 self.forwarder.news().await;
@@ -106,10 +107,11 @@ impl GroupRouter {
         }
     }
 
-    /// A group's offsets, for a client that takes this broker for the coordinator, though that may have moved. librdkafka never asks
-    /// again after "not coordinator":
-    /// 1. a member gets its partitions; 2. the coordinator moves; 3. the member's OffsetFetch is refused;
-    /// 4. it finds the new coordinator, heartbeats, and reads nothing until the next rebalance.
+    /// Fetches a group's offsets, forwarding the request if the coordinator has moved. librdkafka does not retry
+    /// `OffsetFetch` after `NOT_COORDINATOR`:
+    /// 1. A member is assigned its partitions.
+    /// 2. The coordinator moves, and the old one rejects the member's `OffsetFetch`.
+    /// 3. The member finds the new coordinator and heartbeats, but reads nothing until the next rebalance.
     pub(crate) async fn fetch_offsets_anywhere(&self, fetch: OffsetFetch, deadline: Monotonic) -> Answer {
         let request = GroupRequest::OffsetFetch(fetch);
         let answer = self.groups.ask(request.clone()).await;
@@ -119,7 +121,7 @@ impl GroupRouter {
         let asked = Box::pin(self.ask_group_coordinator(request, Some(deadline)));
         match tokio::time::timeout(deadline.since(self.clock.monotonic()), asked).await {
             Ok(Ok(found)) => found.answer,
-            // A broker that is cut off must not keep clients from one that is not.
+            // This broker is cut off from the cluster, so let the client look for another one.
             _ if self.view.leader(GroupId::COORDINATOR).and_then(|known| known.leader).is_none() => answer,
             _ => Err(GroupError::CoordinatorLoadInProgress),
         }
@@ -141,7 +143,7 @@ impl GroupRouter {
                 let answer = Err(GroupError::GroupIdNotFound);
                 return Attempt::Decided(Ok(Coordinated { answer, coordinator: own }));
             }
-            // A refusal is in the log, and the group has no coordinator.
+            // A failure is already logged, and leaves the group without a coordinator.
             drop(self.cluster.make_internal_topic(&GROUPS).await);
             partition = self.groups.partition_of(group);
         }
@@ -168,11 +170,11 @@ impl GroupRouter {
             Some(Ok(GroupAnswer { answer, .. })) => {
                 Attempt::Decided(Ok(Coordinated { answer, coordinator: node }))
             }
-            // The client goes there itself.
+            // That broker cannot serve forwarded requests, so redirect the client to it.
             Some(Err(NoAnswer::Unsupported)) => {
                 Attempt::Decided(Err(no_group_coordinator(group, Some(node))))
             }
-            // Another cluster's broker is at that address, for the moment or for good.
+            // A broker of another cluster is at that address, perhaps only temporarily.
             Some(Err(NoAnswer::Refused(text))) => {
                 self.forwarder.forget(node);
                 Attempt::Elsewhere(Refused { reason: Reason::NotLeader, text, leader: None })
@@ -185,8 +187,8 @@ impl GroupRouter {
                 };
                 tracing::debug!(%node, ?status, "the group's coordinator did not answer");
                 let text = format!(
-                    "node {node}, which coordinates group `{}`, did not answer; whether it was done is \
-                     unknown: check, then try again",
+                    "node {node}, the coordinator of group `{}`, did not answer, so the request may or may not \
+                     have taken effect: check, then try again",
                     Shown(group)
                 );
                 Attempt::Decided(Err(Refused { reason: Reason::OutcomeUnknown, text, leader: None }))
@@ -194,8 +196,8 @@ impl GroupRouter {
         }
     }
 
-    /// All groups of those that are asked for; asks again as long as some partition of the internal topic has no coordinator, or
-    /// until the deadline.
+    /// Lists the matching groups of all brokers. Retries until the deadline while a partition of `__consumer_offsets`
+    /// has no coordinator.
     pub(crate) async fn list_groups(&self, list: &ListGroups, deadline: Option<Monotonic>) -> AllGroups {
         let deadline = self.clock.no_later_than(deadline, limits::FORWARD_TIMEOUT);
         loop {
@@ -213,14 +215,14 @@ impl GroupRouter {
         }
     }
 
-    /// The groups that this broker coordinates.
+    /// Lists only the groups that this broker coordinates.
     pub(crate) async fn list_groups_here(&self, list: &ListGroups) -> AllGroups {
         let (mut found, (here, _)) = (AllGroups::default(), self.groups.list(list).await);
         found.take(here, self.identity.node());
         found
     }
 
-    /// The groups that the other brokers coordinate, of those that answer.
+    /// Adds the groups of the other brokers to `found`, skipping brokers that do not respond.
     async fn list_elsewhere(&self, list: &ListGroups, found: &mut AllGroups) {
         let (alive, image) = (self.view.alive(), self.view.image());
         let others =
@@ -249,8 +251,8 @@ impl AllGroups {
     }
 }
 
-/// Whether the request makes no sense without a group, so that before the first one nobody has to be asked. Offsets are another
-/// matter: "none is committed" has to be certain, and a broker that has not heard of the topic yet would say it too soon.
+/// Returns whether the request can only fail while `__consumer_offsets` does not exist. Offset fetches are excluded:
+/// "no offset is committed" must be certain, and this broker may not have learned of the topic yet.
 const fn needs_a_group(request: &GroupRequest) -> bool {
     matches!(
         request,
@@ -262,7 +264,7 @@ const fn needs_a_group(request: &GroupRequest) -> bool {
     )
 }
 
-/// The refusal where the group is not coordinated by whoever was asked, with who does, if that is known.
+/// Builds the error for a broker that does not coordinate the group. It names the coordinator, if known.
 pub(crate) fn no_group_coordinator(group: &str, coordinator: Option<NodeId>) -> Refused {
     let group = Shown(group);
     let text = match coordinator {

@@ -1,4 +1,4 @@
-//! A coordinator over a log that the test holds: what it appends, and what it makes of a log that it finds.
+//! Runs a group coordinator over an in-memory log, and checks what it appends and how it recovers.
 
 use super::super::machines::Links;
 use super::super::machines::pump::{Asked, Pump};
@@ -39,36 +39,36 @@ use tokio_util::sync::CancellationToken;
 const GROUP: GroupId = GroupId(7);
 const TERM: Term = Term(3);
 
-/// The log, and what happens to who wants to append to it.
+/// The in-memory log, with switches that inject failures.
 #[derive(Debug, Default)]
 struct Log {
     batches: Vec<Bytes>,
     end: i64,
     refusal: Option<ProduceError>,
-    /// A majority of the replicas has no room: what is appended waits.
+    /// Makes appends wait, as when a majority of the replicas has no disk space.
     is_stuck: bool,
     waiting: Vec<(RequestId, Bytes)>,
-    /// How often it was read from its beginning.
+    /// How often the log was read from offset 0.
     reads: usize,
-    /// Its last entry is not committed yet.
+    /// Reports the last entry as uncommitted.
     is_uncommitted: bool,
-    /// How often it was asked for its state.
+    /// How often the replica was described.
     descriptions: usize,
-    /// The disk keeps the shard waiting, which does nothing meanwhile.
+    /// Makes the shard process nothing, as when its disk hangs.
     is_hung: bool,
 }
 
 impl Log {
     fn append(&mut self, batch: &[u8]) {
         let mut bytes = batch.to_vec();
-        // As a leader does: the offset is the batch's first field.
+        // Assign the base offset, the batch's first field, as a leader does.
         bytes[..8].copy_from_slice(&self.end.to_be_bytes());
         let bytes = Bytes::from(bytes);
         self.end = BatchView::open(&bytes).expect("a batch").header().next_offset().0.cast_signed();
         self.batches.push(bytes);
     }
 
-    /// Keys and values, in order.
+    /// Returns the keys and values in log order.
     fn records(&self) -> Vec<KeyValue> {
         let mut records = Vec::new();
         for batch in &self.batches {
@@ -80,7 +80,7 @@ impl Log {
         records
     }
 
-    /// What compaction leaves in the end: of each key the last record, and no tombstones.
+    /// Compacts the log fully: keeps the last record of each key, and no tombstones.
     fn compact(&mut self) {
         let records = self.records();
         let last: BTreeMap<&Vec<u8>, usize> =
@@ -103,13 +103,13 @@ fn batch(records: &[KeyValue]) -> Vec<u8> {
     builder.build().to_vec()
 }
 
-/// A shard that leads one group, whose log is `log`. It ends when it is dropped.
+/// A shard thread that leads one group, whose log is `log`. Dropping it stops the thread.
 struct FakeShard {
     shards: Shards,
     log: Arc<Mutex<Log>>,
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
-    /// Of coordinators that begin from now on.
+    /// The commit timeout for coordinators that are started later.
     commit_timeout: Duration,
 }
 
@@ -126,7 +126,7 @@ impl FakeShard {
         Self { shards, log, stop, thread: Some(thread), commit_timeout }
     }
 
-    /// A coordinator that begins now.
+    /// Starts a new coordinator over the log.
     fn coordinator(&self) -> Coordinator {
         let (requests, inbox) = mpsc::channel(100);
         let view = Arc::new(NodeView::default());
@@ -144,7 +144,7 @@ impl FakeShard {
 }
 
 impl FakeShard {
-    /// The records of the log once that holds.
+    /// Waits until the log satisfies `holds`, and returns its records.
     async fn until(&self, holds: impl Fn(&Log) -> bool) -> Vec<KeyValue> {
         let waiting = async {
             while !holds(&self.log.lock()) {
@@ -153,7 +153,7 @@ impl FakeShard {
         };
         let waited = tokio::time::timeout(Duration::from_secs(30), waiting).await;
         let records = self.log.lock().records();
-        waited.unwrap_or_else(|_| panic!("in vain: {records:?}"));
+        waited.unwrap_or_else(|_| panic!("timed out with these records: {records:?}"));
         records
     }
 }
@@ -235,8 +235,8 @@ fn decide(event: Event<Payload>, log: &mut Log) -> Option<(RequestId, OutReply)>
             Some((request, OutReply::Fetched(found)))
         }
         Event::Produce { produce: ProduceRequest { request, in_term, durability, .. }, payload } => {
-            assert_eq!(in_term, Some(TERM), "it appends in its own term only");
-            assert_eq!(durability, Durability::Quorum, "and nothing counts that a majority has not");
+            assert_eq!(in_term, Some(TERM), "a coordinator appends only in its own term");
+            assert_eq!(durability, Durability::Quorum, "a coordinator waits for a majority");
             let reply = match log.refusal.clone() {
                 Some(refusal) => OutReply::Shard(Reply::Produced(Err(refusal))),
                 None if log.is_stuck => {
@@ -284,11 +284,11 @@ impl Coordinator {
         self.requests
             .send(Asked { freshness: request.freshness(), request, answer })
             .await
-            .expect("it goes on");
+            .expect("the coordinator is running");
         answered.await.expect("an answer")
     }
 
-    /// Asks until it has read its log.
+    /// Repeats the request until the coordinator has loaded its log.
     async fn ask_when_ready(&self, request: GroupRequest) -> Answer {
         loop {
             let answer = self.ask(request.clone()).await;
@@ -299,7 +299,7 @@ impl Coordinator {
         }
     }
 
-    /// The committed offset of `t`/0.
+    /// Returns the group's committed offset for partition 0 of topic `t`.
     async fn committed(&self, group: &str) -> i64 {
         let fetch = OffsetFetch {
             group: group.to_owned(),
@@ -319,7 +319,7 @@ impl Coordinator {
     }
 }
 
-/// A commit without a member.
+/// Builds an offset commit from a client that is not a group member.
 fn commit(group: &str, offset: i64) -> GroupRequest {
     GroupRequest::OffsetCommit(OffsetCommit {
         group: group.to_owned(),
@@ -335,7 +335,7 @@ fn commit(group: &str, offset: i64) -> GroupRequest {
     })
 }
 
-/// An offset as earlier versions wrote it.
+/// Encodes an offset record in the legacy format.
 fn earlier_offset(group: &str, offset: u8) -> KeyValue {
     let size = u8::try_from(group.len()).expect("short");
     let key = [&[1, size, 0][..], group.as_bytes(), &[1, 0, b't', 0, 0, 0, 0]].concat();
@@ -344,7 +344,7 @@ fn earlier_offset(group: &str, offset: u8) -> KeyValue {
 }
 
 #[tokio::test]
-async fn what_an_earlier_version_wrote_is_read_and_written_anew_once() {
+async fn legacy_records_are_read_and_rewritten_once() {
     let shard = FakeShard::start();
     let (one, other) = (earlier_offset("one", 7), earlier_offset("other", 8));
     shard.log.lock().append(&batch(&[one.clone(), other.clone()]));
@@ -353,15 +353,15 @@ async fn what_an_earlier_version_wrote_is_read_and_written_anew_once() {
     assert_eq!(coordinator.committed("other").await, 8);
     let records = shard.until(|log| log.records().len() == 6).await;
     coordinator.end().await;
-    // Two, and for each a tombstone and the record as Kafka has it.
+    // The two legacy records are followed by a tombstone and a Kafka-format record for each.
     assert_eq!((&records[2], &records[4]), (&(one.0, None), &(other.0, None)));
     assert!(records[3].0.starts_with(&[0, 1, 0, 3, b'o', b'n', b'e']), "{records:?}");
 
-    // The next one finds nothing to do.
+    // The next coordinator has nothing to rewrite.
     let coordinator = shard.coordinator();
     assert_eq!(coordinator.committed("one").await, 7);
     assert_eq!(shard.log.lock().records().len(), 6);
-    // What goes stays gone, also when compaction has taken the tombstones.
+    // A deleted group stays deleted after compaction has removed its tombstones.
     let gone = GroupRequest::DeleteGroup { group: "one".to_owned() };
     assert_eq!(coordinator.ask(gone).await, Ok(GroupResponse::Done));
     coordinator.end().await;
@@ -373,9 +373,10 @@ async fn what_an_earlier_version_wrote_is_read_and_written_anew_once() {
     coordinator.end().await;
 }
 
-/// An upgrade on a full disk: what is there is told, and nothing is written before the earlier records are written anew.
+/// After an upgrade on a full disk, offsets can be read, and nothing is written before the legacy records are
+/// rewritten.
 #[tokio::test]
-async fn what_cannot_be_written_anew_is_read_and_comes_before_anything_else() {
+async fn legacy_records_are_served_on_a_full_disk_and_rewritten_first() {
     let shard = FakeShard::start();
     {
         let mut log = shard.log.lock();
@@ -397,14 +398,14 @@ async fn what_cannot_be_written_anew_is_read_and_comes_before_anything_else() {
     assert_eq!(
         records[1],
         (earlier_offset("one", 7).0, None),
-        "first the tombstone, then 7 and 20 as Kafka has them"
+        "first the tombstone, then 7 and 20 in Kafka's format"
     );
-    assert_eq!(shard.log.lock().reads, 1, "it went on all the time");
+    assert_eq!(shard.log.lock().reads, 1, "the coordinator never reloaded its log");
 }
 
-/// A disk without room: the coordinator goes on, without reading its log again, and tells who commits to try again.
+/// On a full disk, the coordinator keeps running without reloading its log, and commits get a retriable error.
 #[tokio::test]
-async fn a_refused_append_ends_nothing() {
+async fn a_rejected_append_does_not_stop_the_coordinator() {
     let shard = FakeShard::start();
     let coordinator = shard.coordinator();
     assert!(coordinator.ask_when_ready(commit("group", 5)).await.is_ok());
@@ -416,12 +417,12 @@ async fn a_refused_append_ends_nothing() {
             assert_eq!(refused, Err(GroupError::CoordinatorLoadInProgress));
             assert_eq!(coordinator.committed("group").await, 5);
         }
-        // Many at once, some of which wait for each other.
+        // Send many commits at once, so that some queue behind others.
         let mut answers = Vec::new();
         for offset in 0..50 {
             let (answer, answered) = oneshot::channel();
             let asked = Asked { request: commit("group", offset), freshness: Freshness::AsKnown, answer };
-            coordinator.requests.send(asked).await.expect("it goes on");
+            coordinator.requests.send(asked).await.expect("the coordinator is running");
             answers.push(answered);
         }
         for answered in answers {
@@ -437,10 +438,10 @@ async fn a_refused_append_ends_nothing() {
     assert_eq!((log.records().len(), log.reads), (2, 1), "two commits, and the log was read once");
 }
 
-/// The disks of the other replicas are full: groups go on as they are, and what is committed is tried again. Once there is
-/// room the log says what came of it.
+/// While the other replicas' disks are full, groups stay as they are and commits get a retriable error. Once the append
+/// completes, the log shows its outcome.
 #[tokio::test]
-async fn an_append_that_does_not_end_puts_nobody_out() {
+async fn a_stuck_append_fails_commits_but_keeps_the_coordinator_running() {
     let mut shard = FakeShard::start();
     shard.commit_timeout = Duration::from_millis(50);
     let coordinator = shard.coordinator();
@@ -453,30 +454,30 @@ async fn an_append_that_does_not_end_puts_nobody_out() {
     }
     assert!(!coordinator.ended.is_finished());
     shard.log.lock().is_stuck = false;
-    coordinator.ended.await.expect("it ends by itself");
-    assert_eq!(shard.coordinator().committed("group").await, 6, "the first one was made after all");
+    coordinator.ended.await.expect("the coordinator stops by itself");
+    assert_eq!(shard.coordinator().committed("group").await, 6, "the first commit was appended late");
 }
 
-/// An append whose outcome nobody knows is looked for in the log.
+/// The coordinator must reload its log to learn whether the append happened.
 #[tokio::test]
-async fn an_append_of_unknown_outcome_ends_the_coordinator() {
+async fn an_append_with_an_unknown_outcome_stops_the_coordinator() {
     let shard = FakeShard::start();
     let coordinator = shard.coordinator();
     coordinator.committed("group").await;
     shard.log.lock().refusal = Some(ProduceError::TimedOut);
     assert_eq!(coordinator.ask(commit("group", 5)).await, Err(GroupError::NotCoordinator));
-    coordinator.ended.await.expect("it ends by itself");
+    coordinator.ended.await.expect("the coordinator stops by itself");
 }
 
 #[tokio::test]
-async fn a_log_is_read_once_all_of_it_is_committed() {
+async fn the_log_is_loaded_only_when_fully_committed() {
     let shard = FakeShard::start();
     shard.log.lock().is_uncommitted = true;
     let coordinator = shard.coordinator();
     shard.until(|log| log.descriptions >= 3).await;
     {
         let mut log = shard.log.lock();
-        assert_eq!(log.reads, 0, "what is not committed may be replaced");
+        assert_eq!(log.reads, 0, "uncommitted entries may still be replaced");
         log.is_uncommitted = false;
     }
     shard.until(|log| log.reads > 0).await;
@@ -484,7 +485,7 @@ async fn a_log_is_read_once_all_of_it_is_committed() {
 }
 
 #[tokio::test]
-async fn whoever_asks_while_the_disk_hangs_is_told_to_come_again() {
+async fn requests_get_a_retriable_error_while_the_disk_hangs() {
     let shard = FakeShard::start();
     shard.log.lock().is_hung = true;
     let coordinator = shard.coordinator();
@@ -494,7 +495,7 @@ async fn whoever_asks_while_the_disk_hangs_is_told_to_come_again() {
     coordinator.end().await;
 }
 
-/// A view of a cluster whose only topic is that of the groups, with one partition.
+/// Returns a view whose only topic is `__consumer_offsets`, with one partition.
 fn view() -> Arc<NodeView> {
     let partition = PartitionRecord { group: GROUP, replicas: vec![NodeId(1)], changes: None };
     let id = TopicId(1);
@@ -506,7 +507,7 @@ fn view() -> Arc<NodeView> {
 }
 
 #[tokio::test]
-async fn each_term_has_a_coordinator_of_its_own() {
+async fn each_term_starts_a_new_coordinator() {
     let shard = FakeShard::start();
     let (view, stop) = (view(), CancellationToken::new());
     let config = GroupsConfig::default();
@@ -522,7 +523,7 @@ async fn each_term_has_a_coordinator_of_its_own() {
     };
     let (term, first) = term_now(Some(TERM)).expect("it coordinates");
     assert!(term == TERM && !first.is_cancelled());
-    // It was deposed and elected again in between: others may have appended.
+    // The broker lost and regained the leadership, so another leader may have appended in between.
     let (term, second) = term_now(Some(Term(7))).expect("it coordinates again");
     assert!(term == Term(7) && first.is_cancelled() && !second.is_cancelled());
     assert!(term_now(None).is_none() && second.is_cancelled());

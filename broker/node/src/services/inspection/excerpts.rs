@@ -1,4 +1,4 @@
-//! What the message browser reads: a few batches of several partitions, with one question to their leader.
+//! Reads a few batches from several partitions in one inquiry, for the console's message browser.
 
 use super::Inspection;
 use crate::limits::console::{BROWSED_BYTES, EXCERPTS_MAX, RECORD_BYTES_GUESS};
@@ -12,17 +12,17 @@ use raftline_shard::types::{FetchError, OffsetQuery, ServedBy};
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
 
-/// What was read of one partition.
+/// The result of reading one partition.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Excerpt {
-    /// From where the reading began to the partition's end.
+    /// The range from the first offset that was read to the end of the partition.
     pub(crate) offsets: Range<u64>,
-    /// So many of the answer's batches are of this partition.
+    /// The number of the answer's batches that belong to this partition.
     pub(crate) batches: usize,
 }
 
 impl Inspection {
-    /// Of the first place, and of further ones while the answer is small.
+    /// Reads the first partition in `places`, and further ones while the answer is small.
     pub(super) async fn own_excerpts(
         &self,
         places: &[(u64, BrowseFrom)],
@@ -67,7 +67,8 @@ impl Inspection {
         Ok(from.min(all.end).max(all.start)..all.end)
     }
 
-    /// Those with the first `wanted` records, or until there are [`BROWSED_BYTES`]. A log is read by bytes, so each read doubles the last.
+    /// Reads batches until they hold `wanted` records or [`BROWSED_BYTES`]. Fetches are sized in bytes, so each one
+    /// doubles the previous guess.
     async fn first_batches(
         &self,
         group: GroupId,
@@ -89,13 +90,13 @@ impl Inspection {
             let found = match self.partitions.peek(fetch).await {
                 Ok(found) => found.batches,
                 Err(why) if batches.is_empty() => return Err(why),
-                // The next page begins there, and tells.
+                // The next page starts at this offset and reports the error.
                 Err(_) => break,
             };
             for batch in found {
                 let header =
                     BatchHeader::decode(&batch).map_err(|why| FetchError::Storage(why.to_string()))?;
-                // It may begin earlier, and compaction may have thinned it.
+                // The batch may start before the wanted offset, and compaction may have removed some of its records.
                 let ahead = header.next_offset().0.saturating_sub(offsets.start);
                 wanted = wanted.saturating_sub(ahead.min(header.record_count.into()));
                 offsets.start += ahead;

@@ -1,4 +1,5 @@
-//! Answers that all pages share. They do not depend on who asks: rights are judged on what is made of them.
+//! A short-lived cache that all console pages share. Its answers do not depend on the user: permissions are applied
+//! when a page is built from them.
 
 use crate::limits::console::{SHARED_AGE_MAX, STREAMS_MAX};
 use parking_lot::Mutex;
@@ -7,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
-/// By question; no more of them than there can be pages.
+/// Recent answers by query, at most one for each page that can be open.
 pub(crate) struct RecentAnswers<Question, Answer>(Mutex<BTreeMap<Question, Arc<RecentAnswer<Answer>>>>);
 
 struct RecentAnswer<Answer> {
@@ -22,7 +23,8 @@ impl<Question, Answer> Default for RecentAnswers<Question, Answer> {
 }
 
 impl<Question: Ord, Answer> RecentAnswers<Question, Answer> {
-    /// Runs `ask`, unless the same was asked less than [`SHARED_AGE_MAX`] ago or is still waited for.
+    /// Returns the answer to an equal query that is still running or younger than [`SHARED_AGE_MAX`], and otherwise
+    /// runs `ask`.
     pub(crate) async fn get(
         &self,
         now: Monotonic,
@@ -56,7 +58,7 @@ mod tests {
     const LATER: Monotonic = Monotonic(1_000_000);
 
     #[tokio::test]
-    async fn a_bounded_number_is_shared_until_the_next_refresh() {
+    async fn a_bounded_number_of_answers_is_cached_until_the_next_refresh() {
         let answers = RecentAnswers::default();
         for question in 0..=STREAMS_MAX {
             assert_eq!(*answers.get(Monotonic(0), question, ready("first")).await, "first");
@@ -67,7 +69,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_slow_question_is_not_asked_twice_and_outlives_who_asked_first() {
+    async fn a_waiting_caller_runs_the_query_only_if_the_first_is_cancelled() {
         let (answers, mut context) = (RecentAnswers::default(), Context::from_waker(Waker::noop()));
         let mut first = Box::pin(answers.get(Monotonic(0), (), pending()));
         let mut second = Box::pin(answers.get(LATER, (), ready(2)));

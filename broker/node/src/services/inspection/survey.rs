@@ -1,4 +1,4 @@
-//! All brokers at a glance. It is made once for all who watch, and not at all while nobody does.
+//! The console's overview of all brokers. It is computed on demand and shared by all viewers.
 
 use super::Inspection;
 use super::recent::RecentAnswers;
@@ -20,7 +20,8 @@ pub(crate) struct SurveyCache {
     verdict: parking_lot::Mutex<StopVerdict>,
 }
 
-/// What was against stopping this broker, by which count of the view's changes, and when.
+/// The cached reasons against stopping this broker, with the view's change count and the time at which they were
+/// computed.
 #[derive(Default)]
 struct StopVerdict {
     found: Option<(Vec<String>, u64, Monotonic)>,
@@ -35,13 +36,14 @@ pub(crate) struct PartitionCounts {
 }
 
 impl Inspection {
-    /// In JSON, less than a second old.
+    /// Returns the overview as JSON, less than a second old.
     pub(crate) async fn survey(self: &Arc<Self>) -> String {
         let survey = Box::pin(async { json_text(&self.survey_now().await) });
         Arc::unwrap_or_clone(self.survey.last.get(self.clock.monotonic(), (), survey).await)
     }
 
-    /// Lets others go first now and then, by how many partitions have been `seen` for the same page.
+    /// Counts leaderless and under-replicated partitions. Yields to other tasks at intervals; `seen` carries the count
+    /// across the calls for one page.
     pub(crate) async fn count_partitions(
         &self,
         topics: &[&Arc<TopicImage>],
@@ -118,8 +120,8 @@ impl Inspection {
             (!self.view.closed().is_empty(), "it has closed replicas"),
             (self.view.is_clock_doubted(), "its clock is unreliable, so time-based retention is paused"),
             (self.view.alarms().count > 0, "it has raised an alarm"),
-            (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it was short of descriptors"),
-            (self.health.has_refused_connections(), "it had no place for some connections"),
+            (self.view.was_short_of_descriptors(now, TROUBLE_KEPT), "it ran out of file descriptors"),
+            (self.health.has_refused_connections(), "it refused connections because it had no free slot"),
         ];
         let mut problems = self.health.not_ready();
         problems.extend(troubles.into_iter().filter(|(is_so, _)| *is_so).map(|(_, what)| what.to_owned()));
@@ -137,12 +139,13 @@ impl Inspection {
         })
     }
 
-    /// `None` while it is being found out: no verdict is shown from before the cluster changed.
+    /// Returns the cached reasons against stopping this broker, and refreshes them in the background. Returns `None`
+    /// instead of a result from before the cluster last changed.
     fn stop_verdict(self: &Arc<Self>, now: Monotonic) -> Option<Vec<String>> {
         let (mut verdict, changes) = (self.survey.verdict.lock(), self.view.change_count());
         let found =
             verdict.found.clone().filter(|(_, by, at)| *by == changes && now.since(*at) < VERDICT_AGE_MAX);
-        // What is against it may pass without a change of the view.
+        // A reason can disappear without a change of the view, so a negative result is refreshed sooner.
         let is_fresh = found.as_ref().is_some_and(|(reasons, _, at)| {
             now.since(*at) < VERDICT_AGE_MAX.mul_f64(if reasons.is_empty() { 0.9 } else { 0.2 })
         });

@@ -1,4 +1,5 @@
-//! One partition's machine: carries out what its [`Runtime`] says, and brings it what happens.
+//! The task that drives one partition's state machine: it feeds events to the [`Runtime`] and performs the resulting
+//! actions.
 
 use super::{Links, MachineKind};
 use crate::engine::handle::ReplySink;
@@ -14,33 +15,33 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
-/// A request on its way to a machine.
+/// A queued request, with the channel for its answer.
 pub(in crate::services) struct Asked<M: Machine> {
     pub(in crate::services) request: M::Request,
     pub(in crate::services) freshness: Freshness,
     pub(in crate::services) answer: oneshot::Sender<M::Answer>,
 }
 
-/// One partition's machine, for one term.
+/// The driver of one partition's machine for one term.
 pub(in crate::services) struct Pump<M: Machine> {
     group: GroupId,
     links: Links,
-    /// What operators call the machine.
+    /// The machine's name in log lines.
     name: &'static str,
     /// Wakes when the view changes.
     changes: watch::Receiver<u64>,
-    /// The cluster's topics as the runtime was last told of them.
+    /// The cluster's topics as last reported to the runtime.
     topics: Topics,
-    /// Whether the view has changed since.
+    /// True if the view has changed since `topics` was updated.
     is_behind: bool,
     runtime: Runtime<M>,
     actions: Vec<Action<M::Answer>>,
     inbox: mpsc::Receiver<Asked<M>>,
     waiting: HashMap<RequestId, oneshot::Sender<M::Answer>>,
     next_request: u64,
-    /// The log's answer to what it was asked last.
+    /// The pending reply to the latest log request.
     log: Option<oneshot::Receiver<OutReply>>,
-    /// The same for [`LogQuestion::Confirm`], which is asked beside the others.
+    /// The pending reply to [`LogQuestion::Confirm`], which runs concurrently with other log requests.
     confirmation: Option<oneshot::Receiver<OutReply>>,
 }
 
@@ -71,7 +72,7 @@ impl<M: Machine> Pump<M> {
         }
     }
 
-    /// Leads until told to end, or until it cannot go on. Whoever waits is told to look for the leader.
+    /// Runs the machine until it is stopped or fails. Waiting callers are then redirected to the partition's leader.
     pub(in crate::services) async fn run(mut self, ended: CancellationToken) {
         let halted = tokio::select! {
             halted = self.lead() => halted,
@@ -79,9 +80,9 @@ impl<M: Machine> Pump<M> {
         };
         let (partition, term, name) = (self.links.view.place_of(self.group), self.runtime.term(), self.name);
         match halted {
-            Halt::Deposed => tracing::debug!(partition, %term, "the {name} leads no more"),
-            Halt::Append(_) => tracing::info!(partition, %term, %halted, "the {name} begins anew"),
-            Halt::Log(_) => tracing::error!(partition, %term, %halted, "the {name} cannot begin"),
+            Halt::Deposed => tracing::debug!(partition, %term, "the {name} is no longer the leader"),
+            Halt::Append(_) => tracing::info!(partition, %term, %halted, "the {name} is restarting"),
+            Halt::Log(_) => tracing::error!(partition, %term, %halted, "the {name} failed to load its log"),
         }
         self.runtime.end(&mut self.actions);
         for action in std::mem::take(&mut self.actions) {
@@ -89,7 +90,7 @@ impl<M: Machine> Pump<M> {
                 self.respond(request, answer);
             }
         }
-        // Dropping the inbox and all that still waits answers the rest.
+        // Dropping the inbox and the remaining senders fails all other requests.
     }
 
     async fn lead(&mut self) -> Halt {
@@ -104,14 +105,14 @@ impl<M: Machine> Pump<M> {
         }
     }
 
-    /// One thing that happens: a request, an answer of the log, a deadline.
+    /// Waits for one event and handles it: a request, a reply from the log, a view change or a deadline.
     async fn step(&mut self) -> Result<(), Halt> {
         let now = self.links.clock.monotonic();
         let wait = self.runtime.next_deadline().map(|at| at.since(now));
         tokio::select! {
             asked = self.inbox.recv() => {
                 let Some(Asked { request, freshness, answer }) = asked else { return Err(Halt::Deposed) };
-                // Whoever asks may know more: a commit must not outlive the topic that it is about.
+                // The client may have seen newer metadata, and an offset commit must not outlive its topic.
                 self.look_at_topics();
                 let id = RequestId(self.next_request);
                 self.next_request += 1;
@@ -137,7 +138,7 @@ impl<M: Machine> Pump<M> {
         machine_log::answered(&mut self.runtime, self.links.clock.now(), reply, &mut self.actions)
     }
 
-    /// Does what the runtime says, in order, and what follows from that.
+    /// Performs the runtime's actions in order, including those that they cause.
     fn carry_out(&mut self) -> Result<(), Halt> {
         while !self.actions.is_empty() {
             for action in std::mem::take(&mut self.actions) {
@@ -175,7 +176,7 @@ impl<M: Machine> Pump<M> {
 
     fn respond(&mut self, request: RequestId, answer: M::Answer) {
         if let Some(sender) = self.waiting.remove(&request) {
-            // The client may have gone.
+            // The client may have disconnected.
             let _ = sender.send(answer);
         }
     }
@@ -197,7 +198,7 @@ impl<M: Machine> Pump<M> {
         }
     }
 
-    /// Tells what topics there are, if that changed; not before all that are there are known.
+    /// Reports changed topics to the runtime, but only once this broker's list of topics is complete.
     fn look_at_topics(&mut self) {
         self.is_behind |= self.changes.has_changed().unwrap_or_default();
         if !self.is_behind || self.links.view.may_lack_topics(self.links.own) {
@@ -208,14 +209,15 @@ impl<M: Machine> Pump<M> {
         let topics = self.links.view.image().topics.clone();
         let before = std::mem::replace(&mut self.topics, topics);
         let changed = machine_log::changed_topics(&before, &self.topics);
-        // Otherwise brokers came, or producer ids were given away: nothing that concerns groups.
+        // Other metadata changes, such as new brokers or producer ids, do not concern the machine.
         if !changed.is_empty() {
             self.runtime.topics_changed(self.links.clock.now(), changed, &mut self.actions);
         }
     }
 }
 
-/// What the log answers, once; `None` if its shard has gone. Without a question there is no end to it.
+/// Waits for the pending reply and clears it. Returns `None` if the shard has stopped, and never returns if nothing is
+/// pending.
 async fn answered(log: &mut Option<oneshot::Receiver<OutReply>>) -> Option<OutReply> {
     let Some(answer) = log.as_mut() else { return std::future::pending().await };
     let reply = answer.await;

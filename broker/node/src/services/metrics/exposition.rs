@@ -1,4 +1,4 @@
-//! All metrics as text.
+//! Formats the metrics as Prometheus or OpenMetrics text.
 
 use super::table::{MetricKey, MetricKind};
 use super::{Metrics, Sample, SampleValue};
@@ -35,7 +35,8 @@ impl Metrics {
     }
 }
 
-/// The library takes exemplars only from histograms of its own, which take a lock for each value.
+/// Appends exemplars to the bucket lines. The library supports exemplars only on its own histograms, which take a lock
+/// for each value.
 fn with_exemplars(text: &str, exemplars: Vec<Option<(u128, Duration)>>) -> Result<String, fmt::Error> {
     let (mut whole, mut exemplars) = (String::with_capacity(text.len()), exemplars.into_iter());
     for line in text.lines() {
@@ -54,7 +55,7 @@ fn with_exemplars(text: &str, exemplars: Vec<Option<(u128, Duration)>>) -> Resul
 struct Gathering(Vec<(&'static MetricKey, Vec<Sample>)>);
 
 impl Gathering {
-    /// One or none for each bucket of each histogram, in the order in which they are written.
+    /// Returns an optional exemplar for each bucket of each histogram, in output order.
     fn exemplars(&self) -> Vec<Option<(u128, Duration)>> {
         let mut exemplars = Vec::new();
         for sample in self.0.iter().flat_map(|(_, samples)| samples) {

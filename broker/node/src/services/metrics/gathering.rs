@@ -1,4 +1,4 @@
-//! All metrics at one moment.
+//! Reads the current value of every metric.
 
 use super::table::{METRICS, MetricKey};
 use super::{Metrics, Sample, SampleValue, WORKS};
@@ -12,10 +12,10 @@ use raftline_raft::types::Role;
 use raftline_shard::types::ShardAlarm;
 use std::collections::BTreeMap;
 
-/// What topics and groups are told as that are not told one by one: no topic can be called so.
+/// The label of the series that sums the topics or groups without their own series. It is not a valid topic name.
 pub(super) const OTHERS: &str = "(others)";
 
-/// Of so many partitions the followers are told one by one.
+/// The number of partitions whose followers get their own series.
 const LAGGING_MAX: usize = 10;
 
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ impl Gathered {
     pub(super) fn put(&mut self, name: &'static str, labels: &[&str], value: SampleValue) {
         debug_assert!(
             METRICS.iter().any(|key| key.name == name && key.labels.len() == labels.len()),
-            "{name} is in the table"
+            "{name} is missing from the table, or has other labels"
         );
         let labels = labels.iter().map(|label| (*label).to_owned()).collect();
         self.0.entry(name).or_default().push(Sample { labels, value });
@@ -50,7 +50,7 @@ impl Gathered {
 }
 
 impl Metrics {
-    /// Every metric of the table, in its order, with its values.
+    /// Returns every metric with its samples, in table order.
     pub(crate) async fn gather_metrics(&self) -> Vec<(&'static MetricKey, Vec<Sample>)> {
         let mut found = Gathered::default();
         self.gather_cluster(&mut found);
@@ -60,7 +60,7 @@ impl Metrics {
         self.gather_requests(&mut found);
         self.gather_security(&mut found);
         self.gather_engine(&mut found);
-        // Metrics are needed most when a shard hangs.
+        // Use a timeout here, because metrics are needed most when a shard hangs.
         let of_shards = async {
             self.gather_sizes(&mut found).await;
             self.gather_followers(&mut found).await;
@@ -221,7 +221,7 @@ impl Metrics {
         found.set("raftline_leaderships_won", counts.leaderships_won.get());
         found.set("raftline_leadership_transfers", counts.transfers.get());
         let alarms = self.view.alarms().kinds;
-        // Those that never came, too: a rule on their increase would miss the first one.
+        // Report zeros too, or an alert on the counter's increase would miss the first alarm.
         for kind in ShardAlarm::KINDS {
             found.by("raftline_alarms", kind, alarms.get(kind).copied().unwrap_or_default());
         }
@@ -267,7 +267,7 @@ impl Metrics {
         found.set("raftline_page_cache_missed_bytes", host::bytes_read_from_disk());
         found.set("process_threads", process.threads);
         found.put("process_cpu_seconds", &[], SampleValue::Fraction(process.cpu_seconds));
-        // Once: it must not change, though the wall clock is set.
+        // Computed once, so that the value does not change when the wall clock is set.
         let began = self.began.get_or_init(|| {
             let now = self.clock.now();
             (now.wall.0 as f64 / 1e3 - now.monotonic.0 as f64 / 1e6).floor()

@@ -1,4 +1,4 @@
-//! What is told of consumer groups: their members, and how far they are behind.
+//! The member count and lag of consumer groups.
 
 use super::Metrics;
 use super::gathering::{Gathered, OTHERS};
@@ -29,7 +29,7 @@ impl Metrics {
         }
     }
 
-    /// How far each group is behind that has committed anything, where all of its partitions can be asked.
+    /// Returns the lag of each group that has committed offsets, if the end of each of its partitions is known.
     async fn lags<'g>(&self, groups: &'g [GroupListing]) -> Vec<(&'g str, u64)> {
         let image = self.view.image();
         let (mut committed, mut asked) = (Vec::new(), HashSet::new());
@@ -44,7 +44,7 @@ impl Metrics {
                 self.sources.groups.ask_with(Freshness::AsKnown, GroupRequest::OffsetFetch(fetch)).await;
             let Ok(GroupResponse::Offsets(offsets)) = answer else { continue };
             let offsets = offsets.into_iter().filter_map(|offset| {
-                // Those of a deleted topic say nothing.
+                // Skip the offsets of deleted topics.
                 let topic = image.topics.named(&offset.topic_partition.topic)?;
                 let record = topic.partitions.get(usize::try_from(offset.topic_partition.partition).ok()?)?;
                 Some((record.group, u64::try_from(offset.offset).ok()?))

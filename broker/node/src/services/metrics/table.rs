@@ -1,19 +1,19 @@
-//! All metrics, by name. Those that only grow have `_total` behind their names where they are told.
+//! The list of all metrics. The names of counters get the suffix `_total` on output.
 
-/// What Prometheus is told under one name.
+/// The declaration of one metric.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MetricKey {
     pub(crate) name: &'static str,
     pub(crate) kind: MetricKind,
-    /// What its values are of.
+    /// The names of its labels.
     pub(crate) labels: &'static [&'static str],
-    /// What it means, for people.
+    /// The description in the scrape and in the docs.
     pub(crate) help: &'static str,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MetricKind {
-    /// It only grows, from 0 when the process began.
+    /// A value that only grows, starting at 0 with the process.
     Counter,
     Gauge,
     Histogram,
@@ -30,7 +30,7 @@ const fn key(
     MetricKey { name, kind, labels, help }
 }
 
-/// In the order in which they are told.
+/// All metrics, in output order.
 pub(crate) const METRICS: [MetricKey; 86] = [
     key("raftline_build_info", Gauge, &["version"], "Always 1. The label holds the broker's version."),
     key(
@@ -420,7 +420,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_page_says_what_the_table_says() {
+    fn the_docs_list_the_same_metrics_as_the_table() {
         let page = include_str!("../../../../../docs/metrics.md");
         let found: Vec<&str> =
             page.lines().filter(|line| line.starts_with("| `") && line.matches('|').count() == 5).collect();
@@ -435,6 +435,6 @@ mod tests {
             format!("| `{}{suffix}` | {kind} | {labels} | {} |", key.name, key.help)
         };
         let expected: Vec<String> = METRICS.iter().map(row).collect();
-        assert!(found == expected, "mend the page:\n{}", expected.join("\n"));
+        assert!(found == expected, "update docs/metrics.md to:\n{}", expected.join("\n"));
     }
 }

@@ -1,4 +1,4 @@
-//! What is told of topics and their partitions.
+//! The metrics of topics and their partitions.
 
 use super::gathering::{Gathered, OTHERS};
 use super::{Metrics, SampleValue};
@@ -53,7 +53,7 @@ impl Metrics {
 
     pub(super) fn gather_traffic(&self, found: &mut Gathered) {
         let image = self.view.image();
-        // Before the counts are read: an older reading must not come after a newer one.
+        // Lock before reading the counters, so that an older reading cannot be applied after a newer one.
         let mut shares = self.shares.lock();
         let (busiest, others) = shares.of(self.sources.partitions.traffic.by_topic(&image), self.series_max);
         drop(shares);
@@ -109,7 +109,7 @@ impl Metrics {
         );
     }
 
-    /// Those of which there is none are left out.
+    /// Reports the largest values by topic and sums the rest, omitting zeros.
     fn tell_largest(&self, found: &mut Gathered, name: &'static str, mut topics: Vec<(&str, u64)>) {
         topics.retain(|(_, value)| *value > 0);
         topics.sort_by_key(|(_, value)| Reverse(*value));

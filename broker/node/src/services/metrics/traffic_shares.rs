@@ -4,8 +4,8 @@ use crate::services::partitions::traffic::Volume;
 use raftline_proto::ids::TopicId;
 use std::collections::BTreeMap;
 
-/// How the traffic was told. A counter must never go back, be a topic among the busiest or not: so what is new since the last look is
-/// added to what the topic, or the others together, were told to have.
+/// The traffic that has been reported so far. A counter must never decrease when a topic enters or leaves the busiest
+/// ones, so each scrape adds only the new traffic to the topic's series or to the aggregate.
 #[derive(Debug, Default)]
 pub(super) struct TrafficShares {
     seen: BTreeMap<TopicId, Volume>,
@@ -14,7 +14,7 @@ pub(super) struct TrafficShares {
 }
 
 impl TrafficShares {
-    /// What is told of the `count` topics with the most bytes, and of the others together.
+    /// Returns the counters of the `count` topics with the most bytes, and the aggregate counters of the others.
     pub(super) fn of(
         &mut self,
         now: BTreeMap<TopicId, Volume>,
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_counter_goes_back_when_another_topic_becomes_busier() {
+    fn no_counter_decreases_when_another_topic_becomes_busier() {
         let mut shares = TrafficShares::default();
         let volume = |bytes| [bytes / 10, bytes, 0, 0];
         let now = |one, two| BTreeMap::from([(TopicId(1), volume(one)), (TopicId(2), volume(two))]);
@@ -60,7 +60,11 @@ mod tests {
         let told = shares.of(now(110, 500), 1);
         assert_eq!(told, (vec![(TopicId(2), volume(490))], volume(20)));
         let told = shares.of(now(1000, 500), 1);
-        assert_eq!(told, (vec![(TopicId(1), volume(990))], volume(20)), "it goes on where it stood");
+        assert_eq!(
+            told,
+            (vec![(TopicId(1), volume(990))], volume(20)),
+            "the series resumes from its last value"
+        );
         assert_eq!(shares.of(BTreeMap::new(), 1), (vec![], volume(20)));
     }
 }

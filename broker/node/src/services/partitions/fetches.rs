@@ -1,4 +1,4 @@
-//! Reading several partitions for one request: what is there, or a wait until there is enough of it over all of them.
+//! Fetches several partitions for one request, and waits until they have enough bytes together.
 
 use super::{Fetch, Partitions, fetched};
 use crate::engine::fetch_budget::FetchBudget;
@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// One partition's part of a request.
+/// One partition of a fetch request, with its result.
 #[derive(Debug)]
 pub(crate) struct PartitionFetch {
     pub(crate) group: GroupId,
@@ -22,25 +22,25 @@ pub(crate) struct PartitionFetch {
     pub(crate) route: ReadRoute,
     /// The leader epoch that the client sent.
     pub(crate) known_term: Option<Term>,
-    /// What was read; `None` before that.
+    /// The result so far, or `None` before the first reply.
     pub(crate) found: Option<Result<FetchedBatches, FetchError>>,
 }
 
-/// Where a consumer is to read a partition (KIP-392).
+/// The replica from which a consumer should read a partition (KIP-392).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadRoute {
     Here(ServedBy),
-    /// From this follower, which is in its rack. The leader checks the offset, and gives no records.
+    /// Redirect to this follower in the consumer's rack. The leader checks the offset but returns no records.
     Follower(NodeId),
 }
 
-/// What a request wants of all its partitions together.
+/// The limits of a fetch request, over all its partitions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Enough {
     pub(crate) bytes_min: u64,
-    /// Only a first batch may be larger.
+    /// The size limit of the response. Only a first batch may exceed it.
     pub(crate) bytes_max: u64,
-    /// Until when it waits for `bytes_min`; `None`: not at all.
+    /// How long to wait for `bytes_min`. `None` means no waiting.
     pub(crate) deadline: Option<Monotonic>,
 }
 
@@ -52,18 +52,18 @@ impl PartitionFetch {
         }
     }
 
-    /// Where what was found ends; `None` if there is no batch.
+    /// Returns the offset after the last fetched batch, or `None` if there is no batch.
     fn found_up_to(&self) -> Option<Offset> {
         let last = self.found.as_ref()?.as_ref().ok()?.batches.last()?;
         Some(BatchHeader::decode(last).ok()?.next_offset())
     }
 
-    /// Takes the answer to a read from [`Self::found_up_to`].
+    /// Adds the result of a further read that started at [`Self::found_up_to`].
     fn extend(&mut self, mut more: Result<FetchedBatches, FetchError>) {
         if let (Some(up_to), Some(Ok(before))) = (self.found_up_to(), &mut self.found) {
-            // What is sound goes out. The next request hears of the rest.
+            // Return the batches that were already read. The next request reports the error.
             let Ok(more) = &mut more else { return };
-            // Compaction may have made other batches meanwhile.
+            // Compaction may have rewritten the batches in between, so the new ones could overlap.
             let follows = |first: &Bytes| BatchHeader::decode(first).is_ok_and(|it| it.base_offset >= up_to);
             if more.batches.first().is_some_and(follows) && before.bytes() + more.bytes() <= self.bytes_max {
                 before.batches.append(&mut more.batches);
@@ -73,7 +73,8 @@ impl PartitionFetch {
         self.found = Some(more);
     }
 
-    /// It has its bytes, or was given less than there is: the next batch is too large, or memory is short.
+    /// Returns whether waiting cannot add more: the size limit is reached, or a read stopped early because the next
+    /// batch is too large or memory is short.
     fn is_full(&self) -> bool {
         let is_more = |found: &FetchedBatches| self.found_up_to() < Some(found.high_watermark);
         self.bytes() >= self.bytes_max || self.found.iter().flatten().any(is_more)
@@ -85,7 +86,7 @@ impl PartitionFetch {
 }
 
 impl Partitions {
-    /// Reads all partitions; waits, until together they have enough, one is refused, or the time is over.
+    /// Reads all partitions, and waits until they have enough bytes together, one fails, or the deadline passes.
     pub(crate) async fn fetch_all(&self, reads: &mut [&mut PartitionFetch], enough: Enough) {
         self.read_all(reads, enough).await;
         let mut answer = AnswerBytes { left: enough.bytes_max, first: true };
@@ -113,7 +114,7 @@ impl Partitions {
         while all_wait && let Some((nth, reply)) = asking.next().await {
             let before = reads[nth].bytes();
             reads[nth].extend(fetched(reply));
-            // One that comes back with no more than it had is full or out of time.
+            // A partition that replies without new bytes is full or has reached the deadline.
             if is_enough(reads, enough) || reads[nth].bytes() <= before || reads[nth].is_full() {
                 break;
             }
@@ -122,8 +123,8 @@ impl Partitions {
         while let Some((nth, reply)) = asking.next_at_hand() {
             reads[nth].extend(fetched(reply));
         }
-        // Whoever still waits answers with what it has: nothing is left behind in the shards. So it is, too, where a shard takes no
-        // more questions: what was found goes out.
+        // End the fetches that are still parked, so that none stays behind in a shard. This also happens when an inbox
+        // was full: the response then has whatever was read.
         let mut cut_short = BTreeSet::<u64>::new();
         if deadline.is_some() {
             for (group, request) in asking.out.values() {
@@ -133,7 +134,8 @@ impl Partitions {
         }
         while let Some((nth, reply)) = asking.next().await {
             reads[nth].extend(fetched(reply));
-            // A leader was asking a majority whether the offset is out of range. Beside a busy partition it would never get to say so.
+            // The leader was confirming with a majority that the offset is out of range. Ask again, or a busy partition
+            // in the same request would cut the check short every time.
             if matches!(reads[nth].found, Some(Err(FetchError::NotYet))) && cut_short.remove(&(nth as u64)) {
                 asking.ask(nth, reads[nth], None);
             }
@@ -146,10 +148,10 @@ fn is_enough(reads: &[&mut PartitionFetch], enough: Enough) -> bool {
     reads.is_empty() || reads.iter().any(|read| read.is_refused()) || bytes() >= enough.bytes_min
 }
 
-/// The whole answer's share of bytes, spent in the order of the request.
+/// The remaining size of the response, which partitions use up in request order.
 struct AnswerBytes {
     left: u64,
-    /// Nothing was taken yet: the first batch goes out however large it is, or its consumer would never get on.
+    /// True until a batch is taken. The first batch is returned whatever its size, or its consumer would be stuck.
     first: bool,
 }
 
@@ -170,13 +172,13 @@ impl AnswerBytes {
     }
 }
 
-/// The questions that are out.
+/// The partition fetches of one request that await a reply.
 struct Asking<'a> {
     partitions: &'a Partitions,
     budget: Option<Arc<FetchBudget>>,
     replies: mpsc::UnboundedSender<(u64, OutReply)>,
     inbox: mpsc::UnboundedReceiver<(u64, OutReply)>,
-    /// By place in the list of reads.
+    /// The pending fetches, by their index in the request.
     out: BTreeMap<u64, (GroupId, RequestId)>,
 }
 
@@ -186,8 +188,8 @@ impl<'a> Asking<'a> {
         Self { partitions, budget, replies, inbox, out: BTreeMap::new() }
     }
 
-    /// Asks one partition: for what it has, or until the deadline for more than it had. `false` if its shard takes no more
-    /// questions.
+    /// Submits one partition's fetch. With `more_until`, it waits for new records until then. Returns false if the
+    /// shard's inbox is full.
     fn ask(&mut self, nth: usize, read: &PartitionFetch, more_until: Option<Monotonic>) -> bool {
         let tag = nth as u64;
         let (bytes_min, deadline) = match more_until {
@@ -214,7 +216,7 @@ impl<'a> Asking<'a> {
         }
     }
 
-    /// The next answer; `None` once all have come.
+    /// Waits for the next reply. Returns `None` if no fetch is pending.
     async fn next(&mut self) -> Option<(usize, OutReply)> {
         if self.out.is_empty() {
             return None;
@@ -223,7 +225,7 @@ impl<'a> Asking<'a> {
         self.take(answer)
     }
 
-    /// The next answer, if it is there.
+    /// Returns a reply that has already arrived, if any.
     fn next_at_hand(&mut self) -> Option<(usize, OutReply)> {
         let answer = self.inbox.try_recv().ok()?;
         self.take(answer)
@@ -236,7 +238,7 @@ impl<'a> Asking<'a> {
 }
 
 impl Drop for Asking<'_> {
-    /// The client is gone: nobody waits for what is still out.
+    /// Ends the pending fetches, because the client has disconnected.
     fn drop(&mut self) {
         for (group, request) in self.out.values() {
             self.partitions.end_wait(*group, *request);

@@ -1,5 +1,4 @@
-//! Records and bytes by partition, counted where they pass, and told by topic: of the busiest topics one by one, of the others
-//! together.
+//! Counts the records and bytes that each partition receives and sends, and times its batches.
 
 use crate::clock::Clock;
 use crate::engine::counts::Count;
@@ -13,10 +12,10 @@ use raftline_shard::image::MetadataImage;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, OnceLock};
 
-/// What went in and out of each partition since the process began.
+/// The traffic of each partition since the process started.
 #[derive(Debug, Default)]
 pub(in crate::services) struct Traffic {
-    /// With a quick hash: there is a look-up for each batch, and nobody outside chooses the keys.
+    /// Uses a fast hash, because each batch needs a lookup and clients do not choose the keys.
     flows: RwLock<HashMap<GroupId, Flow, RandomState>>,
     pub(in crate::services) latencies: RwLock<BTreeMap<TopicId, Arc<TopicLatency>>>,
 }
@@ -24,7 +23,7 @@ pub(in crate::services) struct Traffic {
 #[derive(Debug, Default)]
 struct Flow {
     counts: [Count; 4],
-    /// From its first batch on.
+    /// Created with the partition's first produced batch.
     latency: OnceLock<Arc<PartitionLatency>>,
 }
 
@@ -38,11 +37,11 @@ impl Flow {
     }
 }
 
-/// Records and bytes that came in, and records and bytes that went out.
+/// Records received, bytes received, records sent and bytes sent.
 pub(in crate::services) type Volume = [u64; 4];
 
 impl Traffic {
-    /// A batch is handed to its partition. Gives where its time is noted.
+    /// Counts a produced batch. Returns the partition's latency recorder.
     pub(in crate::services) fn received(
         &self,
         (topic, group): (TopicId, GroupId),
@@ -59,7 +58,7 @@ impl Traffic {
         })
     }
 
-    /// Batches were read for a client.
+    /// Counts batches that are returned to a consumer.
     pub(in crate::services) fn sent(&self, group: GroupId, batches: &[Bytes]) {
         let base_offset = |batch: Option<&Bytes>| Some(Offset(u64::from_be_bytes(*batch?.first_chunk()?)));
         let Some((first, last)) = base_offset(batches.first()).zip(base_offset(batches.last())) else {
@@ -78,7 +77,7 @@ impl Traffic {
         });
     }
 
-    /// Of all partitions. It goes back when topics are deleted.
+    /// Returns the sum over all partitions. It decreases when topics are deleted.
     pub(in crate::services) fn total(&self) -> Volume {
         let flows = self.flows.read();
         std::array::from_fn(|nth| flows.values().map(|flow| flow.counts[nth].get()).sum())

@@ -1,5 +1,5 @@
-//! Where a subject is that a client names without its context: as Confluent's registry does, the default context comes first, then each other one,
-//! in the order of their names.
+//! Resolves a subject that a client names without a context. Like Confluent's registry, it tries the default context
+//! first, then the others in name order.
 
 use super::{Deleted, RegisteredSchema, SchemaRefusal, SchemaRegistry, WhichVersion, find, normal_name};
 use raftline_proto::ids::SchemaId;
@@ -9,17 +9,17 @@ use raftline_shard::image::Schemas;
 use raftline_shard::image::schemas::context_of;
 use std::sync::Arc;
 
-/// The same subject in the other contexts, if it was named without one.
+/// Returns the subject's name in each other context, if it was given without a context.
 pub(super) fn namesakes<'s>(schemas: &'s Schemas, subject: &'s str) -> impl Iterator<Item = String> {
     let is_named = !subject.is_empty() && context_of(subject).is_empty();
     let contexts = schemas.contexts().filter(move |context| is_named && !context.is_empty());
     contexts.map(move |context| format!("{context}{subject}"))
 }
 
-/// A version of a subject, which may be one of another context.
+/// Looks up a version of a subject, falling back to other contexts.
 ///
 /// # Errors
-/// There is none: as for the subject that was named.
+/// Returns the error for the subject as named, if no context has the version.
 pub(crate) fn find_anywhere(
     schemas: &Schemas,
     subject: &str,
@@ -32,7 +32,8 @@ pub(crate) fn find_anywhere(
     })
 }
 
-/// The context that an id counts in for whoever names a subject, and whether the schema is one of that subject.
+/// Returns the context in which to look up `id` for a client that names `subject`. The flag is false if no such subject
+/// has that schema.
 pub(crate) fn context_of_id<'s>(
     schemas: &'s Schemas,
     subject: Option<&'s str>,
@@ -50,10 +51,11 @@ pub(crate) fn context_of_id<'s>(
 }
 
 impl SchemaRegistry {
-    /// The schema of an id, as whoever names that subject means it, and its context. An id stays what it is: whoever knows it answers at once.
+    /// Returns the schema with this id and its context, which `subject` selects. Ids do not change, so a local hit
+    /// needs no confirmation from the controller.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if no schema has the id.
     pub(crate) async fn by_id(
         &self,
         subject: Option<&str>,

@@ -1,4 +1,5 @@
-//! Versions that go: first they are marked as deleted, and can still be read by their ids; then they go for good.
+//! Deletes schema versions in two steps. After a soft delete, a schema can still be read by id. A permanent delete
+//! removes the version.
 
 use super::settings::check_writable;
 use super::{Deleted, SchemaRefusal, SchemaRegistry, WhichVersion, find, versions};
@@ -7,7 +8,7 @@ use raftline_proto::time::Monotonic;
 use raftline_shard::image::Schemas;
 use raftline_shard::types::SchemaChange;
 
-/// How far a deletion goes.
+/// The kind of deletion: soft or permanent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Deletion {
     Marks,
@@ -15,10 +16,10 @@ pub(crate) enum Deletion {
 }
 
 impl SchemaRegistry {
-    /// Deletes a version of a subject, or all; tells which.
+    /// Deletes one version of a subject, or all of them. Returns the deleted version numbers.
     ///
     /// # Errors
-    /// There is none, other schemas name it, or it is not marked as deleted yet, or is already.
+    /// Fails if the version does not exist, is referenced, is already soft-deleted, or must be soft-deleted first.
     pub(crate) async fn delete(
         &self,
         subject: &str,

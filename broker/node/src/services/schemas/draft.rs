@@ -1,4 +1,4 @@
-//! A schema that a client sends: to be registered, looked up, or compared.
+//! Parses a schema that a client sends to register, look up or check.
 
 use super::{Deleted, SchemaRefusal, WhichVersion, find, parse, referenced};
 use raftline_proto::ids::SchemaId;
@@ -13,21 +13,21 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::sync::Arc;
 
-/// What a client says of it.
+/// A schema as the client sent it.
 #[derive(Clone, Debug)]
 pub(crate) struct SchemaDraft {
     pub(crate) language: Language,
-    /// Empty: that of the subject's last version.
+    /// If empty, the text of the subject's latest version is used.
     pub(crate) text: String,
-    /// Version 0 is the latest.
+    /// In a reference, version 0 means the latest.
     pub(crate) references: Vec<SchemaReference>,
     pub(crate) details: Details,
-    /// Where it is copied from another registry.
+    /// The id to keep, when importing from another registry.
     pub(crate) id: Option<SchemaId>,
     pub(crate) version: Option<u32>,
 }
 
-/// What its owner keeps with it: serialisers look for rules there.
+/// The metadata and rule set that are stored with a schema, for serialisers to read.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct Details {
@@ -38,22 +38,22 @@ pub(crate) struct Details {
 }
 
 impl Details {
-    /// Those of a schema that is there.
+    /// Parses the details of a stored schema.
     pub(crate) fn of(schema: &Schema) -> Self {
         serde_json::from_str(&schema.details).unwrap_or_default()
     }
 
-    /// Whether the metadata has all of these properties.
+    /// Returns whether the metadata has all of these properties.
     pub(crate) fn has(&self, properties: &[(String, String)]) -> bool {
         properties.iter().all(|(key, value)| self.property(key) == Some(value))
     }
 
-    /// A property of the metadata.
+    /// Returns the value of one entry in the metadata's `properties`.
     pub(super) fn property(&self, name: &str) -> Option<&str> {
         self.metadata.as_ref()?.get("properties")?.get(name)?.as_str()
     }
 
-    /// What is not said is as it was.
+    /// Fills the missing parts from `before`.
     fn or(self, before: Self) -> Self {
         Self { metadata: self.metadata.or(before.metadata), rule_set: self.rule_set.or(before.rule_set) }
     }
@@ -65,7 +65,7 @@ impl Details {
         let text = serde_json::to_string(self).map_err(|error| SchemaRefusal::Failed(error.to_string()))?;
         if text.len() > SCHEMA_DETAILS_BYTES_MAX {
             return Err(SchemaRefusal::InvalidSchema(format!(
-                "its metadata and rules have {} bytes; at most {SCHEMA_DETAILS_BYTES_MAX} are kept",
+                "its metadata and rules have {} bytes; the limit is {SCHEMA_DETAILS_BYTES_MAX}",
                 text.len()
             )));
         }
@@ -73,14 +73,14 @@ impl Details {
     }
 }
 
-/// A schema that was read, and what it is known by.
+/// A parsed draft, with the form in which it would be stored.
 pub(super) struct Read {
     pub(super) parsed: ParsedSchema,
     pub(super) schema: Arc<Schema>,
 }
 
 impl SchemaDraft {
-    /// With what the last version says where the client says nothing.
+    /// Fills the parts that the client omitted from the subject's latest version.
     pub(super) fn completed(self, last: Option<&Schema>) -> Result<Self, SchemaRefusal> {
         let Some(last) = last else {
             return if self.text.trim().is_empty() {
@@ -99,7 +99,7 @@ impl SchemaDraft {
         Ok(Self { language, text: last.text.clone(), references: last.references.clone(), details, ..self })
     }
 
-    /// Reads it. May take long.
+    /// Parses the draft and computes its digest. This can be slow.
     pub(super) fn read(
         &self,
         schemas: &Schemas,
@@ -117,7 +117,7 @@ impl SchemaDraft {
         let parsed = parse(self.language, &self.text, &others, validation)?;
         let details = self.details.written()?;
         let mut hashed = Vec::new();
-        // Each with its length, so that no two say the same together.
+        // Prefix each part with its length, so that different parts cannot concatenate to the same bytes.
         let mut add = |part: &str| {
             hashed.extend((part.len() as u64).to_be_bytes());
             hashed.extend(part.as_bytes());
@@ -148,7 +148,7 @@ impl SchemaDraft {
     }
 }
 
-/// The reference with the number of the version that it means: 0 is the latest.
+/// Replaces version 0 in a reference with the subject's latest version number.
 fn numbered(
     schemas: &Schemas,
     context: &str,
@@ -161,7 +161,7 @@ fn numbered(
     let latest = find(schemas, &subject, WhichVersion::Latest, Deleted::LeftOut).map_err(|_| {
         let (subject, name) = (&reference.subject, &reference.name);
         SchemaRefusal::InvalidSchema(format!(
-            "it refers to the latest version of '{subject}' as '{name}', and there is none"
+            "it refers to the latest version of '{subject}' as '{name}', which does not exist"
         ))
     })?;
     Ok(SchemaReference { version: latest.version, ..reference.clone() })

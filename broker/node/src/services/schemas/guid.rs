@@ -1,10 +1,10 @@
-//! What a schema is called in every context and every registry alike: some clients write it into the headers of records.
+//! A schema's GUID, which is the same in every context and registry. Some clients write it into record headers.
 
 use raftline_proto::metadata::Schema;
 use std::fmt;
 use std::str::FromStr;
 
-/// How a schema's digest begins. Written as a UUID.
+/// The first 16 bytes of a schema's digest, formatted as a UUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Guid(pub(super) [u8; 16]);
 
@@ -24,7 +24,7 @@ impl fmt::Display for Guid {
     }
 }
 
-/// Before these bytes.
+/// The indexes of the bytes that a hyphen precedes.
 const HYPHENS: [usize; 4] = [4, 6, 8, 10];
 
 impl FromStr for Guid {
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_written_as_a_uuid_and_read_back() {
+    fn a_guid_round_trips_through_uuid_text() {
         let guid = Guid(std::array::from_fn(|at| u8::try_from(at * 16).unwrap()));
         assert_eq!(guid.to_string(), "00102030-4050-6070-8090-a0b0c0d0e0f0");
         assert_eq!(guid.to_string().parse(), Ok(guid));

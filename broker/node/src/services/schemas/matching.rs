@@ -1,7 +1,7 @@
-//! Finds the stored schema that means the same as a client's, however that is spelled.
+//! Finds the stored schema that is equivalent to a client's, even if the texts differ.
 //!
-//! A digest covers a schema's spelling, and must stay as it is: it decides ids and GUIDs on brokers of every release. So when no
-//! digest matches, the canonical forms are compared. They are computed on demand and never stored.
+//! The digest depends on a schema's spelling, and must not change: it decides ids and GUIDs on brokers of every
+//! release. So when no digest matches, the canonical forms are compared. They are computed on demand and never stored.
 
 use super::{RegisteredSchema, as_references, referenced};
 use parking_lot::Mutex;
@@ -14,13 +14,13 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Entries of [`CanonicalForms`] before it is cleared: about 8 MiB.
+/// The number of entries at which [`CanonicalForms`] is cleared: about 8 MiB.
 const CACHED_FORMS_MAX: usize = 100_000;
 
-/// The newest schemas of a context that are searched for one to share with another subject.
+/// How many of a context's newest schemas are searched for one that can share its id.
 const SEARCHED_SCHEMAS_MAX: usize = 10_000;
 
-/// The schemas among those that are parsed for it.
+/// How many of the searched schemas are parsed and compared.
 const COMPARED_SCHEMAS_MAX: usize = 256;
 
 type Hash = [u8; 32];
@@ -59,7 +59,8 @@ pub(super) struct Matcher<'a> {
 }
 
 impl Matcher<'_> {
-    /// Returns the newest of `versions` with the digest of `wanted`, or else with its meaning. `sent` is the client's own text.
+    /// Returns the newest of `versions` with the digest of `wanted`, or else an equivalent one. `sent` is the client's
+    /// own text.
     pub(super) fn version(
         self,
         subject: &str,
@@ -121,7 +122,7 @@ fn has_same_details(one: &Schema, other: &Schema) -> bool {
     one.language == other.language && one.details == other.details
 }
 
-/// Ignores the order of the references.
+/// Compares the references of two schemas, ignoring their order.
 fn has_same_references(context: &str, one: &Schema, other: &Schema) -> bool {
     let references = |schema: &Schema| -> BTreeSet<_> {
         schema

@@ -1,13 +1,14 @@
-//! Names of subjects. `:.context:subject` is one in a context, whose ids count by themselves; `:.:subject` is `subject`.
+//! Subject names. `:.context:subject` is in a context, which has its own schema ids. `:.:subject` is the same as
+//! `subject`.
 
 use super::SchemaRefusal;
 use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_shard::image::schemas::{DEFAULT_CONTEXT, context_of};
 
-/// What the settings for all contexts are kept under.
+/// The name under which the settings for all contexts are stored.
 pub(super) const ALL_CONTEXTS: &str = ":.__GLOBAL:";
 
-/// A name as the cluster keeps it; of all subjects of the default context together (`:.:`) nothing is left.
+/// Returns the stored form of a name. The default context itself (`:.:`) becomes the empty string.
 pub(crate) fn normal_name(name: &str) -> &str {
     match name {
         "__GLOBAL" => ALL_CONTEXTS,
@@ -15,10 +16,10 @@ pub(crate) fn normal_name(name: &str) -> &str {
     }
 }
 
-/// A name that a subject can have, as the cluster keeps it.
+/// Validates a subject name and returns its stored form.
 ///
 /// # Errors
-/// It means a context, is too long, has nothing to read, or has something that cannot be seen.
+/// Fails if the name denotes a context, is reserved, too long or blank, or contains control characters.
 pub(crate) fn subject_name(name: &str) -> Result<&str, SchemaRefusal> {
     let kept = normal_name(name);
     let is_context = context_of(kept) == kept;
@@ -30,7 +31,8 @@ pub(crate) fn subject_name(name: &str) -> Result<&str, SchemaRefusal> {
     Ok(kept)
 }
 
-/// Whether a subject's name begins so: in a context that the prefix names, in the default one (`:.:`), or in each (`:*:`).
+/// Returns whether a subject matches a prefix. The prefix can name a context, the default context (`:.:`), or all
+/// contexts (`:*:`).
 pub(crate) fn has_prefix(subject: &str, prefix: &str) -> bool {
     let within = context_of(subject);
     if let Some(prefix) = prefix.strip_prefix(":*:") {

@@ -11,21 +11,21 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// What types are called, where somebody has asked. By digest: an import may give a deleted schema's id to another one.
+/// A cache of record type names. It is keyed by digest, because an import can reuse a deleted schema's id.
 #[derive(Debug, Default)]
 pub(super) struct RecordNames(Mutex<HashMap<NamedType, Option<Arc<str>>>>);
 
-/// A schema's digest, and of Protobuf the place of a message in it.
+/// A schema's digest and, for Protobuf, the index path of a message in it.
 type NamedType = ([u8; 32], Vec<usize>);
 
-/// So many names are known before they are forgotten.
+/// The number of names at which the cache is cleared.
 const NAMES_MAX: usize = 10_000;
 
-/// By what something is written: a schema, and of Protobuf one of its messages.
+/// A record's writer schema: its id and, for Protobuf, the index path of the message.
 pub(in crate::services) type WrittenBy = (SchemaId, Vec<usize>);
 
 impl SchemaRegistry {
-    /// Whether the schema is a version of the subject that the topic wants.
+    /// Returns whether the schema is a live version of the subject that the topic's strategy requires.
     pub(in crate::services) async fn is_wanted(
         &self,
         image: &Arc<MetadataImage>,
@@ -48,7 +48,7 @@ impl SchemaRegistry {
         Ok(versions.into_iter().any(|version| version.id == written.0 && Deleted::LeftOut.admits(version)))
     }
 
-    /// What the type is called; `None` if there is no such schema, or it has no name.
+    /// Returns the record type's name, or `None` if the schema does not exist or has no name.
     async fn name_of(
         &self,
         image: &Arc<MetadataImage>,

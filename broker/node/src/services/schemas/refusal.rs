@@ -1,4 +1,4 @@
-//! Why the registry does not do what was asked.
+//! The errors of the schema registry.
 
 use super::WhichVersion;
 use crate::engine::coordinator::{Reason, Refused};
@@ -6,32 +6,32 @@ use raftline_proto::ids::SchemaId;
 use raftline_schemas::SchemaError;
 use std::fmt;
 
-/// What a client may have to tell apart, in the words of Confluent's registry.
+/// An error that clients can distinguish. The messages follow Confluent's registry.
 #[derive(Clone, Debug, thiserror::Error)]
 pub(crate) enum SchemaRefusal {
     #[error("Subject '{0}' not found.")]
     SubjectNotFound(String),
     #[error("Version {0} not found.")]
     VersionNotFound(WhichVersion),
-    /// Of the id, if one was asked for.
+    /// Holds the id, if the lookup was by id.
     #[error("Schema {}not found", .0.map(|id| format!("{id} ")).unwrap_or_default())]
     SchemaNotFound(Option<SchemaId>),
-    /// It was marked as deleted before.
+    /// The subject is already soft-deleted.
     #[error("Subject '{0}' was soft deleted. Set permanent=true to delete permanently")]
     SubjectDeleted(String),
-    /// It has to be marked as deleted first.
+    /// The subject must be soft-deleted first.
     #[error("Subject '{0}' was not deleted first before being permanently deleted")]
     SubjectNotDeleted(String),
     #[error("Subject '{0}' Version {1} was soft deleted. Set permanent=true to delete permanently")]
     VersionDeleted(String, u32),
     #[error("Subject '{0}' Version {1} was not deleted first before being permanently deleted")]
     VersionNotDeleted(String, u32),
-    /// Nothing is set for the subject itself.
+    /// The subject has no setting of its own.
     #[error("Subject '{0}' does not have subject-level compatibility configured")]
     NoCompatibility(String),
     #[error("Subject '{0}' does not have subject-level mode configured")]
     NoMode(String),
-    /// It does not fit versions that there are: says which, and why.
+    /// The schema is not compatible with an existing version. `why` names the version and the differences.
     #[error("Schema being registered is incompatible with an earlier schema for subject \"{subject}\", details: [{}]", why.join(", "))]
     Incompatible { subject: String, why: Vec<String> },
     #[error("The specified subject '{}' is not a valid subject.", .0.escape_debug())]
@@ -40,13 +40,13 @@ pub(crate) enum SchemaRefusal {
     InvalidSchema(String),
     #[error("{0}")]
     NotPermitted(String),
-    /// Others name it.
+    /// Other schemas refer to the version.
     #[error("{0}")]
     Referenced(String),
-    /// The coordinator group does not answer, or has no room.
+    /// The controller is unavailable, or a limit is reached.
     #[error("{}", .0.text)]
     Undecided(Refused),
-    /// A bug.
+    /// An internal error, which indicates a bug.
     #[error("{0}")]
     Failed(String),
 }

@@ -1,5 +1,5 @@
-//! How a schema becomes a version of a subject. It is judged here, by what this broker knows of the subject; the coordinator group takes
-//! it if that is still so, and else it is judged again.
+//! Registers schemas. This broker checks a schema against its own metadata. The controller accepts the change only if
+//! the subject is unchanged; otherwise the check is repeated.
 
 use super::contexts::namesakes;
 use super::draft::{Details, Read, SchemaDraft};
@@ -20,12 +20,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Java's clients know no number above 2,147,483,647, and there have to be some left for what comes after a copy.
+/// The highest id or version of an imported schema. Java clients are limited to 2,147,483,647, and later registrations
+/// need some numbers too.
 const COPIED_NUMBER_MAX: u32 = 2_000_000_000;
 
-/// What is to be done with a schema.
+/// The result of checking a schema for registration.
 enum Judged {
-    /// The subject has it.
+    /// The subject already has this schema.
     There(RegisteredSchema),
     New {
         version: u32,
@@ -34,10 +35,10 @@ enum Judged {
 }
 
 impl SchemaRegistry {
-    /// Makes a schema a version of a subject, if it is none yet.
+    /// Adds a schema as a new version of a subject, or returns the version that already has it.
     ///
     /// # Errors
-    /// It is no schema, does not fit the versions before it, or the subject takes none.
+    /// Fails if the schema is invalid or incompatible, or the subject's mode forbids the change.
     pub(crate) async fn register(
         &self,
         subject: &str,
@@ -62,7 +63,7 @@ impl SchemaRegistry {
             };
             let judged = self.beside(judge).await?;
             let (version, schema) = match judged {
-                // Whatever may be changed: serialisers ask like this for the id of what they have.
+                // Allowed in any mode: serialisers register an existing schema to learn its id.
                 Ok(Judged::There(registered)) => return Ok(registered),
                 Ok(Judged::New { version, schema }) => permitted.map(|()| (version, schema)),
                 Err(refusal) => permitted.and(Err(refusal)),
@@ -74,9 +75,11 @@ impl SchemaRegistry {
                     return Ok(RegisteredSchema { subject, version, id, schema: kept });
                 }
                 Ok(other) => {
-                    return Err(SchemaRefusal::Failed(format!("an answer to something else: {other:?}")));
+                    return Err(SchemaRefusal::Failed(format!(
+                        "unexpected reply from the controller: {other:?}"
+                    )));
                 }
-                // Somebody else was faster, or it may be there by now.
+                // The subject changed concurrently, or the schema may already be registered. Check again.
                 Err(refused) if matches!(refused.reason, Reason::SchemasChanged | Reason::OutcomeUnknown) => {
                     if deadline.is_some_and(|deadline| self.clock.monotonic() >= deadline) {
                         return Err(refused.into());
@@ -87,10 +90,10 @@ impl SchemaRegistry {
         }
     }
 
-    /// The version of a subject that a schema is.
+    /// Finds the version of a subject that has this schema.
     ///
     /// # Errors
-    /// It is none, or no schema.
+    /// Fails if the schema is invalid or no version has it.
     pub(crate) async fn look_up(
         &self,
         subject: &str,
@@ -111,10 +114,11 @@ impl SchemaRegistry {
         self.beside(look).await?
     }
 
-    /// What keeps a schema from becoming a version of a subject, beside one of its versions or all; nothing, if nothing does.
+    /// Returns the schema's incompatibilities with the version `beside`, or with the whole subject. An empty list means
+    /// compatible.
     ///
     /// # Errors
-    /// It is no schema, or there is no such version.
+    /// Fails if the schema is invalid or the version does not exist.
     pub(crate) async fn check(
         &self,
         subject: &str,
@@ -132,7 +136,7 @@ impl SchemaRegistry {
                     Ok(found) => {
                         BTreeMap::from([(found.version, SubjectVersion { id: found.id, is_deleted: false })])
                     }
-                    // Whatever comes first fits.
+                    // A subject's first version is always compatible.
                     Err(_) if which == WhichVersion::Latest => BTreeMap::new(),
                     Err(_) => return Err(SchemaRefusal::VersionNotFound(which)),
                 },
@@ -157,7 +161,7 @@ fn look_up(
     if let Some(found) = matcher.version(subject, &versions, &as_said.schema, &wanted.text) {
         return Ok(found);
     }
-    // It may have been registered with what the version before it said.
+    // The schema may have inherited its metadata and rules from the previous version.
     let last = find(schemas, subject, WhichVersion::Latest, deleted)?;
     let wanted = wanted.clone().completed(Some(&last.schema))?;
     let completed = wanted.read(schemas, subject, false, Validation::Lenient)?;
@@ -174,7 +178,7 @@ fn check_mode(schemas: &Schemas, subject: &str, is_copied: bool) -> Result<(), S
     match mode(schemas, subject) {
         mode if mode == needed => Ok(()),
         mode => Err(SchemaRefusal::NotPermitted(format!(
-            "Subject {subject} is in mode {}, and this needs {}",
+            "Subject {subject} is in mode {}, but this request needs {}",
             mode.name(),
             needed.name()
         ))),
@@ -194,7 +198,7 @@ fn judge(
     let copied = [wanted.id.map(|id| id.0), wanted.version];
     if let Some(number) = copied.into_iter().flatten().find(|number| *number > COPIED_NUMBER_MAX) {
         let why = format!(
-            "{number} was asked for, and ids and versions of copied schemas are at most {COPIED_NUMBER_MAX}"
+            "{number} is too large: the ids and versions of imported schemas are at most {COPIED_NUMBER_MAX}"
         );
         return Err(SchemaRefusal::InvalidSchema(why));
     }
@@ -236,7 +240,7 @@ fn judge(
     let version = match wanted.version {
         Some(version) if is_copied || version == next => version,
         Some(version) => {
-            let why = format!("version {version} was asked for, and the next one is {next}");
+            let why = format!("version {version} was requested, but the next version is {next}");
             return Err(SchemaRefusal::InvalidSchema(why));
         }
         None => next,
@@ -251,8 +255,8 @@ fn judge(
     Ok(Judged::New { version, schema: shared.flatten().unwrap_or(schema) })
 }
 
-/// Why a schema does not fit versions of a subject, as Confluent's registry tells it. Each comparison is bounded; with many versions they
-/// may take long together, and end when whoever asked has `left`.
+/// Returns a schema's incompatibilities with earlier versions, in the format of Confluent's registry. Each comparison
+/// is bounded, but many can take long, so the loop stops when `left` is cancelled.
 fn misfits(
     (schemas, left): (&Schemas, &CancellationToken),
     subject: &str,
@@ -274,7 +278,7 @@ fn misfits(
     };
     for (number, version) in before.into_iter().rev().take(count) {
         if left.is_cancelled() {
-            return Err(SchemaRefusal::Failed("nobody waits for the answer".to_owned()));
+            return Err(SchemaRefusal::Failed("the request was cancelled".to_owned()));
         }
         let Some(schema) = schemas.schema(context, version.id) else { continue };
         let others = referenced(schemas, context, &schema.references)?;

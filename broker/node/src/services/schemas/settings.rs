@@ -1,4 +1,4 @@
-//! What is set for subjects: for one, for all of a context, or for all.
+//! The compatibility level, mode and other settings of a subject, a context or the whole registry.
 
 use super::names::ALL_CONTEXTS;
 use super::{SchemaRefusal, SchemaRegistry, subject_of};
@@ -10,34 +10,34 @@ use raftline_shard::image::schemas::context_of;
 use raftline_shard::types::SchemaChange;
 use std::collections::BTreeMap;
 
-/// What a new version has to fit.
+/// The rule that a new version must satisfy against earlier versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Compatibility {
     None,
-    /// It reads what was written by the last version,
+    /// The new schema can read data written with the latest version.
     Backward,
-    /// or by any.
+    /// The new schema can read data written with any version.
     BackwardTransitive,
-    /// The last version reads what is written by it,
+    /// The latest version can read data written with the new schema.
     Forward,
-    /// or each does.
+    /// Every version can read data written with the new schema.
     ForwardTransitive,
     Full,
     FullTransitive,
 }
 
-/// What may be done to a subject.
+/// The changes that a subject accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mode {
     ReadWrite,
     ReadOnly,
-    /// The same, whatever is set for its subjects.
+    /// Read-only, overriding the modes of individual subjects.
     ReadOnlyOverride,
-    /// Schemas are copied from another registry, with their ids.
+    /// Accepts schemas from another registry, with their ids.
     Import,
 }
 
-/// Which of a scope's settings is meant.
+/// The group of settings to reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Settings {
     Compatibility,
@@ -55,7 +55,7 @@ impl Compatibility {
         (Self::FullTransitive, "FULL_TRANSITIVE"),
     ];
 
-    /// As Confluent's registry calls it, in capitals or not.
+    /// Parses the name that Confluent's registry uses, ignoring case.
     pub(crate) fn named(name: &str) -> Option<Self> {
         named(&Self::ALL, name)
     }
@@ -64,12 +64,12 @@ impl Compatibility {
         name_of(&Self::ALL, self)
     }
 
-    /// All names, for people.
+    /// Returns the valid levels as a list for error messages.
     pub(crate) fn names() -> String {
         Self::ALL.map(|(_, name)| name).join(", ")
     }
 
-    /// Whether all versions count, and not only the last.
+    /// Returns whether a schema is checked against all versions, not only the latest.
     pub(crate) const fn is_transitive(self) -> bool {
         matches!(self, Self::BackwardTransitive | Self::ForwardTransitive | Self::FullTransitive)
     }
@@ -91,7 +91,7 @@ impl Mode {
         name_of(&Self::ALL, self)
     }
 
-    /// All names, for people.
+    /// Returns the valid modes as a list for error messages.
     pub(crate) fn names() -> String {
         Self::ALL.map(|(_, name)| name).join(", ")
     }
@@ -112,44 +112,46 @@ const VALIDATE_NEW_SCHEMAS: &str = "validateNewSchemas";
 const MODE: &str = "mode";
 const CONFIG_KEYS: [&str; 4] = [COMPATIBILITY, COMPATIBILITY_GROUP, NORMALIZE, VALIDATE_NEW_SCHEMAS];
 
-/// What is set for a scope itself.
+/// Returns a setting of the scope itself, without inheritance.
 fn own<'s>(schemas: &'s Schemas, scope: &str, key: &str) -> Option<&'s str> {
     schemas.subject(scope)?.configs.get(key).map(String::as_str)
 }
 
-/// Whose settings hold for a subject: its own, those of its context, and those of all contexts.
+/// Returns the scopes whose settings apply to a subject, most specific first: the subject, its context, and all
+/// contexts.
 pub(super) fn scopes(subject: &str) -> [&str; 3] {
     [subject, context_of(subject), ALL_CONTEXTS]
 }
 
-/// Whether something holds for a scope though nothing is set for it: those of all subjects.
+/// Returns whether the scope is global, and so has defaults even if nothing is set.
 pub(crate) fn is_for_all(scope: &str) -> bool {
     scope.is_empty() || scope == ALL_CONTEXTS
 }
 
-/// What holds for a subject.
+/// Returns the setting from the most specific scope that has it.
 fn in_scope<'s>(schemas: &'s Schemas, subject: &str, key: &str) -> Option<&'s str> {
     scopes(subject).into_iter().find_map(|scope| own(schemas, scope, key))
 }
 
-/// What a new version of a subject has to fit.
+/// Returns the level that applies to a subject. The default is `BACKWARD`.
 pub(crate) fn compatibility(schemas: &Schemas, subject: &str) -> Compatibility {
     in_scope(schemas, subject, COMPATIBILITY)
         .and_then(Compatibility::named)
         .unwrap_or(Compatibility::Backward)
 }
 
-/// The same as it is set for a scope itself.
+/// Returns the level that is set on the scope itself, without inheritance.
 pub(crate) fn own_compatibility(schemas: &Schemas, scope: &str) -> Option<Compatibility> {
     own(schemas, scope, COMPATIBILITY).and_then(Compatibility::named)
 }
 
-/// The property of schemas' metadata whose values say which versions of a subject have to fit each other.
+/// Returns the metadata property that groups a subject's versions. Only versions with the same value must be
+/// compatible.
 pub(crate) fn compatibility_group<'s>(schemas: &'s Schemas, subject: &str) -> Option<&'s str> {
     in_scope(schemas, subject, COMPATIBILITY_GROUP)
 }
 
-/// Whether new versions of a subject are kept in their normal form.
+/// Returns whether new versions of a subject are stored in normalised form.
 pub(crate) fn is_normalizing(schemas: &Schemas, subject: &str) -> bool {
     in_scope(schemas, subject, NORMALIZE) == Some("true")
 }
@@ -171,7 +173,7 @@ pub(super) fn validation(schemas: &Schemas, subject: &str) -> Validation {
     if is_lenient { Validation::Lenient } else { Validation::Strict }
 }
 
-/// What may be done to a subject.
+/// Returns the mode that applies to a subject. The default is `READWRITE`.
 pub(crate) fn mode(schemas: &Schemas, subject: &str) -> Mode {
     let [_, of_context, of_all] = scopes(subject);
     let scopes = [of_context, of_all];
@@ -182,10 +184,10 @@ pub(crate) fn mode(schemas: &Schemas, subject: &str) -> Mode {
     in_scope(schemas, subject, MODE).and_then(Mode::named).unwrap_or(Mode::ReadWrite)
 }
 
-/// Whether a subject may be changed at all.
+/// Checks that a subject may be changed.
 ///
 /// # Errors
-/// It is in a read-only mode.
+/// Fails if the subject is in a read-only mode.
 pub(super) fn check_writable(schemas: &Schemas, subject: &str) -> Result<(), SchemaRefusal> {
     match mode(schemas, subject) {
         Mode::ReadOnly | Mode::ReadOnlyOverride => {
@@ -195,26 +197,26 @@ pub(super) fn check_writable(schemas: &Schemas, subject: &str) -> Result<(), Sch
     }
 }
 
-/// The same as it is set for a scope itself.
+/// Returns the mode that is set on the scope itself, without inheritance.
 pub(crate) fn own_mode(schemas: &Schemas, scope: &str) -> Option<Mode> {
     own(schemas, scope, MODE).and_then(Mode::named)
 }
 
-/// What is to be set for a scope. What is not said stays.
+/// A change to a scope's settings. A `None` field is left unchanged.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct NewSettings {
-    /// What new versions have to fit.
+    /// The level that new versions must satisfy.
     pub(crate) compatibility: Option<Compatibility>,
-    /// As [`compatibility_group`] says. Empty: none any more.
+    /// See [`compatibility_group`]. An empty string removes the setting.
     pub(crate) compatibility_group: Option<String>,
-    /// Whether they are kept in their normal form.
+    /// Whether new versions are stored in normalised form.
     pub(crate) is_normalizing: Option<bool>,
     /// False accepts every schema that mode `IMPORT` accepts.
     pub(crate) validates_new_schemas: Option<bool>,
 }
 
 impl SchemaRegistry {
-    /// Sets what holds for new versions.
+    /// Changes the settings that apply to a scope's new versions.
     pub(crate) async fn configure(
         &self,
         scope: &str,
@@ -242,7 +244,7 @@ impl SchemaRegistry {
         self.set(scope, set, deadline).await
     }
 
-    /// Sets what may be done. To copy schemas with their ids there must be none yet, but by force.
+    /// Sets a scope's mode. Unless forced, `IMPORT` requires a scope without live versions.
     pub(crate) async fn set_mode(
         &self,
         scope: &str,
@@ -268,7 +270,7 @@ impl SchemaRegistry {
         self.set(scope, set, deadline).await
     }
 
-    /// Takes back what is set for a scope itself.
+    /// Removes the scope's own settings, so that it inherits them again.
     pub(crate) async fn reset(
         &self,
         scope: &str,
@@ -307,7 +309,7 @@ impl SchemaRegistry {
             let change = SchemaChange::Configure { subject: scope.to_owned(), configs };
             match self.change(&image.schemas, scope, change, deadline).await {
                 Ok(_) => return Ok(()),
-                // Somebody else was faster: what he set stays.
+                // The scope changed concurrently. Apply this change on top of the new settings.
                 Err(refused) if refused.reason == Reason::SchemasChanged => {}
                 Err(refused) => return Err(refused.into()),
             }
