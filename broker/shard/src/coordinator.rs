@@ -20,6 +20,7 @@ pub mod placement;
 pub mod plan;
 pub mod recovery;
 mod schemas;
+pub mod situation;
 pub mod snapshots;
 
 use crate::group::context::Context;

@@ -9,7 +9,8 @@ use raftline_proto::access::{
 use raftline_proto::ids::ClusterId;
 use raftline_shard::config::TopicDefaults;
 use raftline_shard::coordinator::apply::apply;
-use raftline_shard::coordinator::plan::{Situation, plan};
+use raftline_shard::coordinator::plan::plan;
+use raftline_shard::coordinator::situation::Situation;
 use raftline_shard::coordinator::snapshots::{parts, restored};
 use raftline_shard::image::MetadataImage;
 use raftline_shard::image::access::{Access, Ruling};

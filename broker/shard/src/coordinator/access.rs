@@ -1,7 +1,7 @@
 //! Which changes of users, ACLs and quotas the cluster takes.
 
 use super::levels::raise_first;
-use super::plan::{Plan, at_most};
+use super::situation::{Plan, at_most};
 use crate::image::MetadataImage;
 use crate::limits::{ACCESS_CHANGES_MAX, ACCESS_LEVEL, ACCESS_RECORDS_MAX};
 use crate::types::{CoordinatorError, CoordinatorReply};

@@ -2,7 +2,7 @@
 
 use super::configs::{ConfigDefault, ConfigKey, ConfigKind, Values, invalid};
 use super::levels::raise_first;
-use super::plan::{Plan, at_most};
+use super::situation::{Plan, at_most};
 use crate::image::MetadataImage;
 use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
 use crate::types::{ConfigFault, CoordinatorError, CoordinatorReply};

@@ -4,7 +4,8 @@
 use super::broker_configs::{cordon, is_cordoned};
 use super::levels::raise_first;
 use super::losses;
-use super::plan::{Plan, Situation, at_most};
+pub use super::situation::Quorum;
+use super::situation::{Plan, Situation, at_most};
 use crate::config::Joined;
 use crate::image::CoordinatorVoters;
 use crate::limits::{COORDINATOR_VOTERS, MOVES_LEVEL};
@@ -12,20 +13,9 @@ use crate::types::{CoordinatorError, CoordinatorReply, Removal};
 use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
-use raftline_proto::ids::{Incarnation, Membership, NodeId, Term};
+use raftline_proto::ids::{Incarnation, NodeId};
 use raftline_proto::limits;
 use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
-
-/// The coordinator group's own members, as whoever leads it knows them.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Quorum<'a> {
-    /// The term in which it leads.
-    pub term: Term,
-    /// Who voted when the cluster began.
-    pub founders: &'a [NodeId],
-    /// Who is a member, if that is committed and nothing changes.
-    pub settled: Option<&'a Membership>,
-}
 
 pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
     let image = situation.image;

@@ -1,9 +1,10 @@
 //! What clients, tools and brokers want of the coordinator: planned against the image as it will be, proposed, and answered once
 //! that is committed.
 
-use super::brokers::{Quorum, more_voters, replace_voter, step_aside, voting};
+use super::brokers::{more_voters, replace_voter, step_aside, voting};
 use super::placement::Fitness;
-use super::plan::{Plan, Situation, plan};
+use super::plan::plan;
+use super::situation::{Plan, Quorum, Situation};
 use super::{Coordinator, answer, at_round, balancing, levels, losses, recovery};
 use crate::group::context::Context;
 use crate::group::tail::{Tail, TailBody, TailEntry};

@@ -1,7 +1,7 @@
 //! The cluster's feature level: what it may write. Raised when all brokers know the next one, and never lowered: what was written
 //! by then could not be read any more.
 
-use super::plan::{Plan, Situation};
+use super::situation::{Plan, Situation};
 use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL};
 use crate::types::Condition;
 use crate::types::{CoordinatorError, CoordinatorReply};
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
     use crate::config::TopicDefaults;
     use crate::coordinator::apply::apply;
-    use crate::coordinator::brokers::Quorum;
+    use crate::coordinator::situation::Quorum;
     use crate::image::MetadataImage;
     use raftline_proto::ids::{ClusterId, Incarnation};
     use raftline_proto::metadata::BrokerRecord;

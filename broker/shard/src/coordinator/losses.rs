@@ -2,7 +2,7 @@
 //! settled so, the broker asks for new ones, as if it had never had any.
 
 use super::moves::{change, changes_of, find_partition, placed};
-use super::plan::{Plan, Situation};
+use super::situation::{Plan, Situation};
 use crate::image::{MetadataImage, TopicImage};
 use crate::limits::NEWCOMERS_LEVEL;
 use crate::types::{CoordinatorReply, RebuildStep, Removal, ReplicaFate};

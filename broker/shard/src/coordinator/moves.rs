@@ -2,8 +2,8 @@
 //! the partition's group has settled: who leads the group sees to that, by changes of its membership, and reports.
 
 use super::levels::raise_first;
-use super::placement::check_assignment;
-use super::plan::{Plan, Situation, check_held, find_topic};
+use super::placement::{check_assignment, check_held};
+use super::situation::{Plan, Situation, find_topic};
 use crate::image::TopicImage;
 use crate::limits::{MOVES_LEVEL, RECOVERY_LEVEL};
 use crate::types::{CoordinatorError, CoordinatorReply};
@@ -219,7 +219,7 @@ mod tests {
     use super::*;
     use crate::config::TopicDefaults;
     use crate::coordinator::apply::apply;
-    use crate::coordinator::brokers::Quorum;
+    use crate::coordinator::situation::Quorum;
     use crate::image::MetadataImage;
     use crate::limits::FEATURE_LEVEL_MAX;
     use alloc::collections::BTreeMap;

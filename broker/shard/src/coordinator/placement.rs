@@ -1,7 +1,10 @@
 //! Which brokers hold a new partition's replicas: round robin, so that leaders and copies spread evenly, and in as many racks as there are.
 
+use super::broker_configs::is_cordoned;
+use super::internal;
+use super::situation::Situation;
 use crate::image::MetadataImage;
-use crate::types::CoordinatorError;
+use crate::types::{Condition, CoordinatorError};
 use alloc::borrow::ToOwned;
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
@@ -20,6 +23,18 @@ pub(crate) enum Fitness {
     Silent,
     /// An operator keeps new replicas from it.
     Cordoned,
+}
+
+impl Situation<'_> {
+    pub(super) fn fitness(&self, node: NodeId) -> Fitness {
+        let is_well = |condition: &Condition| !condition.full && !condition.metadata_closed;
+        match (self.alive.contains(&node), self.conditions.get(&node)) {
+            _ if is_cordoned(self.image, node) => Fitness::Cordoned,
+            (false, _) => Fitness::Silent,
+            (true, condition) if condition.is_none_or(is_well) => Fitness::Well,
+            (true, _) => Fitness::Unwell,
+        }
+    }
 }
 
 /// Places `count` new partitions with `replication` replicas each. The fittest brokers are preferred; the others are
@@ -114,6 +129,32 @@ fn round(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> + '
         len => usize::try_from(group.get() % len as u64).unwrap_or(0),
     };
     brokers.iter().cycle().skip(begin).take(brokers.len()).copied()
+}
+
+/// Whether each broker can hold the replicas that it gets beside those that it has, and those of the consumer groups' topic
+/// if that is not made yet.
+pub(super) fn check_held(situation: Situation<'_>, more: &[PartitionRecord]) -> Result<(), CoordinatorError> {
+    let Situation { image, conditions, .. } = situation;
+    let mut asked: BTreeMap<NodeId, u64> = BTreeMap::new();
+    for node in more.iter().flat_map(|partition| &partition.replicas) {
+        *asked.entry(*node).or_default() += 1;
+    }
+    if let Some(node) = asked.keys().find(|node| is_cordoned(image, **node)) {
+        let why =
+            format!("broker {node} is cordoned: choose another, or run `raftline cluster uncordon {node}`");
+        return Err(CoordinatorError::InvalidAssignment { why });
+    }
+    let max_of = |node: NodeId| conditions.get(&node).map_or(0, |condition| condition.replicas_max);
+    asked.retain(|node, _| max_of(*node) > 0);
+    let missing = [&internal::GROUPS].into_iter().filter(|topic| image.topics.named(topic.name).is_none());
+    for (node, asked) in asked {
+        let (held, max) = (image.topics.replicas_on(node), u64::from(max_of(node)));
+        let kept = missing.clone().map(|topic| u64::from(topic.partitions)).sum();
+        if held + asked + kept > max {
+            return Err(CoordinatorError::BrokerFull { node, held, asked, kept, max });
+        }
+    }
+    Ok(())
 }
 
 #[cfg(test)]

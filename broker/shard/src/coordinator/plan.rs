@@ -2,53 +2,23 @@
 //! will be once everything proposed is committed.
 
 use super::broker_configs::{self, is_cordoned};
-use super::brokers::{self, Quorum};
 use super::configs::{check_config, check_config_level, check_config_name, check_together};
 use super::names::check_topic_name;
-use super::placement::{Fitness, assign, place};
-use super::{access, balancing, internal, levels, losses, moves, recovery, schemas};
-use crate::config::TopicDefaults;
-use crate::image::{MetadataImage, TopicImage};
+use super::placement::{assign, check_held, place};
+pub use super::situation::{Plan, Situation};
+use super::situation::{at_most, find_topic};
+use super::{access, balancing, brokers, internal, levels, losses, moves, recovery, schemas};
+use crate::image::MetadataImage;
 use crate::limits::{CLUSTER_PARTITIONS_MAX, PRODUCER_IDS_BLOCK};
-use crate::types::{Condition, CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning};
+use crate::types::{CoordinatorCommand, CoordinatorError, CoordinatorReply, Pinning};
 use alloc::borrow::ToOwned;
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::string::String;
-use alloc::sync::Arc;
+use alloc::vec;
 use alloc::vec::Vec;
-use alloc::{format, vec};
 use raftline_proto::ids::{NodeId, PartitionIndex, ProducerId, TopicId};
 use raftline_proto::limits;
-use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
-
-/// What a plan may look at.
-#[derive(Clone, Copy, Debug)]
-pub struct Situation<'a> {
-    /// The cluster with all that is proposed.
-    pub image: &'a MetadataImage,
-    /// The nodes that answer, this one among them.
-    pub alive: &'a BTreeSet<NodeId>,
-    /// How nodes are, as far as is known.
-    pub conditions: &'a BTreeMap<NodeId, Condition>,
-    /// What a topic gets where its creator does not say.
-    pub defaults: TopicDefaults,
-    pub quorum: Quorum<'a>,
-}
-
-impl Situation<'_> {
-    pub(super) fn fitness(&self, node: NodeId) -> Fitness {
-        let is_well = |condition: &Condition| !condition.full && !condition.metadata_closed;
-        match (self.alive.contains(&node), self.conditions.get(&node)) {
-            _ if is_cordoned(self.image, node) => Fitness::Cordoned,
-            (false, _) => Fitness::Silent,
-            (true, condition) if condition.is_none_or(is_well) => Fitness::Well,
-            (true, _) => Fitness::Unwell,
-        }
-    }
-}
-
-/// Records to propose as one entry, perhaps none, and what to answer once they are committed.
-pub type Plan = Result<(Vec<MetadataRecord>, CoordinatorReply), CoordinatorError>;
+use raftline_proto::metadata::MetadataRecord;
 
 /// Says what `command` would change.
 ///
@@ -228,13 +198,6 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
     Ok(([added].into_iter().chain(pinned).collect(), CoordinatorReply::Done))
 }
 
-pub(super) fn find_topic<'a>(
-    image: &'a MetadataImage,
-    name: &str,
-) -> Result<&'a Arc<TopicImage>, CoordinatorError> {
-    image.topics.named(name).ok_or_else(|| CoordinatorError::UnknownTopic { name: name.to_owned() })
-}
-
 fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<usize, CoordinatorError> {
     let replication = usize::try_from(asked).unwrap_or(usize::MAX);
     // Every replica of a partition votes, and the engine stops the process at more voters than these.
@@ -252,39 +215,6 @@ fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<u
 fn check_total(image: &MetadataImage, more: u32) -> Result<(), CoordinatorError> {
     let total = image.topics.partition_count().saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
     at_most("partitions of the cluster", total, CLUSTER_PARTITIONS_MAX)
-}
-
-/// Whether each broker can hold the replicas that it gets beside those that it has, and those of the consumer groups' topic
-/// if that is not made yet.
-pub(super) fn check_held(situation: Situation<'_>, more: &[PartitionRecord]) -> Result<(), CoordinatorError> {
-    let Situation { image, conditions, .. } = situation;
-    let mut asked: BTreeMap<NodeId, u64> = BTreeMap::new();
-    for node in more.iter().flat_map(|partition| &partition.replicas) {
-        *asked.entry(*node).or_default() += 1;
-    }
-    if let Some(node) = asked.keys().find(|node| is_cordoned(image, **node)) {
-        let why =
-            format!("broker {node} is cordoned: choose another, or run `raftline cluster uncordon {node}`");
-        return Err(CoordinatorError::InvalidAssignment { why });
-    }
-    let max_of = |node: NodeId| conditions.get(&node).map_or(0, |condition| condition.replicas_max);
-    asked.retain(|node, _| max_of(*node) > 0);
-    let missing = [&internal::GROUPS].into_iter().filter(|topic| image.topics.named(topic.name).is_none());
-    for (node, asked) in asked {
-        let (held, max) = (image.topics.replicas_on(node), u64::from(max_of(node)));
-        let kept = missing.clone().map(|topic| u64::from(topic.partitions)).sum();
-        if held + asked + kept > max {
-            return Err(CoordinatorError::BrokerFull { node, held, asked, kept, max });
-        }
-    }
-    Ok(())
-}
-
-pub(super) fn at_most(what: &'static str, asked: usize, max: usize) -> Result<(), CoordinatorError> {
-    if asked > max {
-        return Err(CoordinatorError::LimitExceeded { what, asked: asked as u64, max: max as u64 });
-    }
-    Ok(())
 }
 
 fn created(id: TopicId, partitions: usize) -> CoordinatorReply {

@@ -2,7 +2,7 @@
 
 use super::levels::raise_first;
 use super::moves::{change, changes_of, find_partition, placed};
-use super::plan::{Plan, Situation, find_topic};
+use super::situation::{Plan, Situation, find_topic};
 use crate::image::MetadataImage;
 use crate::limits::{PRODUCER_IDS_BLOCK, RECOVERY_LEVEL, RECOVERY_TERMS};
 use crate::types::{CoordinatorError, CoordinatorReply};

@@ -2,7 +2,7 @@
 //! the subject. Here it is seen to that this is still so, and that ids and names hold together.
 
 use super::levels;
-use super::plan::{Plan, at_most};
+use super::situation::{Plan, at_most};
 use crate::image::MetadataImage;
 use crate::image::schemas::{
     Schemas, SubjectImage, VERSION_BYTES, context_of, qualified, schema_bytes, subject_bytes,
