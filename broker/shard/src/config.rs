@@ -1,51 +1,49 @@
-//! How one shard is set up. Fixed for the life of the process.
+//! A shard's configuration, which is fixed for the life of the process.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::ids::{BootId, Incarnation, Index, NodeId, Term};
 
-/// What a shard is told at its start.
+/// The settings that a shard receives at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShardConfig {
-    /// This shard's number, from 0. Shard 0 carries the coordinator group.
+    /// This shard's number, from 0. Shard 0 runs the metadata group.
     pub shard: u32,
-    /// How many shards this node runs. A group lives on shard `group % shards`.
+    /// The number of shards on this broker. A group belongs to shard `group % shards`.
     pub shards: u32,
     pub node: NodeId,
-    /// This node's disk.
+    /// The id of this broker's data directory.
     pub incarnation: Incarnation,
-    /// This process start.
+    /// The id of this run of the process.
     pub boot: BootId,
-    /// The brokers that the cluster began with, the same on every node: the coordinator group's voters.
+    /// The cluster's founding brokers, identical on every broker. They are the metadata group's initial voters.
     pub peers: Vec<NodeId>,
-    /// If this node came later, or with another disk.
+    /// Set if this broker joined later, or rejoined with a new disk.
     pub joined: Option<Joined>,
-    /// The cluster's configured name, for its first record.
+    /// The configured cluster name, which is written to the first metadata record.
     pub cluster_name: String,
-    /// Drawn at the edge; becomes the cluster's id if this node is the coordinator's first leader.
+    /// A random value that becomes the cluster id if this broker is the first controller.
     pub cluster_id_seed: u128,
-    /// For the spread of election timeouts. Different on every node.
+    /// The random seed for election timeouts. It must differ between brokers.
     pub seed: u64,
-    /// How long everything takes.
     pub timings: Timings,
-    /// Entries sent to one follower of a group and not yet acknowledged, in bytes. One entry may always go.
+    /// The limit on unacknowledged bytes sent to one follower of a group. One entry may always be sent.
     pub in_flight_bytes_max: u64,
-    /// As [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
+    /// The number of metadata changes between snapshots: see [`SNAPSHOT_AFTER`](crate::limits::SNAPSHOT_AFTER).
     pub snapshot_after: usize,
-    /// What a new topic gets where its creator does not say.
     pub defaults: TopicDefaults,
 }
 
 impl ShardConfig {
-    /// The defaults as they apply to a cluster with so many brokers.
+    /// Returns the topic defaults, with the replication factor capped at the number of `brokers`.
     #[must_use]
     pub fn topic_defaults(&self, brokers: usize) -> TopicDefaults {
         let nodes = u32::try_from(brokers).unwrap_or(u32::MAX).max(1);
         TopicDefaults { replication: self.defaults.replication.min(nodes), ..self.defaults }
     }
 
-    /// Of the only shard of a cluster's only node.
+    /// Returns the configuration of a cluster with one broker and one shard.
     #[cfg(test)]
     pub(crate) fn alone(node: NodeId) -> Self {
         Self {
@@ -67,48 +65,49 @@ impl ShardConfig {
     }
 }
 
-/// Where a cluster was when this node, which knew nothing, became part of it: it may have been before, with a disk that is lost, and the
-/// metadata of before that moment still tell so.
+/// The metadata group's position when this broker joined with an empty disk. The broker may have been a member before,
+/// on a disk that is now lost, and older metadata still describes that membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Joined {
-    /// The coordinator group's term.
+    /// The metadata group's term at the join.
     pub term: Term,
-    /// The metadata as they were: no older ones count here.
+    /// The metadata index at the join. This broker ignores older images.
     pub applied: Index,
 }
 
-/// Every span of time that a shard decides by.
+/// A shard's timeouts and intervals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// Between two signs of life to each peer.
+    /// The interval between heartbeats to each peer.
     pub alive_interval: Duration,
-    /// A peer silent for this long is down.
+    /// The heartbeat timeout, after which a silent peer is considered down.
     pub alive_lapse: Duration,
-    /// A shard that has been at one turn, or at one sync, for this long counts as stuck.
+    /// A shard is considered stuck once one turn or one fsync takes this long.
     pub stuck: Duration,
-    /// A wall clock that jumps by more than this, or is off the median of the brokers' clocks by more, is doubted.
+    /// A wall clock is distrusted if it jumps by more than this, or differs by more from the median of the brokers'
+    /// clocks.
     pub clock_off_max: Duration,
-    /// One that is doubted is trusted again when it has been within that bound for so long.
+    /// A distrusted clock is trusted again after staying within `clock_off_max` for this long.
     pub clock_settle: Duration,
-    /// A peer whose connection broke is down after this, unless it is heard of before.
+    /// A peer is considered down this long after its connection breaks, unless it is heard from first.
     pub disconnect_grace: Duration,
-    /// The least time without a leader before an election.
+    /// The minimum election timeout.
     pub election_min: Duration,
-    /// The greatest; the spread keeps two replicas from campaigning at once.
+    /// The maximum election timeout. The random spread keeps two replicas from campaigning at once.
     pub election_max: Duration,
-    /// A leader that sees no progress of a peer for this long probes it again.
+    /// A leader probes a follower again after this long without progress.
     pub resend: Duration,
-    /// Between two looks at what retention lets go.
+    /// The interval between retention checks.
     pub retention_interval: Duration,
-    /// Between two notes of the commit index.
+    /// The interval at which commit indexes are saved as hints for the next start.
     pub note_interval: Duration,
-    /// A drain that has not handed everything over by then gives up.
+    /// The time limit for transferring all leaderships during shutdown.
     pub drain_limit: Duration,
-    /// A node that has been well for so long leads again what it is preferred for; `None`: never by itself.
+    /// How long a broker must be healthy before leadership returns to its preferred replicas. `None` disables this.
     pub preferred_after: Option<Duration>,
-    /// A voter of the coordinator group that has been down for so long gives its place to another broker; `None`: never by itself.
+    /// How long a metadata voter may be down before another broker replaces it. `None` disables this.
     pub voter_replaced_after: Option<Duration>,
-    /// By how much one broker's monotonic clock may run faster than another's; `None`: that is not known, and there are no leases.
+    /// How much faster one broker's monotonic clock may run than another's. `None` means unknown, and disables leases.
     pub clock_drift_percent: Option<u8>,
 }
 
@@ -134,11 +133,11 @@ impl Default for Timings {
     }
 }
 
-/// What a new topic gets where its creator does not say.
+/// The values that a new topic gets unless its creator specifies them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicDefaults {
     pub partitions: u32,
-    /// Replicas; in a cluster of fewer nodes, as many as there are.
+    /// The replication factor, capped at the number of brokers.
     pub replication: u32,
 }
 

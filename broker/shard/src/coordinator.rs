@@ -1,8 +1,9 @@
-//! The coordinator: group 0, whose entries are metadata records and whose state is the cluster's image.
+//! The controller and the metadata group: group 0, whose entries are metadata records and whose state is the metadata
+//! image.
 //!
-//! Every replica applies committed records to its image. The leader also keeps the image *as it will be*
-//! once all that is proposed is committed, and plans against that: so two commands in flight cannot contradict each
-//! other.
+//! Every replica applies committed records to its image. The leader, called the controller, also keeps a *planned*
+//! image that includes all proposed records. It plans commands against that image, so two commands in flight cannot
+//! contradict each other.
 
 pub mod access;
 pub mod apply;
@@ -37,35 +38,36 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::Round;
 use snapshots::{Snapshots, fold};
 
-/// Group 0's state beside its log and its Raft state.
+/// The metadata group's state, apart from its log and its Raft state.
 #[derive(Debug, Default)]
 pub(crate) struct Coordinator {
-    /// All committed records, applied.
+    /// The result of applying all committed records.
     pub image: Arc<MetadataImage>,
-    /// The same with all that is appended. Invariant: `Some` exactly while this replica leads.
+    /// The image including uncommitted records. Invariant: `Some` exactly while this replica leads.
     planned: Option<MetadataImage>,
     snapshots: Snapshots,
-    /// When each voter that is down is to be replaced, while this replica leads; `None` if that time has come.
+    /// When to replace each voter that is down, or `None` if its replacement is overdue. Used only by the leader.
     absent: BTreeMap<NodeId, Option<Monotonic>>,
-    /// When to look for rebuilds that wait for a broker, and which were down at the last look; while this replica leads and some were.
+    /// When to check next for blocked rebuilds, and the brokers that were down at the last check. Set only on the
+    /// leader, and only if some were down.
     missed: Option<(Monotonic, BTreeSet<NodeId>)>,
-    /// When to look how preferred leaders are spread, while this replica leads; `None` until the image changes.
+    /// When the leader next checks the balance of preferred leaders. `None` until the image changes.
     balance_due: Option<Monotonic>,
-    /// The last entry of the image that has led to a look.
+    /// The last metadata index for which a balance check was scheduled.
     balanced: Index,
-    /// Commands that wait for their commit.
+    /// Commands that wait for their entry to commit.
     pub parked: Parking<CoordinatorReply>,
-    /// What is decided and changes nothing: answers that wait for a round which confirms this leader ([`at_round`]).
+    /// Replies that change no metadata. They wait for a round that confirms this replica's leadership ([`at_round`]).
     pub unsure: Parking<Result<CoordinatorReply, CoordinatorError>>,
 }
 
 impl Coordinator {
-    /// For a log that begins again: the image stays until the log has passed it.
+    /// Returns a fresh state for a log that starts over. The image is kept until the new log overtakes it.
     pub fn emptied(&self) -> Self {
         Self { image: Arc::clone(&self.image), ..Self::default() }
     }
 
-    /// Applies a committed entry. Records that cannot apply are skipped, on every replica alike.
+    /// Applies a committed entry. Every replica skips the same invalid records.
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         fold(Arc::make_mut(&mut self.image), &mut self.snapshots, entry, |reason| {
             context.alarm(ShardAlarm::RecordIgnored { entry: entry.id, reason });
@@ -75,40 +77,41 @@ impl Coordinator {
         }
     }
 
-    /// This replica leads now: from here on it plans.
+    /// Builds the planned image when this replica becomes the leader.
     pub fn begin_leading(&mut self, tail: &Tail) {
         let planned = self.with_pending(tail);
-        // One that lacks a part cannot be elected: the others have all that is committed, and a log begins with a whole snapshot.
+        // An elected replica always has a complete image: it holds every committed entry, and a trimmed log starts with
+        // a complete snapshot.
         self.planned = (planned.applied == tail.last_index()).then_some(planned);
     }
 
-    /// The image as it will be if all of the log is committed.
+    /// Returns the image that results if the whole log commits.
     fn with_pending(&self, tail: &Tail) -> MetadataImage {
         let (mut planned, mut snapshots) = ((*self.image).clone(), self.snapshots.clone());
         for entry in tail.pending() {
-            // What cannot apply will be ignored, with an alarm, once it is committed.
+            // An invalid record raises its alarm only when it commits.
             fold(&mut planned, &mut snapshots, entry, |_| {});
         }
         planned
     }
 
-    /// The image to plan against, while this replica leads.
+    /// Returns the planned image, or `None` unless this replica leads.
     fn planned(&self) -> Option<&MetadataImage> {
         self.planned.as_ref()
     }
 
-    /// `records` were proposed as one entry.
+    /// Applies `records`, which were proposed as one entry, to the planned image.
     fn proposed(&mut self, entry: EntryId, records: &[MetadataRecord]) {
         if let Some(planned) = &mut self.planned {
             (planned.applied, planned.term) = (entry.index, entry.term);
             for record in records {
                 let applied = apply::apply(planned, record);
-                debug_assert_eq!(applied, Ok(()), "what was planned applies");
+                debug_assert_eq!(applied, Ok(()), "a planned record must apply");
             }
         }
     }
 
-    /// This replica leads no more: what waits has an unknown outcome.
+    /// Clears the leader's state and fails all waiting commands. The outcome of proposed commands is unknown.
     pub fn stop_leading<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         self.planned = None;
         self.absent.clear();
@@ -120,14 +123,14 @@ impl Coordinator {
         }
     }
 
-    /// A majority followed this leader after round `through` had begun.
+    /// Sends the replies that waited for a majority to confirm this leader in round `through` or earlier.
     pub fn confirmed<P>(&mut self, through: Round, effects: &mut Vec<Effect<P>>) {
         while let Some(parked) = self.unsure.take_through(at_round(through).index) {
             effects.push(answer(parked.request, parked.what));
         }
     }
 
-    /// When somebody has waited too long.
+    /// Returns the earliest deadline of the waiting commands and the controller's periodic checks.
     pub fn first_deadline(&self) -> Option<Monotonic> {
         self.parked
             .first_deadline()
@@ -139,14 +142,14 @@ impl Coordinator {
             .min()
     }
 
-    /// Answers those whose entry is at `from` or later.
+    /// Fails the commands whose entry is at `from` or later.
     pub fn refuse_from<P>(&mut self, from: Index, why: &CoordinatorError, effects: &mut Vec<Effect<P>>) {
         for parked in self.parked.take_from(from) {
             effects.push(answer(parked.request, Err(why.clone())));
         }
     }
 
-    /// Answers those that waited for `entry`.
+    /// Replies to the commands that waited for `entry`.
     pub fn acknowledge<P>(&mut self, entry: &TailEntry, effects: &mut Vec<Effect<P>>) {
         while let Some(parked) = self.parked.take_through(entry.id.index) {
             let outcome = match parked.entry == entry.id {
@@ -157,24 +160,24 @@ impl Coordinator {
         }
     }
 
-    /// Answers those that waited too long.
+    /// Fails the commands whose deadline has passed.
     pub fn time_out<P>(&mut self, now: Monotonic, effects: &mut Vec<Effect<P>>) {
         while let Some(parked) = self.parked.take_overdue(now) {
             effects.push(answer(parked.request, Err(CoordinatorError::OutcomeUnknown)));
         }
-        // No majority says that this one leads.
+        // No majority confirmed this replica's leadership in time.
         while let Some(parked) = self.unsure.take_overdue(now) {
             effects.push(answer(parked.request, Err(CoordinatorError::NotLeader { leader: None })));
         }
     }
 }
 
-/// Stands for a round where requests wait by entry. Rounds count up, too.
+/// Encodes a confirmation round as an entry id, so that requests can be parked by round. Both increase monotonically.
 pub(crate) fn at_round(round: Round) -> EntryId {
     EntryId::new(Term::ZERO, Index(round.0))
 }
 
-/// The answer to a command.
+/// Returns the effect that replies to a command.
 pub(crate) fn answer<P>(
     request: RequestId,
     outcome: Result<CoordinatorReply, CoordinatorError>,

@@ -1,9 +1,9 @@
-//! One Raft group on this shard: its engine and the tail of its log. What the group is for stands above (`kind`), and hears
-//! from `replica` what happens here.
+//! One Raft group on this shard: its Raft instance and the tail of its log. The group's purpose is in `kind`, and
+//! `replica` connects the two.
 //!
-//! The stages: *opening* (the executor replays the log), *open*, *closed* (its log failed or something impossible
-//! happened: it is quarantined, and the node goes on). Messages that come while a group is not open are dropped: its
-//! peers send again.
+//! A group is *opening* (the executor replays its log), *open*, or *closed* (quarantined after a storage error or a
+//! broken invariant, while the broker keeps running). Messages to a group that is not open are dropped, and its peers
+//! resend them.
 
 pub(crate) mod context;
 mod epochs;
@@ -44,7 +44,7 @@ use shrinking::Shrinking;
 use status::RaftStatus;
 use tail::Tail;
 
-/// A Raft group on this node, whatever it is for: its engine, its log's end, and how far both are.
+/// The state that every Raft group has on this broker, whether it is a partition or the metadata group.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub id: GroupId,
@@ -52,46 +52,49 @@ pub(crate) struct Group {
     pub log_config: LogConfig,
     pub stage: Stage,
     pub tail: Tail,
-    /// The term this replica leads, as last reported. Invariant: requests are parked only while it is `Some`.
+    /// The term in which this replica leads, as Raft last reported. Invariant: requests are parked only while this is
+    /// `Some`.
     pub leading: Option<Term>,
-    /// The deadline that the shard's timers hold for this group.
+    /// The deadline that is registered in the shard's timers for this group.
     pub armed: Option<Monotonic>,
-    /// The commit index last noted for the next start.
+    /// The commit index last saved as a hint for the next start.
     pub noted: Index,
-    /// What closes the group as soon as whoever proposes is done.
+    /// An error from a proposal. It closes the group as soon as the proposing code returns.
     failure: Option<Box<ShardAlarm>>,
-    /// Who voted when the group began.
+    /// The group's initial voters.
     first: Vec<NodeId>,
-    /// Where the metadata have replicas of a partition.
+    /// The partition's replicas according to the metadata.
     replicas: Vec<NodeId>,
-    /// When to tell the others that this replica is open again after a repair, unless a leader has noticed.
+    /// When to announce that this replica has reopened after a repair, unless a leader has contacted it by then.
     pub reopened: Option<Monotonic>,
-    /// Who is to lead, if it can.
+    /// The preferred leader, if there is one.
     preferred: Option<NodeId>,
-    /// If this node had a replica before and let it go: the term in which the group was settled last.
+    /// The term in which the group last settled, if this broker had an earlier replica that was removed.
     pub left: Option<Term>,
-    /// Who alone is to vote or to have a copy, if that was ever said. A leader that knows of the last wish but one may have begun to go elsewhere.
+    /// The target membership, if one was ever set. It stays set, because a leader that knows only the previous
+    /// assignment may have started towards another one.
     wanted: Option<Box<Membership>>,
-    /// The wish that the coordinator waits to hear of: see [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
+    /// The assignment epoch whose completion the controller awaits: see
+    /// [`ReplicaChanges::wish`](raftline_proto::metadata::ReplicaChanges::wish).
     wish: Option<u64>,
     recovery: Option<UnsafeRecovery>,
     /// While this is set, the leader makes no step towards `wanted`.
     shrinking: Option<Box<Shrinking>>,
-    /// The term in which this replica reported that it is.
+    /// The term in which this replica reported the reassignment as complete.
     reported: Option<Term>,
-    /// Reads that wait, the oldest first. Invariant: none unless the group is open.
+    /// Waiting linearizable reads, oldest first. Invariant: empty unless the group is open.
     barriers: Vec<Barrier>,
     shipments: Vec<Shipment>,
 }
 
-/// How far the group is.
+/// A group's lifecycle stage.
 #[derive(Debug)]
 pub(crate) enum Stage {
-    /// The executor replays its log. Holds the membership entries seen.
+    /// The executor is replaying the log.
     Opening(Replayed),
-    /// It takes part.
+    /// The replica takes part in Raft.
     Open(Box<Raft>),
-    /// It is quarantined.
+    /// The replica is quarantined after a failure.
     Closed(Box<Closed>),
 }
 
@@ -101,61 +104,60 @@ impl Stage {
     }
 }
 
-/// What a replay has shown so far.
+/// The membership entries and the last entry that the replay has found so far.
 #[derive(Debug, Default)]
 pub(crate) struct Replayed {
     memberships: Vec<(Index, Membership)>,
     last: Option<EntryId>,
 }
 
-/// What is left of a quarantined group.
+/// The state of a quarantined replica.
 #[derive(Debug)]
 pub(crate) struct Closed {
-    /// `None` unless it is damaged.
+    /// The repair's progress. `None` unless the replica was closed for corruption.
     healing: Option<Box<Healing>>,
-    /// The wish for the group's replicas under which the damage was reported last.
+    /// The assignment epoch under which the corruption was last reported.
     reported: Option<u64>,
     pub reason: String,
     pub term: Term,
     pub membership: Membership,
-    /// The term that this replica led when it was closed: its followers are to be told.
+    /// The term in which this replica led when it was closed. Its followers must be notified.
     pub led: Option<Term>,
-    /// When they are told again, and how long was waited the last time: it doubles.
+    /// When to notify the followers again, and the retry interval, which doubles each time.
     pub again: (Monotonic, Duration),
 }
 
-/// Whether this node takes writes.
+/// The broker state that determines whether writes are accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct WriteAdmission {
     pub disk: DiskSpace,
     pub draining: bool,
 }
 
-/// Why a log that was replayed is not open.
+/// The reason why a replayed log cannot be opened.
 pub(crate) enum NotOpened {
-    /// What the replay showed has closed the group.
+    /// An error during the replay closed the group.
     Closed,
-    /// It was open before.
+    /// The group is already open.
     Twice,
-    /// The log is not what was replayed.
+    /// The replayed entries do not match the log's bounds.
     Wrong(&'static str),
 }
 
-/// What a group needs of its shard while it handles an event.
+/// The shard state that a group needs while it handles an event.
 pub(crate) struct Turn<'a, P> {
     pub now: Now,
     pub config: &'a ShardConfig,
     pub admission: WriteAdmission,
-    /// The other nodes.
     pub peers: &'a Peers,
     pub pacer: &'a mut Pacer,
-    /// Scratch space.
+    /// A reusable buffer for Raft's outputs.
     pub outputs: &'a mut Vec<Output>,
     pub effects: &'a mut Vec<Effect<P>>,
 }
 
 impl Group {
-    /// A group that began with these replicas, the preferred leader first.
+    /// Creates a group with these initial replicas, the preferred leader first.
     pub fn new(id: GroupId, node: NodeId, replicas: Vec<NodeId>, log_config: LogConfig) -> Self {
         Self {
             preferred: replicas.first().copied(),
@@ -182,7 +184,7 @@ impl Group {
         }
     }
 
-    /// The group of a partition, whose replicas may have been others before.
+    /// Creates a partition's group. The partition may have been reassigned since its creation.
     pub fn of(
         partition: &PartitionRecord,
         preferred: Option<NodeId>,
@@ -192,14 +194,14 @@ impl Group {
         let mut group = Self::new(partition.group, node, partition.first().to_vec(), log_config);
         let changes = partition.changes.as_deref();
         group.left = changes.filter(|changes| changes.former.contains(&node)).map(|changes| changes.settled);
-        // Any new replica begins in the present epoch.
+        // After an unsafe recovery, every new replica starts in the current recovery epoch.
         group.left =
             group.left.or(changes.map(|changes| changes.settled).filter(|term| term.0 >= RECOVERY_TERMS / 2));
         group.place(partition, preferred);
         group
     }
 
-    /// Takes in where the partition's replicas are to be, and which is to lead. Says whether that is news.
+    /// Updates the target replicas and the preferred leader from the metadata. Returns whether either changed.
     pub fn place(&mut self, partition: &PartitionRecord, preferred: Option<NodeId>) -> bool {
         self.replicas.clone_from(&partition.replicas);
         self.recovery = partition.recovery();
@@ -222,11 +224,11 @@ impl Group {
         is_news || is_another
     }
 
-    /// The next entry of the log, while the group opens. Says whether it is to be taken in.
+    /// Records the next replayed entry. Returns false if the group is not opening, so that the entry must be ignored.
     pub fn replaying(&mut self, entry: &EntryInfo) -> bool {
         let Stage::Opening(replayed) = &mut self.stage else { return false };
         if replayed.last.is_none() {
-            // The log may begin anywhere; what is before its first entry is known only when it is open.
+            // The log may start at any index. The term before its first entry is known only once it is open.
             let index = entry.header.id.index.previous().unwrap_or_default();
             let previous = EntryId::new(Term::ZERO, index);
             self.tail.begin(LogStart { previous, offset: entry.header.base_offset });
@@ -238,7 +240,7 @@ impl Group {
         true
     }
 
-    /// The whole log was replayed, and this is what it is: gives the memberships in it.
+    /// Checks the finished replay against the opened log, and returns the log's membership entries.
     pub fn replayed(&mut self, found: &OpenedGroup) -> Result<Vec<(Index, Membership)>, NotOpened> {
         let replayed = match &mut self.stage {
             Stage::Opening(replayed) => replayed,
@@ -248,20 +250,20 @@ impl Group {
         let memberships = core::mem::take(&mut replayed.memberships);
         let expected = replayed.last.unwrap_or(found.start.previous);
         if expected != found.last {
-            return Err(NotOpened::Wrong("the replay does not end where the log does"));
+            return Err(NotOpened::Wrong("the replayed entries do not end at the log's last entry"));
         }
         if replayed.last.is_none() {
             self.tail.begin(found.start);
         } else if (self.tail.start().previous.index, self.tail.start().offset)
             != (found.start.previous.index, found.start.offset)
         {
-            return Err(NotOpened::Wrong("the replay does not begin where the log does"));
+            return Err(NotOpened::Wrong("the replayed entries do not begin at the log's start"));
         }
         self.tail.trimmed(found.start);
         Ok(memberships)
     }
 
-    /// The group takes part from here on. What is committed `through` is applied.
+    /// Starts the Raft instance. The entries up to and including `through` have been applied.
     pub fn open<P>(
         &mut self,
         found: OpenedGroup,
@@ -282,20 +284,20 @@ impl Group {
             memberships,
         };
         let raft = Raft::new(self.raft_config(turn.config), recovered, turn.now.monotonic);
-        // Opening is news by itself: the node's view has the group from now on, with or without a leader.
+        // Always report the opening, so that the broker's view lists the group even without a leader.
         let (group, term, role) = (self.id, raft.term(), raft.role());
         self.stage = Stage::Open(Box::new(raft));
         turn.effects.push(Effect::LeaderChanged { group, term, leader: None, role });
     }
 
-    /// The membership that the group began with.
+    /// Returns the group's initial membership.
     pub fn bootstrap(&self) -> Membership {
         Membership::of_voters(self.first.clone())
     }
 
     fn raft_config(&self, config: &ShardConfig) -> Config {
         let timings = &config.timings;
-        // Spreads the groups of a node, and the replicas of a group, over the election timeout.
+        // Give each group and each replica different election timeouts.
         let seed =
             config.seed ^ self.id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ u64::from(config.node.get());
         let first_campaign = if self.first.first() == Some(&config.node) {
@@ -309,14 +311,15 @@ impl Group {
             resend: timings.resend,
             in_flight_bytes_max: config.in_flight_bytes_max,
             first_campaign,
-            // Not the number itself: the groups of a leader, or of a shard, follow a pattern.
+            // Hash the id, because the ids of one leader's or one shard's groups follow a regular pattern.
             rotation: self.id.get().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32,
             ..Config::new(config.node, self.bootstrap(), seed)
         }
     }
 
-    /// Takes in which brokers there are, and who of them is to vote if that was ever said: the others follow. Says whether that is news.
-    /// Members from a recovery that `image` does not know yet have a later wish, and so they stay.
+    /// Updates the metadata group's target membership: the chosen voters, and all other brokers as learners. Returns
+    /// whether it changed. A membership from a recovery that `image` does not know yet has a higher `wish`, so it stays
+    /// in force.
     pub fn copy_to(&mut self, image: &MetadataImage) -> bool {
         let voters =
             image.coordinators.as_ref().map_or_else(|| self.bootstrap().voters, |now| now.voters.clone());
@@ -328,20 +331,22 @@ impl Group {
         is_news
     }
 
-    /// Whether the replica on `node` keeps no records. The metadata say so from its beginning, and so does each membership that has it.
+    /// Returns whether the replica on `node` stores no records. The metadata marks a witness from its creation, as does
+    /// every membership that contains it.
     pub fn is_witness(&self, node: NodeId) -> bool {
         let is_by_log =
             matches!(&self.stage, Stage::Open(raft) if raft.membership().witnesses.contains(&node));
         is_by_log || self.wanted.as_ref().is_some_and(|wanted| wanted.witnesses.contains(&node))
     }
 
-    /// Whether replicas are on their way, by the metadata, or by a log that knows of a later wish than these.
+    /// Returns whether a reassignment is in progress, according to the metadata or to a newer assignment epoch in the
+    /// log.
     pub fn is_moving(&self) -> bool {
         let known = self.wanted.as_ref().map_or(0, |wanted| wanted.wish);
         self.wish.is_some() || matches!(&self.stage, Stage::Open(raft) if raft.membership().wish > known)
     }
 
-    /// Whether the group has a replica on `node`.
+    /// Returns whether the group is open and has a member on `node`.
     pub fn has_member(&self, node: NodeId) -> bool {
         match &self.stage {
             Stage::Open(raft) => raft.membership().contains(node),
@@ -349,17 +354,18 @@ impl Group {
         }
     }
 
-    /// Whether the engine takes the node to answer. It has to hear otherwise of one that is no member, too: a leader that removes itself is none.
+    /// Returns whether Raft considers `node` to be up. Raft must also learn when a non-member goes down, because a
+    /// leader that removes itself is not a member.
     pub fn counts_as_up(&self, node: NodeId) -> bool {
         matches!(&self.stage, Stage::Open(raft) if raft.is_up(node))
     }
 
-    /// Who is to lead instead, if this replica leads and is not the preferred one.
+    /// Returns the preferred leader, if this replica leads in its place.
     pub fn stands_in_for(&self) -> Option<NodeId> {
         self.preferred.filter(|preferred| self.leading.is_some() && *preferred != self.node)
     }
 
-    /// How the group stands, if it is open.
+    /// Returns the Raft status, or `None` unless the group is open.
     pub fn status(&self) -> Option<RaftStatus<'_>> {
         match &self.stage {
             Stage::Open(raft) => Some(RaftStatus::of(raft, self.leading, self.node)),
@@ -367,21 +373,22 @@ impl Group {
         }
     }
 
-    /// A message of this term came while the group may not be open. Says whether it is.
+    /// Notes the term of an incoming message, and returns whether the group is open.
     pub fn hears(&mut self, term: Term) -> bool {
         if let Stage::Closed(closed) = &mut self.stage {
-            // Somebody else campaigns or leads: nobody waits for this replica any more.
+            // A higher term means that another replica campaigns or leads, so the followers no longer wait for this
+            // one.
             closed.led = closed.led.filter(|led| *led >= term);
         }
         matches!(self.stage, Stage::Open(_))
     }
 
-    /// Whether a hand-over is under way.
+    /// Returns whether a leadership transfer is in progress.
     pub fn is_transferring(&self) -> bool {
         matches!(&self.stage, Stage::Open(raft) if raft.transferring().is_some())
     }
 
-    /// Whether something was proposed that the kind has not been told of.
+    /// Returns whether there are appended entries or a failure that the group's kind has not seen yet.
     pub fn has_news(&self) -> bool {
         self.failure.is_some() || self.tail.has_untold()
     }
@@ -390,8 +397,8 @@ impl Group {
         matches!(self.stage, Stage::Closed(_))
     }
 
-    /// Closes the group, whose kind has answered everybody: its log failed or something impossible happened. `led` is the
-    /// term that it led till now.
+    /// Closes the group after a storage error or a broken invariant. Its kind must already have failed all waiting
+    /// requests. `led` is the term in which this replica led until now.
     pub fn close<P>(&mut self, cause: FailureCause, reason: &str, led: Option<Term>, turn: &mut Turn<'_, P>) {
         let (term, membership) = match &self.stage {
             Stage::Open(raft) => (raft.term(), raft.membership().clone()),
@@ -415,7 +422,8 @@ impl Group {
         turn.effects.push(Effect::Closed { group, reason: reason.to_owned() });
     }
 
-    /// The wish under which this replica is to be reported as damaged: once for each. Also if it is to go: that may be a long time coming.
+    /// Returns the assignment epoch under which to report this replica as corrupt, once per epoch. A leaving replica is
+    /// reported too, because its removal may take a long time.
     pub fn take_damage(&mut self) -> Option<u64> {
         let Some(Closed { healing: Some(healing), reported, .. }) = self.stage.closed_mut() else {
             return None;
@@ -424,8 +432,9 @@ impl Group {
         (healing.is_in_vain() && reported.replace(wish) != Some(wish)).then_some(wish)
     }
 
-    /// A quarantined leader tells its followers, who hear its node and so would wait for it for ever. Said again because
-    /// it may be lost: soon, as nobody serves the group meanwhile, then less and less often.
+    /// Tells the followers of a closed leader that it stepped down. They still receive its broker's heartbeats, and
+    /// would otherwise wait forever. The message may be lost, so it is repeated: soon at first, since the group has no
+    /// leader, and then with backoff.
     pub fn say_stepped_down<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(Closed { led: Some(term), membership, again, .. }) = self.stage.closed_mut() else {
             return;
@@ -441,13 +450,13 @@ impl Group {
         }
     }
 
-    /// When a partition's engine will ask other replicas something, unless they speak first.
+    /// Returns when a replicated partition's Raft instance will next campaign or probe, unless a message arrives first.
     pub fn asks_at(&self) -> Option<Monotonic> {
         let Stage::Open(raft) = &self.stage else { return None };
         raft.deadline().filter(|_| self.id != GroupId::COORDINATOR && self.replicas.len() > 1)
     }
 
-    /// When the engine wants to be looked at next.
+    /// Returns when the group next needs a tick.
     pub fn deadline(&self) -> Option<Monotonic> {
         match &self.stage {
             Stage::Open(raft) => raft
@@ -465,12 +474,12 @@ impl Group {
         }
     }
 
-    /// The commit index that is safe to note: what is committed *and* durable in this log. A hint beyond the durable
-    /// end could, after a crash, name entries of an older, divergent tail:
+    /// Returns the highest index that is both committed and durable in this log, and so is safe to save as a hint.
+    /// After a crash, a hint beyond the durable end could cover an older, divergent tail:
     ///
-    /// 1. the log ends with entries 9 and 10 of a lost leader; they are cut, and 9' and 10' arrive and are committed;
-    /// 2. "committed through 10" reaches the disk, the cut and 9', 10' do not; power fails;
-    /// 3. the log comes back with 9 and 10, and the hint would make them committed.
+    /// 1. A deposed leader's entries 9 and 10 are truncated, and 9' and 10' arrive and commit.
+    /// 2. The hint "committed through 10" reaches the disk, but the truncation and the new entries do not. Power fails.
+    /// 3. The log comes back with 9 and 10, which the hint would mark as committed.
     pub fn notable_commit(&self) -> Index {
         match &self.stage {
             Stage::Open(raft) => raft.commit().min(raft.durable()),
@@ -478,7 +487,7 @@ impl Group {
         }
     }
 
-    /// The group as operators see it; `partition` is what it is for, if it is one.
+    /// Describes the replica for operators. `partition` is `None` for the metadata group.
     pub fn describe(&self, partition: Option<(TopicId, PartitionIndex)>) -> ReplicaDescription {
         let (start_offset, high_watermark, end_offset) =
             (self.tail.start_offset(), self.tail.high_watermark(), self.tail.end_offset());

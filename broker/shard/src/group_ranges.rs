@@ -1,19 +1,19 @@
-//! A set of groups that is small where their numbers lie side by side, as those of a topic do.
+//! A set of group ids that is compact when the ids are consecutive, as a topic's are.
 
 use raftline_proto::ids::GroupId;
 use rpds::RedBlackTreeMapSync;
 
-/// The set, as half-open ranges. Copies share what they have in common.
+/// A set of groups, stored as half-open ranges. Clones share their common structure.
 ///
-/// Invariant: no range is empty, none touches or overlaps another.
+/// Invariant: no range is empty, and no two ranges touch or overlap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct GroupRanges {
-    /// From the first of a range to one past its last.
+    /// Maps the start of each range to its exclusive end.
     ranges: RedBlackTreeMapSync<u64, u64>,
 }
 
 impl GroupRanges {
-    /// Adds one group; without effect if it is there.
+    /// Adds a group, unless it is already in the set.
     pub fn insert(&mut self, group: GroupId) {
         let (mut from, mut up_to) = (group.get(), group.get().saturating_add(1));
         if self.contains(group) || from == up_to {
@@ -29,24 +29,24 @@ impl GroupRanges {
         self.ranges.insert_mut(from, up_to);
     }
 
-    /// The set of these half-open ranges, which keep to its invariant.
+    /// Builds a set from half-open ranges, which must satisfy the type's invariant.
     pub fn from_ranges(ranges: impl IntoIterator<Item = (GroupId, GroupId)>) -> Self {
         let ranges = ranges.into_iter().map(|(first, up_to)| (first.get(), up_to.get()));
         Self { ranges: ranges.collect() }
     }
 
-    /// Its half-open ranges, ascending.
+    /// Returns the half-open ranges in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (GroupId, GroupId)> + '_ {
         self.ranges.iter().map(|(first, up_to)| (GroupId(*first), GroupId(*up_to)))
     }
 
-    /// Whether the group is in the set.
+    /// Returns whether the group is in the set.
     #[must_use]
     pub fn contains(&self, group: GroupId) -> bool {
         self.ranges.range(..=group.get()).next_back().is_some_and(|(_, end)| group.get() < *end)
     }
 
-    /// How many ranges the set takes.
+    /// Returns the number of stored ranges.
     #[must_use]
     pub fn range_count(&self) -> usize {
         self.ranges.size()
@@ -59,10 +59,10 @@ mod tests {
     use alloc::collections::BTreeSet;
 
     #[test]
-    fn behaves_as_a_plain_set() {
+    fn behaves_like_a_plain_set() {
         let mut ranges = GroupRanges::default();
         let mut twin: BTreeSet<u64> = BTreeSet::new();
-        // A permutation of 0..64, then all again.
+        // Insert a permutation of 0..64, twice.
         for step in 0..128_u64 {
             let group = step * 37 % 64;
             ranges.insert(GroupId(group));
@@ -71,11 +71,11 @@ mod tests {
                 assert_eq!(ranges.contains(GroupId(other)), twin.contains(&other), "{other} after {step}");
             }
         }
-        assert_eq!(ranges.range_count(), 1, "side by side they are one range");
+        assert_eq!(ranges.range_count(), 1, "consecutive ids form one range");
     }
 
     #[test]
-    fn gaps_stay_gaps() {
+    fn only_adjacent_ranges_are_merged() {
         let mut ranges = GroupRanges::default();
         for group in [1, 3, 5] {
             ranges.insert(GroupId(group));

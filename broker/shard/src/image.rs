@@ -1,4 +1,5 @@
-//! The cluster's state as the committed metadata records make it. Immutable once published.
+//! The metadata image: the cluster state that results from the committed metadata records. It is immutable once
+//! published.
 
 pub mod access;
 pub mod schemas;
@@ -17,65 +18,64 @@ use raftline_proto::ids::{
 };
 use raftline_proto::metadata::{BrokerRecord, PartitionRecord};
 
-/// The cluster after applying every metadata record through `applied`.
+/// The cluster's state after applying every metadata record through `applied`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataImage {
-    /// The coordinator entry applied last.
+    /// The index of the last applied metadata entry.
     pub applied: Index,
     pub term: Term,
     /// The cluster's id and name, once its first record is committed.
     pub cluster: Option<(ClusterId, String)>,
-    /// What may be written.
+    /// The level that determines which data formats may be written.
     pub feature_level: u32,
-    /// Every broker that has registered and is part of the cluster still.
+    /// The registered brokers that have not been removed.
     pub brokers: Arc<BTreeMap<NodeId, BrokerRecord>>,
-    /// What is set for them while the cluster runs; no entry where nothing is.
+    /// The runtime configs of each broker that has any.
     pub broker_configs: Arc<BTreeMap<NodeId, BTreeMap<String, String>>>,
-    /// The disks of those that are not any more.
+    /// The disks of removed brokers.
     pub removed: Arc<BTreeSet<(NodeId, Incarnation)>>,
-    /// Who is to vote in the coordinator group, if that is not those that the cluster began with.
+    /// The metadata group's target voters. `None` means the founding brokers.
     pub coordinators: Option<CoordinatorVoters>,
-    /// How often the coordinator group has gone on without a majority.
+    /// The number of unsafe recoveries of the metadata group.
     pub recoveries: u64,
-    /// Every topic.
     pub topics: Topics,
-    /// The next group id to give out. Invariant: above every group ever used.
+    /// The next group id to allocate. Invariant: above every group id ever used.
     pub next_group: GroupId,
-    /// The groups of all topics ever deleted: what is found of them on a disk may go. Never trusted to be complete.
+    /// The groups of deleted topics, whose files may be removed. No code may assume that the set is complete.
     pub deleted_groups: GroupRanges,
-    /// The next producer id to give out.
+    /// The next producer id to allocate.
     pub next_producer: ProducerId,
-    /// Every schema, and the subjects whose versions they are.
+    /// The schema registry's schemas and subjects.
     pub schemas: Schemas,
     /// Users, ACLs and quotas.
     pub access: access::Access,
 }
 
-/// Who is to vote in the coordinator group.
+/// The metadata group's target voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoordinatorVoters {
-    /// Ascending.
+    /// The voters' ids, in ascending order.
     pub voters: Vec<NodeId>,
-    /// How many there shall be; zero if that was never said.
+    /// The number of voters that an operator requested, or zero if none did.
     pub wanted: u32,
 }
 
 impl MetadataImage {
-    /// How many brokers there are. Those that the cluster begins with count though they have not registered yet: a topic made while they start is
-    /// refused for the moment, rather than left with too few replicas for good.
+    /// Returns the number of brokers, including founders that have not registered yet. A topic created while they start
+    /// is then rejected temporarily, instead of getting too few replicas permanently.
     #[must_use]
     pub fn brokers_expected(&self, founders: &[NodeId]) -> usize {
         let is_expected = |node: &&NodeId| !self.brokers.contains_key(node) && !self.was_removed(**node);
         self.brokers.len() + founders.iter().filter(is_expected).count()
     }
 
-    /// `None` for a broker that has named none, or is not registered.
+    /// Returns the broker's rack, or `None` if it has none or is not registered.
     #[must_use]
     pub fn rack(&self, node: NodeId) -> Option<&str> {
         self.brokers.get(&node)?.rack.as_deref()
     }
 
-    /// Whether the node was a broker and is none now.
+    /// Returns whether the broker was removed and has not registered again.
     #[must_use]
     pub fn was_removed(&self, node: NodeId) -> bool {
         let first = (node, Incarnation::default());
@@ -84,23 +84,22 @@ impl MetadataImage {
     }
 }
 
-/// A topic as the coordinator group has decided it.
+/// A topic's committed metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicImage {
-    /// Its name for ever.
+    /// The topic's permanent id.
     pub id: TopicId,
-    /// What people call it.
     pub name: String,
-    /// By partition index.
+    /// The partitions, ordered by partition index.
     pub partitions: Vec<PartitionRecord>,
-    /// Only what differs from the defaults.
+    /// The configs that were set explicitly.
     pub configs: BTreeMap<String, String>,
-    /// The partitions whose preferred leaders an operator has chosen: the coordinator leaves them as they are.
+    /// The partitions whose preferred leader an operator chose. The controller does not rebalance them.
     pub pinned: BTreeSet<PartitionIndex>,
 }
 
 impl TopicImage {
-    /// A topic as it is made.
+    /// Creates a topic with no pinned partitions.
     #[must_use]
     pub const fn new(
         id: TopicId,
@@ -111,11 +110,11 @@ impl TopicImage {
         Self { id, name, partitions, configs, pinned: BTreeSet::new() }
     }
 
-    /// How many replicas its partitions have.
+    /// Returns the topic's replication factor, as given by its first partition.
     #[must_use]
     pub fn replication(&self) -> usize {
         self.partitions.first().map_or(1, |partition| {
-            // Those that are being rebuilt count.
+            // Replicas that are being rebuilt count too.
             let returning = partition.changes.as_ref().map_or(0, |changes| changes.returning.len());
             partition.wanted().count().max(returning)
         })

@@ -1,6 +1,6 @@
-//! What groups are for. Each kind of group hears here what happens to its log and its leadership: a new kind is a new case in
-//! each of these. Besides, it is made in `shard/reconcile.rs`, and what only it can be asked is an event in
-//! `shard/events.rs`, which reaches it through `Replica::ask_partition` or its like.
+//! Dispatches log and leadership events to a group's kind: a partition, or the metadata group. A new kind needs a case
+//! in each method here, and is created in `shard/reconcile.rs`. Requests for one kind only are events in
+//! `shard/events.rs`, and reach it through methods such as `Replica::ask_partition`.
 
 use crate::coordinator::Coordinator;
 use crate::coordinator::configs::Settings;
@@ -18,10 +18,10 @@ use raftline_proto::ids::{Index, NodeId, PartitionIndex, TopicId};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{LogStart, Round};
 
-/// What a group is for.
+/// A group's purpose, and the state that belongs to that purpose.
 #[derive(Debug)]
 pub(crate) enum Kind {
-    /// The cluster's metadata: group 0.
+    /// The metadata group, which is group 0.
     Coordinator(Box<Coordinator>),
     /// A topic partition.
     Partition(Box<Partition>),
@@ -49,7 +49,7 @@ impl Kind {
         }
     }
 
-    /// Whether such an entry belongs into the group's log.
+    /// Returns whether this type of entry is valid in the group's log.
     pub fn accepts(&self, body: &EntryBody) -> bool {
         match (body, self) {
             (EntryBody::NoOp | EntryBody::Membership(_) | EntryBody::Gap { .. }, _)
@@ -60,7 +60,7 @@ impl Kind {
         }
     }
 
-    /// The log is open: the group takes part.
+    /// Resumes any pending trim once the log is open.
     pub fn opened<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.trim_applied(context),
@@ -68,25 +68,25 @@ impl Kind {
         }
     }
 
-    /// An entry was appended to the log, here or by the leader.
+    /// Handles an entry that was appended, by this replica or by the leader.
     pub fn appended(&mut self, entry: &TailEntry) {
         match self {
             Self::Partition(partition) => partition.appended(entry),
-            // The leader's planned image has it since it was proposed.
+            // The leader applied the entry to its planned image when it proposed it.
             Self::Coordinator(_) => {}
         }
     }
 
-    /// An entry was cut off the log again.
+    /// Handles an entry that was truncated from the log.
     pub fn dropped(&mut self, entry: &TailEntry) {
         match self {
             Self::Partition(partition) => partition.dropped(entry),
-            // The leader's planned image is made anew when it leads again.
+            // The planned image is rebuilt when this replica next becomes the leader.
             Self::Coordinator(_) => {}
         }
     }
 
-    /// The leader's disk refused the entries at `lost` and later: who waits for them is told.
+    /// Fails the requests that wait for entries at `lost` or later, which the leader's disk rejected.
     pub fn refused_by_disk<P>(&mut self, lost: Index, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refused_by_disk(lost, context),
@@ -96,7 +96,7 @@ impl Kind {
         }
     }
 
-    /// An entry was committed. Each exactly once, in log order; while the log is opened, too.
+    /// Applies a committed entry. Called exactly once per entry, in log order, including during the replay.
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.committed(entry, context),
@@ -107,7 +107,7 @@ impl Kind {
         }
     }
 
-    /// The commit index moved, and all through it was told to [`Kind::committed`].
+    /// Handles an advance of the commit index, after its entries were passed to [`Kind::committed`].
     pub fn commit_moved<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.commit_moved(context),
@@ -115,16 +115,16 @@ impl Kind {
         }
     }
 
-    /// A majority holds entries through here in memory. On leaders only.
+    /// Records that a majority holds the entries through this index in memory. Called only on leaders.
     pub fn received(&mut self, through: Index) {
         match self {
             Self::Partition(partition) => partition.received = through,
-            // Whatever it does waits for the commit.
+            // The controller always waits for the commit.
             Self::Coordinator(_) => {}
         }
     }
 
-    /// A majority followed this leader after round `through` had begun.
+    /// Answers the requests that waited for a majority to confirm this leader in round `through`.
     pub fn confirmed<P>(&mut self, through: Round, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.confirmed(through, context),
@@ -132,7 +132,7 @@ impl Kind {
         }
     }
 
-    /// Whatever the engine said to an event is carried out: the disk or the followers may have more than before.
+    /// Runs after an event's Raft outputs are processed, when the disk or the followers may hold more entries.
     pub fn settled<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.acknowledge_held(context),
@@ -140,7 +140,7 @@ impl Kind {
         }
     }
 
-    /// This replica leads now.
+    /// Initialises the leader's state when this replica becomes the leader.
     pub fn leads(&mut self, tail: &Tail) {
         match self {
             Self::Partition(partition) => partition.leads(),
@@ -148,7 +148,7 @@ impl Kind {
         }
     }
 
-    /// It has said so to the others, and may propose.
+    /// Makes a new leader's first proposals, after the outputs of its election are processed.
     pub fn elected<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(_) => {}
@@ -156,7 +156,7 @@ impl Kind {
         }
     }
 
-    /// This replica leads no more: who waits for it as the leader is told, and by whom it is led, if that is known.
+    /// Fails the requests that need a leader, when this replica steps down. The errors name the new `leader`, if known.
     pub fn follows<P>(&mut self, leader: Option<NodeId>, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.follows(leader, context),
@@ -164,25 +164,25 @@ impl Kind {
         }
     }
 
-    /// The log was thrown away and begins anew; `applied` is the last entry that was applied here, of the old one.
+    /// Handles a log that was discarded and restarts at `start`. `applied` is the last entry applied from the old log.
     pub fn reset(&mut self, start: LogStart, applied: Index) {
         match self {
             Self::Partition(partition) => partition.reset(start, applied),
-            // It begins with a snapshot. Until that is whole, the image stays as it is.
+            // The new log starts with a snapshot. The image stays unchanged until that snapshot is complete.
             Self::Coordinator(_) => {}
         }
     }
 
-    /// The log has let go of its beginning.
+    /// Handles a completed trim of the log's start.
     pub fn trimmed<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
-            // More may have been deleted while the disk was busy with this: a log lets go of one beginning at a time.
+            // A log performs one trim at a time, and more records may have been deleted during this one.
             Self::Partition(partition) => partition.trim_applied(context),
             Self::Coordinator(coordinator) => coordinator.trim_log(context),
         }
     }
 
-    /// The group is closed or deleted: everybody who waits hears it.
+    /// Fails all waiting requests, because the group is being closed or deleted.
     pub fn refuse_all<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refuse_all(context.effects()),
@@ -190,7 +190,7 @@ impl Kind {
         }
     }
 
-    /// Answers requests whose time is over.
+    /// Answers the requests whose deadline has passed.
     pub fn tick<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.time_out(context),
@@ -200,7 +200,7 @@ impl Kind {
         }
     }
 
-    /// A batch of events is over.
+    /// Runs the kind's background tasks at the end of a turn.
     pub fn end_turn<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.compact_if_ready(context),
@@ -214,7 +214,7 @@ impl Kind {
         }
     }
 
-    /// When [`Kind::tick`] or [`Kind::end_turn`] has something to do.
+    /// Returns when [`Kind::tick`] or [`Kind::end_turn`] next has work to do.
     pub fn deadline(&self, group: &Group) -> Option<Monotonic> {
         match self {
             Self::Partition(partition) => partition.deadline(group),
@@ -222,7 +222,7 @@ impl Kind {
         }
     }
 
-    /// When [`Kind::look`] has something to do; `None` while nothing can come of it.
+    /// Returns when [`Kind::look`] next has work to do, or `None` if it has none.
     pub fn slow_due(&self, group: &Group) -> Option<Monotonic> {
         match self {
             Self::Partition(partition) => partition.slow_due(group),
@@ -230,7 +230,7 @@ impl Kind {
         }
     }
 
-    /// Looks whether something of the log may go: the shard's slow timer.
+    /// Runs the retention and compaction checks, when the shard's retention timer fires.
     pub fn look<P>(&mut self, look: Look, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.look(look, context),
@@ -238,7 +238,7 @@ impl Kind {
         }
     }
 
-    /// Whether the leader's next look at its followers can wait until it is due: for each turn of a busy group.
+    /// Returns whether the in-sync check can wait until it is due. Called on every turn of a busy group.
     pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
         match self {
             Self::Partition(partition) => partition.is_in_sync_known(group, is_due_later),
@@ -246,7 +246,7 @@ impl Kind {
         }
     }
 
-    /// Whether the replica on that node was in sync when the leader looked last. False on every other replica.
+    /// Returns whether the replica on `node` was in sync at the leader's last check. Always false on a follower.
     pub fn is_in_sync(&self, node: NodeId) -> bool {
         match self {
             Self::Partition(partition) => partition.in_sync.has(node),
@@ -254,7 +254,7 @@ impl Kind {
         }
     }
 
-    /// The leader looks which of its followers are in sync. Returns whether it has to look again soon.
+    /// Checks which followers are in sync. Returns whether another check is needed soon.
     pub fn look_in_sync<P>(&mut self, context: &mut Context<'_, '_, P>) -> bool {
         match self {
             Self::Partition(partition) => partition.look_in_sync(context),
@@ -262,7 +262,7 @@ impl Kind {
         }
     }
 
-    /// The topic's configs are these now. Says whether the shard's slow timer is wanted.
+    /// Applies the topic's configs. Returns whether the retention timer must be scheduled.
     pub fn configure(&mut self, settings: Settings) -> bool {
         match self {
             Self::Partition(partition) => partition.configure(settings),
@@ -270,12 +270,12 @@ impl Kind {
         }
     }
 
-    /// The metadata as this group has it: the coordinator's alone has any.
+    /// Returns the committed metadata image, if this is the metadata group.
     pub fn image(&self) -> Option<&Arc<crate::image::MetadataImage>> {
         self.coordinator().map(|coordinator| &coordinator.image)
     }
 
-    /// The process is to stop: readers are answered with what there is.
+    /// Answers all parked fetches with the available records, before the replica stops.
     pub fn answer_readers<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.answer_fetches(context),
@@ -283,7 +283,7 @@ impl Kind {
         }
     }
 
-    /// Whether somebody waits for a change of the log.
+    /// Returns whether any write is waiting for an acknowledgement.
     pub fn has_writers(&self) -> bool {
         match self {
             Self::Partition(partition) => partition.parked_writes() > 0,
@@ -291,7 +291,7 @@ impl Kind {
         }
     }
 
-    /// Whether a batch that comes now would be refused, apart from who leads: only partitions take any.
+    /// Returns whether a produce would be rejected now, regardless of leadership. Only partitions accept batches.
     pub fn would_refuse(&self, request: &ProduceRequest, admission: WriteAdmission) -> bool {
         match self {
             Self::Partition(partition) => partition.would_refuse(request, admission),
@@ -299,7 +299,7 @@ impl Kind {
         }
     }
 
-    /// What is known of idempotent producers: of each, the stamp that its next batch is to have.
+    /// Returns the id, epoch and next expected sequence of each idempotent producer.
     pub fn producers(&self) -> Vec<ProducerBatch> {
         match self {
             Self::Partition(partition) => partition.producers.next_stamps(),
@@ -307,7 +307,7 @@ impl Kind {
         }
     }
 
-    /// The group as operators see it.
+    /// Describes the replica for operators.
     pub fn describe(&self, group: &Group) -> ReplicaDescription {
         let mut description = group.describe(self.partition());
         if let Self::Partition(partition) = self {
@@ -318,7 +318,7 @@ impl Kind {
         description
     }
 
-    /// Which partition this is, if it is one.
+    /// Returns the topic and partition index, if this is a partition.
     pub fn partition(&self) -> Option<(TopicId, PartitionIndex)> {
         match self {
             Self::Partition(partition) => Some((partition.topic, partition.index)),
@@ -326,7 +326,7 @@ impl Kind {
         }
     }
 
-    /// Places that waiting requests take in all collections: what would grow if something were forgotten.
+    /// Returns the total size of the collections of waiting requests, for leak checks.
     pub fn places(&self) -> usize {
         match self {
             Self::Partition(partition) => partition.places(),

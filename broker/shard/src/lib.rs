@@ -1,17 +1,23 @@
-//! A shard: many Raft groups (topic partitions and the coordinator) as one pure function.
+//! A shard: many Raft groups (topic partitions and the metadata group) as one pure function.
 //!
-//! `Shard::turn(now, answers, events, &mut effects)` takes what happened and says what to do. It does no I/O, reads no
-//! clock, starts no thread and never sees record bytes: payloads pass through as an opaque `P`.
-//! The driver (the executor, or the simulator) does this, turn by turn:
+//! `Shard::turn(now, answers, events, &mut effects)` takes events and returns effects. It performs no I/O, reads no
+//! clock, starts no thread and never sees record bytes: payloads pass through as an opaque `P`. The driver (the
+//! executor or the simulator) repeats these steps:
 //!
-//! 1. take a bounded batch of what has happened, and the answers to the last turn's effects;
-//! 2. `turn`;
-//! 3. carry out the effects in order; feed answers that are there at once (`Replicated`, `Opened`, …) into the next turn;
-//! 4. issue one sync for all that was written; feed `LogDurable` and `HardStateDurable` when it is done.
+//! 1. Collect a bounded batch of events, and the results of the last turn's effects.
+//! 2. Call `turn`.
+//! 3. Perform the effects in order, and pass immediate results (`Replicated`, `Opened`, …) to the next turn.
+//! 4. Start one sync round for all writes, and deliver `LogDurable` and `HardStateDurable` when it completes.
 //!
-//! In reading order: [`types`] (events, effects), [`config`], [`shard`] (who gets which event, the turn, deadlines), `group`
-//! (one Raft group: its stages, its log's end, the engine's outputs as effects), `partition` and [`coordinator`] (what groups
-//! are for) with `kind` (what each of them hears) and `replica` (who tells them), [`image`], [`pulse`] (with `wall`), `peers`, [`limits`].
+//! The modules, in reading order:
+//!
+//! - [`types`] and [`config`]: events, effects and settings.
+//! - [`shard`]: event routing, the turn and timers.
+//! - `group`: one Raft group, with its lifecycle, log tail and outputs.
+//! - `partition` and [`coordinator`]: the two kinds of group, which `kind` and `replica` connect to Raft.
+//! - [`image`]: the cluster's metadata.
+//! - [`pulse`], `wall` and `peers`: heartbeats, clock checks and peer health.
+//! - [`limits`]: bounds and feature levels.
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]

@@ -1,105 +1,107 @@
-//! The bounds of a shard's own queues and tables. Whatever would pass one is refused as busy, or makes room by a
-//! rule that every replica follows alike.
+//! The feature levels, and the bounds of a shard's queues and tables. A request that would exceed a bound is rejected
+//! as busy, or evicts an item by a rule that is the same on every replica.
 
 use core::time::Duration;
 
 pub use raftline_proto::limits::{BATCHES_REMEMBERED, PRODUCERS_MAX};
 pub use raftline_raft::limits::IN_FLIGHT_BYTES_MAX;
 
-/// Produces that wait for their acknowledgement, per partition.
+/// The maximum number of produces that wait for their acknowledgement, per partition.
 pub const PARKED_PRODUCES_MAX: usize = 16_384;
 
-/// Entries that are appended and not yet committed, per group led here.
+/// The maximum number of uncommitted entries, per group that this broker leads.
 pub const PENDING_ENTRIES_MAX: usize = 16_384;
 
-/// Fetches that wait for records, per partition.
+/// The maximum number of fetches that wait for records, per partition.
 pub const PARKED_FETCHES_MAX: usize = 4_096;
 
-/// Questions that wait until a leader is sure of itself, per partition.
+/// The maximum number of queries that wait for confirmed leadership, per partition.
 pub const PARKED_QUESTIONS_MAX: usize = 4_096;
 
-/// Deletions of records that wait for their commit, per partition.
+/// The maximum number of record deletions that wait for their commit, per partition.
 pub const PARKED_DELETIONS_MAX: usize = 1_024;
 
-/// Coordinator commands that wait for their commit.
+/// The maximum number of controller commands that wait for their reply.
 pub const PARKED_COMMANDS_MAX: usize = 1_024;
 
-/// Producer ids that a broker gets at once. A change of the metadata costs what there is of it; what is left of a block when
-/// the broker ends is lost.
+/// The number of producer ids that a broker allocates at once, since each allocation is a metadata change. The unused
+/// ids of a block are lost when the broker stops.
 pub const PRODUCER_IDS_BLOCK: u64 = 1_000;
 
-/// What one fetch is given at most, whatever it asks for. One whole batch is always given.
+/// The maximum size of one fetch, regardless of the request. One whole batch is always returned.
 pub const FETCH_BYTES_MAX: u64 = 16 << 20;
 
-/// Partitions of the internal topic that holds consumer groups: over so many leaders they are spread.
+/// The number of partitions of the consumer offsets topic, and so of leaders that consumer groups spread over.
 pub const GROUP_PARTITIONS: u32 = 16;
 
-/// Partitions of the whole cluster, over all topics.
+/// The maximum number of partitions in the cluster, over all topics.
 pub const CLUSTER_PARTITIONS_MAX: usize = 200_000;
 
-/// A replica that has not held all of its leader's log at any moment of this long is not in sync.
+/// A replica is out of sync if it has not caught up with its leader's log at any moment in this period.
 pub const IN_SYNC_LAG_MAX: Duration = Duration::from_secs(10);
 
-/// Between two looks of a leader at followers that lack something.
+/// The interval between a leader's in-sync checks while a follower lags.
 pub const IN_SYNC_LOOK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// So many partitions look at once what of their logs may go: each writes to its log then, and those that others write to wait for
-/// the same syncs.
+/// The number of partitions that run their retention check at once. Each may write to its log, and produces wait for
+/// the same fsyncs.
 pub const RETAINED_AT_ONCE: usize = 8;
 
-/// From those to the next.
+/// The pause between two batches of retention checks.
 pub const RETENTION_PACE: Duration = Duration::from_millis(50);
 
-/// So many partitions of a shard are handed over to their preferred replicas at once, and so many of the cluster get other ones.
+/// The batch size for a shard's transfers to preferred leaders, and for the controller's changes of preferred leaders.
 pub const PREFERRED_AT_ONCE: usize = 16;
 
-/// That is done so often within the time for which a node has to be well before it leads again.
+/// The number of those batches per `Timings::preferred_after`.
 pub const PREFERRED_LOOKS_PER_WAIT: u32 = 10;
 
-/// The highest feature level that this version knows. docs/decisions/0013 says what belongs to each: nothing of it is written, to disk
-/// or to a peer, before the cluster has that level.
+/// The highest feature level that this version supports. docs/decisions/0013 lists each level's formats. None is
+/// written to disk or sent to a peer before the cluster reaches its level.
 pub const FEATURE_LEVEL_MAX: u32 = 10;
 
-/// From this level on the coordinator group's log has snapshots, and lets go of what is below them.
+/// The feature level that adds snapshots to the metadata log, and trims the log below them.
 pub const SNAPSHOT_LEVEL: u32 = 3;
 
-/// From this level on all brokers have the service `Forwarding`.
+/// The feature level from which every broker offers the `Forwarding` service.
 pub const FORWARDING_LEVEL: u32 = 4;
 
-/// From this level on the coordinator group holds schemas.
+/// The feature level that adds schemas to the metadata.
 pub const SCHEMAS_LEVEL: u32 = 5;
 
-/// From this level on the replicas of partitions can be moved.
+/// The feature level that adds partition reassignment.
 pub const MOVES_LEVEL: u32 = 6;
 
-/// From this level on groups can be recovered without a majority. A broker that knows it takes side messages, and honours leases.
+/// The feature level that adds unsafe recovery. A broker that supports it accepts side messages and honours leases.
 pub const RECOVERY_LEVEL: u32 = 7;
 
-/// From this level on the coordinator spreads preferred leaders, but for those that an operator has pinned.
+/// The feature level from which the controller balances preferred leaders, except pinned ones.
 pub const BALANCING_LEVEL: u32 = 8;
 
-/// From this level on a move outlasts the loss of a replica that comes, or its replacement by a new one.
+/// The feature level from which a reassignment survives the loss or rebuild of an adding replica.
 pub const NEWCOMERS_LEVEL: u32 = 8;
 
-/// From this feature level on entries may be durable in a shard's journal alone.
+/// The feature level from which an entry may be durable in a shard's journal alone.
 pub const JOURNAL_LEVEL: u32 = 9;
 
-/// From this level on the coordinator group holds users, ACLs (with address ranges) and quotas, and brokers take each other's audit events.
+/// The feature level that adds users, ACLs (with address ranges) and quotas to the metadata, and lets brokers forward
+/// audit events.
 pub const ACCESS_LEVEL: u32 = 10;
 
-/// Credentials, ACLs and quotas of a cluster together.
+/// The maximum total number of credentials, ACLs and quotas in a cluster.
 pub const ACCESS_RECORDS_MAX: usize = 100_000;
 
-/// So many of them change in one entry: some 2 MiB if all names are as long as they can be.
+/// The maximum number of credentials, ACLs and quotas changed in one entry: about 2 MiB with the longest names.
 pub const ACCESS_CHANGES_MAX: usize = 1_000;
 
-/// A recovery raises its group's term by so much. No elections make half as many terms, so a replica can tell a message of a later epoch.
+/// The amount by which a recovery raises its group's term. Elections never add half as much, so a replica can recognise
+/// a message from a later epoch.
 pub const RECOVERY_TERMS: u64 = 1 << 24;
 
-/// So many brokers vote in the coordinator group, where there are as many and nobody wanted it otherwise.
+/// The default number of metadata voters, if the cluster has that many brokers.
 pub const COORDINATOR_VOTERS: usize = 3;
 
-/// Versions of one subject, those that are marked as deleted among them.
+/// The maximum number of versions of one subject, including soft-deleted ones.
 pub const SUBJECT_VERSIONS_MAX: usize = 10_000;
 
 /// Memory that the registry may use on each broker: texts, metadata, rules, references, names, settings and their indexes.
@@ -111,35 +113,36 @@ pub const SUBJECTS_MAX: usize = 100_000;
 /// Named schema contexts. A context is never deleted, because it must not reuse its ids.
 pub const SCHEMA_CONTEXTS_MAX: usize = 1_000;
 
-/// After so many changes of the metadata, partitions counted, the leader writes a snapshot, or after as many as there are topics and
-/// partitions, if that is more: a start reads no more than a few times what there is.
+/// The number of metadata changes, counting each partition, after which the leader writes a snapshot. The image's size
+/// is the threshold if that is larger, so a start replays at most a few times the image's size.
 pub const SNAPSHOT_AFTER: usize = 1_000;
 
-/// So much of a snapshot goes into one entry, about.
+/// The approximate size of one snapshot entry.
 pub const SNAPSHOT_PART_BYTES: usize = 1 << 20;
 
 const _: () =
     assert!(PENDING_ENTRIES_MAX <= PARKED_PRODUCES_MAX, "every pending entry may have a produce waiting");
 const _: () = assert!(FETCH_BYTES_MAX >= raftline_proto::limits::BATCH_BYTES_MAX as u64);
 
-/// So many of the longest election timeouts, or twice as many, the rebuild of a replica waits for a newcomer that is down.
+/// How long a rebuild waits for an adding replica that is down, in maximum election timeouts. The wait can be up to
+/// twice as long.
 pub const NEWCOMER_PATIENCE_TIMEOUTS: u32 = 5;
 
-/// Groups that a shard that stops has between two leaders. More are handed over when half of them have a new one.
+/// The number of concurrent leadership transfers during shutdown. More start when half of them have completed.
 pub const DRAIN_WINDOW: usize = 128;
 
-/// Or after so long, whatever their heirs do.
+/// The time after which more transfers start, even if the earlier ones have not completed.
 pub const DRAIN_WINDOW_WAIT: Duration = Duration::from_millis(50);
 
-/// Segments on their way to one follower, each with one chunk in flight.
+/// The number of segments shipped to one follower concurrently, each with one chunk in flight.
 pub const SHIPPED_AT_ONCE: usize = 8;
 
-/// After more failures than this, or as many timeouts in a row, a follower gets entries in place of segments.
+/// Shipping falls back to normal replication after more than this many failures or consecutive timeouts.
 pub const SHIPPING_FAILURES_MAX: u32 = 3;
 
-/// So many partitions of a shard campaign, or ask a silent follower again, in each [`STAGGER_INTERVAL`]: 3,200 a second. Without a bound, thousands of
-/// groups whose answers are late ask again and again, which makes the answers later still.
+/// The number of a shard's partitions that may campaign or probe a silent follower per [`STAGGER_INTERVAL`]: 3,200 a
+/// second. Without a bound, thousands of groups with late responses keep retrying, which delays the responses further.
 pub const STAGGERED_AT_ONCE: usize = 64;
 
-/// See [`STAGGERED_AT_ONCE`].
+/// The period to which [`STAGGERED_AT_ONCE`] applies.
 pub const STAGGER_INTERVAL: Duration = Duration::from_millis(20);

@@ -1,28 +1,28 @@
-//! How fast replicas catch up: as fast as leaves producers unharmed (docs/decisions/0025).
+//! Limits how fast lagging replicas catch up, so that producers are not slowed down (docs/decisions/0025).
 //!
-//! A shard times entries from their append to their commit. While nobody catches up, the p99 and mean of each window make the baseline. While somebody
-//! does, the rate rises if both stay near the baseline, and falls if not.
+//! A shard measures the latency from append to commit. While no replica is catching up, each window's p99 and mean form
+//! the baseline. During a catch-up, the rate rises if both stay near the baseline, and falls otherwise.
 
 use alloc::vec::Vec;
 use core::time::Duration;
 use raftline_proto::time::Monotonic;
 
-/// A token bucket whose rate follows the commit latency. One for all groups that a shard leads.
+/// A token bucket whose rate adapts to the commit latency. All groups that a shard leads share one.
 #[derive(Debug)]
 pub(crate) struct Pacer {
-    /// In bytes a second.
+    /// The refill rate, in bytes per second.
     rate: u64,
-    /// Bytes that may leave now; negative after more have left.
+    /// The number of bytes that may be sent now. Negative after an overdraft.
     tokens: i64,
     filled: Monotonic,
     window_began: Monotonic,
     latencies: Vec<Duration>,
     baseline: Option<Latency>,
-    /// Whether somebody has asked in this window, and if so, whether somebody was refused.
+    /// Whether a request was denied in this window, or `None` if there was no request.
     was_refused: Option<bool>,
 }
 
-/// Of the commits of a window.
+/// The commit latencies of one window.
 #[derive(Clone, Copy, Debug, Default)]
 struct Latency {
     p99: Duration,
@@ -36,13 +36,14 @@ impl Latency {
         Some(Self { p99, mean: latencies.iter().sum::<Duration>() / u32::try_from(latencies.len()).ok()? })
     }
 
-    /// A moving average over some eight seconds.
+    /// Updates a moving average that spans about eight seconds.
     fn towards(self, latest: Self) -> Self {
         Self { p99: (self.p99 * 31 + latest.p99) / 32, mean: (self.mean * 31 + latest.mean) / 32 }
     }
 
-    /// The mean counts, too: producers have a bounded number of requests in flight, so it bounds their throughput. Beyond that their records
-    /// queue where no broker sees it.
+    /// Returns whether the p99 or the mean is well above the baseline. The mean matters because producers bound their
+    /// requests in flight, so it limits their throughput. Further records queue in the producer, where no broker sees
+    /// them.
     fn exceeds(self, baseline: Self) -> bool {
         self.p99 > baseline.p99 * 3 / 2 + SLACK || self.mean > baseline.mean * 9 / 8 + SLACK
     }
@@ -63,7 +64,7 @@ impl Default for Pacer {
 }
 
 impl Pacer {
-    /// An entry was committed so long after its append.
+    /// Records an entry's latency from append to commit.
     pub fn observe(&mut self, now: Monotonic, latency: Duration) {
         if self.latencies.len() < LATENCIES_MAX {
             self.latencies.push(latency);
@@ -71,7 +72,7 @@ impl Pacer {
         self.end_window(now);
     }
 
-    /// How much may leave in one message to a replica that catches up; `None` if it has to wait.
+    /// Returns the size limit for the next message to a lagging replica, or `None` if the replica must wait.
     pub fn grant(&mut self, now: Monotonic) -> Option<u64> {
         self.end_window(now);
         let in_time = |span: Duration| {
@@ -84,12 +85,13 @@ impl Pacer {
         (self.tokens > 0).then_some(MESSAGE_BYTES_MAX)
     }
 
-    /// So much has left.
+    /// Deducts the bytes that were sent.
     pub fn spend(&mut self, bytes: u64) {
         self.tokens = self.tokens.saturating_sub_unsigned(bytes);
     }
 
-    /// A log that somebody catches up with has grown. That comes on top of the rate, or a busy log would never be caught up with.
+    /// Adds tokens for the growth of a log that a replica is catching up with. Otherwise a busy log could outrun the
+    /// replica forever.
     pub fn credit(&mut self, bytes: u64) {
         self.tokens = self.tokens.saturating_add_unsigned(bytes).min(CREDIT_MAX.max(self.tokens));
     }
@@ -101,7 +103,7 @@ impl Pacer {
         self.window_began = now;
         let latest = Latency::of(&mut self.latencies);
         self.latencies.clear();
-        // What is still slow at the lowest rate is the producers' own doing.
+        // Latency that stays high at the lowest rate is caused by the producers themselves.
         if let Some(latest) = latest.filter(|_| self.was_refused.is_none() || self.rate == RATE_MIN) {
             self.baseline = Some(self.baseline.map_or(latest, |baseline| baseline.towards(latest)));
         }
@@ -119,11 +121,11 @@ impl Pacer {
 
 const WINDOW: Duration = Duration::from_millis(250);
 const LATENCIES_MAX: usize = 4096;
-/// So much more than the baseline allows harms nobody.
+/// The extra latency that is tolerated on top of the scaled baseline.
 const SLACK: Duration = Duration::from_millis(1);
-/// Tokens are saved for so long: a leader that was refused asks again within it.
+/// Tokens accumulate for at most this long. A denied leader asks again within this time.
 const BURST: Duration = Duration::from_millis(50);
-/// Live appends wait behind one such message at most.
+/// The size limit of a paced message. Live appends wait behind at most one such message.
 pub(crate) const MESSAGE_BYTES_MAX: u64 = 256 << 10;
 const CREDIT_MAX: i64 = 8 << 20;
 const RATE_MIN: u64 = 4 << 20;
@@ -134,7 +136,8 @@ const RATE_MAX: u64 = 16 << 30;
 mod tests {
     use super::*;
 
-    /// MiB that leave in the last of forty seconds of catching up, where commits take so many milliseconds at so many MiB a second.
+    /// Returns the MiB sent in the last of 40 seconds of catch-up. `latency_ms` maps the rate in MiB/s to the commit
+    /// latency.
     fn settles_at(latency_ms: impl Fn(u64) -> Option<u64>) -> u64 {
         let (mut pacer, mut sent) = (Pacer::default(), 0);
         for ms in (0..42_000).step_by(10) {
@@ -151,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn catching_up_takes_what_producers_leave_over() {
+    fn catch_up_uses_the_capacity_that_producers_leave() {
         for spare in [10, 50, 400] {
             let rate = settles_at(|rate| Some(if rate > spare { 40 } else { 4 }));
             assert!(
@@ -162,7 +165,7 @@ mod tests {
         assert!(settles_at(|_| None) > 10_000, "nobody produces");
         assert!(
             settles_at(|rate| Some(if rate > 0 { 40 } else { 4 })) > 100,
-            "producers have become slower by themselves"
+            "the latency does not depend on the catch-up rate"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! A topic partition: idempotent producers, parked produces and parked fetches. What it decides stands in
+//! A topic partition's state and its handling of log and leadership events. Requests are handled in submodules such as
 //! `produce.rs` and `fetch.rs`.
 
 pub(crate) mod catch_up;
@@ -38,29 +38,30 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::LogStart;
 use retention::RetentionState;
 
-/// One partition's state beside its log and its Raft state.
+/// A partition's state, apart from its log and its Raft state.
 #[derive(Debug)]
 pub(crate) struct Partition {
     pub topic: TopicId,
     pub index: PartitionIndex,
     pub settings: Settings,
     pub producers: Producers,
-    /// Commit indexes with the time when each was reached here, by which producers expire.
+    /// Samples of when this replica reached each commit index, used to expire producers.
     pub producer_ages: Marks,
     /// Produces that wait for the commit.
     pub quorum: Parking<Receipt>,
-    /// Produces that wait until a majority has them in memory.
+    /// Produces that wait until a majority has their batch in memory.
     pub memory: Parking<Receipt>,
-    /// Produces that wait for the leader's own disk.
+    /// Produces that wait for the leader's own fsync.
     pub leader: Parking<Receipt>,
-    /// A majority holds entries through here in memory; only while leading.
+    /// The last entry that a majority holds in memory. Maintained only while leading.
     pub received: Index,
     pub fetches: ParkedFetches,
-    /// What waits until this leader is sure of itself.
+    /// Queries that wait for confirmed leadership.
     pub questions: Questions,
-    /// Deletions of records that wait for the commit.
+    /// Record deletions that wait for the commit.
     pub deletions: Parking<()>,
-    /// Bytes of all batches committed since the group was opened: the clock by which parked fetches wake.
+    /// The bytes of all batches committed since the group opened. Parked fetches wake when this reaches their
+    /// threshold.
     pub committed_bytes: u64,
     pub retention: RetentionState,
     pub compaction: Compaction,
@@ -95,7 +96,7 @@ impl Partition {
         }
     }
 
-    /// An entry was appended to the log, here or by the leader.
+    /// Tracks the producer state of an entry that was appended, by this replica or by the leader.
     pub fn appended(&mut self, entry: &TailEntry) {
         match &entry.body {
             TailBody::Data(info) => self.producers.appended(entry.id, entry.base_offset, info),
@@ -104,7 +105,7 @@ impl Partition {
         }
     }
 
-    /// An entry was cut off again.
+    /// Reverts the producer state of a truncated entry.
     pub fn dropped(&mut self, entry: &TailEntry) {
         match &entry.body {
             TailBody::Data(info) => self.producers.dropped(entry.id, info),
@@ -113,7 +114,8 @@ impl Partition {
         }
     }
 
-    /// An entry was committed. Each exactly once, in log order.
+    /// Applies a committed entry and answers the requests that waited for it. Called exactly once per entry, in log
+    /// order.
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         match &entry.body {
             TailBody::Command(command) => self.obey((entry.id, entry.base_offset), command, context),
@@ -129,14 +131,14 @@ impl Partition {
         }
     }
 
-    /// The commit index moved, and all through it was applied.
+    /// Wakes waiting fetches and queries, after the newly committed entries have been applied.
     pub fn commit_moved<P>(&mut self, context: &mut Context<'_, '_, P>) {
         self.note_producer_age(context);
         self.wake_fetches(context);
         self.answer_questions(context);
     }
 
-    /// This replica leads now.
+    /// Initialises the leader's state when this replica becomes the leader.
     pub fn leads(&mut self) {
         self.received = Index::ZERO;
         self.forget_rounds();
@@ -145,7 +147,7 @@ impl Partition {
         self.retention.look_anew();
     }
 
-    /// This replica leads no more: everybody who waits for it as the leader is answered.
+    /// Fails all waiting requests when this replica steps down.
     pub fn follows<P>(&mut self, leader: Option<NodeId>, context: &mut Context<'_, '_, P>) {
         self.received = Index::ZERO;
         let (term, effects) = (context.term(), context.effects());
@@ -156,12 +158,13 @@ impl Partition {
         self.refuse_questions(&why, effects);
     }
 
-    /// The topic is deleted: what has been appended will never be read.
+    /// Fails the waiting produces because the topic was deleted. Their batches will never be read.
     pub fn refuse_writers<P>(&mut self, context: &mut Context<'_, '_, P>) {
         self.refuse_produces(&ProduceError::UnknownGroup, context.effects());
     }
 
-    /// The replica is closed or goes: everybody who waits hears it. What it has appended, the others may yet commit.
+    /// Fails all waiting requests because the replica is being closed or removed. The other replicas may still commit
+    /// its appended entries.
     pub fn refuse_all<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         self.refuse_produces(&ProduceError::LeadershipLost { leader: None }, effects);
         self.refuse_fetches(&FetchError::UnknownGroup, effects);
@@ -169,7 +172,7 @@ impl Partition {
         self.refuse_deletions_from(Index::ZERO, &DeleteError::UnknownGroup, effects);
     }
 
-    /// The disk refused the entries at `lost` and later.
+    /// Fails the requests that wait for entries at `lost` or later, which the disk rejected.
     pub fn refused_by_disk<P>(&mut self, lost: Index, context: &mut Context<'_, '_, P>) {
         let why = match context.admission().disk {
             DiskSpace::Low { free_bytes, reserve_bytes } => {
@@ -181,7 +184,7 @@ impl Partition {
         self.refuse_deletions_from(lost, &DeleteError::Busy, context.effects());
     }
 
-    /// The log was thrown away and begins anew; `applied` is the last entry that was applied here, of the old one.
+    /// Handles a log that was discarded and restarts at `start`. `applied` is the last entry applied from the old log.
     pub fn reset(&mut self, start: LogStart, applied: Index) {
         self.compaction.reset();
         self.machine_snapshots.reset();
@@ -190,19 +193,19 @@ impl Partition {
         }
     }
 
-    /// The topic's configs are these now. Says whether they are others than before.
+    /// Applies the topic's configs, and returns whether they changed.
     pub fn configure(&mut self, settings: Settings) -> bool {
         if self.settings == settings {
             return false;
         }
         self.settings = settings;
-        // What was to stay may go now, without anything being written.
+        // New limits can make records eligible for removal even though nothing was written.
         self.retention.look_anew();
         self.compaction.look_anew();
         true
     }
 
-    /// Answers those that waited too long.
+    /// Answers the requests whose deadline has passed.
     pub fn time_out<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let now = context.now().monotonic;
         self.time_out_produces(now, context.effects());
@@ -213,23 +216,23 @@ impl Partition {
         }
     }
 
-    /// When somebody has waited too long, or a compaction is to be tried again.
+    /// Returns when the next request times out or a failed compaction is retried.
     pub fn deadline(&self, group: &Group) -> Option<Monotonic> {
         let compaction = group.status().and_then(|status| self.compaction.deadline(status.durable));
         self.first_deadline().into_iter().chain(compaction).min()
     }
 
-    /// How many requests that change the log wait here.
+    /// Returns the number of waiting produces and record deletions.
     pub fn parked_writes(&self) -> usize {
         self.parked_produces() + self.deletions.len()
     }
 
-    /// How many produces wait here.
+    /// Returns the number of waiting produces, over all durability levels.
     pub fn parked_produces(&self) -> usize {
         self.quorum.len() + self.memory.len() + self.leader.len()
     }
 
-    /// What waiting requests take in all their collections.
+    /// Returns the total size of the collections of waiting requests, for leak checks.
     pub fn places(&self) -> usize {
         let produces = [&self.quorum, &self.memory, &self.leader];
         let produces: usize = produces.into_iter().map(Parking::places).sum();
@@ -237,7 +240,7 @@ impl Partition {
         produces + waiting + self.machine_snapshots.places()
     }
 
-    /// When the first of them gives up.
+    /// Returns the earliest deadline of any waiting request.
     fn first_deadline(&self) -> Option<Monotonic> {
         [
             self.quorum.first_deadline(),

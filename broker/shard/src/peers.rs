@@ -1,4 +1,4 @@
-//! What a shard knows of the other nodes.
+//! A shard's view of which brokers are up and healthy, and of whether the local clock can be trusted.
 
 use crate::config::Timings;
 use crate::types::Condition;
@@ -8,16 +8,16 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 
-/// The nodes that answer, this one among them, and how they are.
+/// The live brokers, including this one, and their reported health.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peers {
     alive: BTreeSet<NodeId>,
     conditions: BTreeMap<NodeId, Condition>,
-    /// Since when each of them answers and nothing is wrong with it.
+    /// The time since which each healthy broker has been up and healthy.
     well_since: BTreeMap<NodeId, Monotonic>,
-    /// The distance of this node's wall clock from its monotonic one, in milliseconds, when it was looked at last,
+    /// The offset of this broker's wall clock from its monotonic clock at the last check, in milliseconds.
     wall_distance: Option<i64>,
-    /// and until when it is doubted since it was another one before.
+    /// The time until which the wall clock is distrusted, after a jump.
     clock_doubted: Option<Monotonic>,
 }
 
@@ -26,48 +26,48 @@ impl Peers {
         Self { alive: [own].into_iter().collect(), ..Self::default() }
     }
 
-    /// The nodes that answer.
+    /// Returns the brokers that are up.
     pub fn alive(&self) -> &BTreeSet<NodeId> {
         &self.alive
     }
 
-    /// Whether the node answers, and its replica of the group goes on.
+    /// Returns whether the broker is up and its shard for `group` is not stuck.
     pub fn reaches(&self, node: NodeId, group: GroupId) -> bool {
         let is_stuck = |condition: &Condition| condition.is_stuck(group);
         self.alive.contains(&node) && !self.conditions.get(&node).is_some_and(is_stuck)
     }
 
-    /// Whether the node has said that it knows a feature level.
+    /// Returns whether the broker has reported that it supports a feature level.
     pub fn knows(&self, node: NodeId, level: u32) -> bool {
         self.conditions.get(&node).is_some_and(|condition| condition.feature_level_max >= level)
     }
 
-    /// Whether the node's disk takes records, as far as is known.
+    /// Returns true unless the broker has reported a full disk.
     pub fn has_room(&self, node: NodeId) -> bool {
         self.conditions.get(&node).is_none_or(|condition| !condition.full)
     }
 
-    /// Whether this node's wall clock can be trusted, as its pulse says, by [`Peers::watch_clock`], and by what it shows `now`: a commit, too,
-    /// can have a partition look at the age of its records.
+    /// Returns whether this broker's wall clock can be trusted, according to the heartbeat thread,
+    /// [`Peers::watch_clock`] and `now`. `now` is checked because a commit can also trigger a retention check.
     pub fn is_clock_right(&self, own: NodeId, now: Now, timings: &Timings) -> bool {
         self.clock_doubted.is_none()
             && !self.has_clock_jumped(now, timings)
             && !self.conditions.get(&own).is_some_and(|condition| condition.clock_off)
     }
 
-    /// Since it was watched last.
+    /// Returns whether the wall clock has jumped since the last check.
     fn has_clock_jumped(&self, now: Now, timings: &Timings) -> bool {
         let moved = self.wall_distance.map_or(0, |before| wall::distance(now).abs_diff(before));
         u128::from(moved) > timings.clock_off_max.as_millis()
     }
 
-    /// Notes how this node's wall clock is at the start.
+    /// Records the wall clock's initial offset, on the first call only.
     pub fn note_clock(&mut self, now: Now) {
         self.wall_distance.get_or_insert_with(|| wall::distance(now));
     }
 
-    /// Looks at this node's wall clock before it decides anything: the pulse tells of a jump, but perhaps only a moment
-    /// later.
+    /// Checks for a wall clock jump before a time-based decision. The heartbeat thread also reports jumps, but possibly
+    /// a moment later.
     pub fn watch_clock(&mut self, now: Now, timings: &Timings) {
         if self.has_clock_jumped(now, timings) {
             self.clock_doubted = Some(now.monotonic + timings.clock_settle);
@@ -76,12 +76,12 @@ impl Peers {
         self.clock_doubted.take_if(|until| *until <= now.monotonic);
     }
 
-    /// How the nodes are, as far as is known.
+    /// Returns the last reported health of each broker.
     pub fn conditions(&self) -> &BTreeMap<NodeId, Condition> {
         &self.conditions
     }
 
-    /// Since when the node answers, and takes records on all its shards.
+    /// Returns the time since which the broker has been up and healthy.
     pub fn well_since(&self, node: NodeId) -> Option<Monotonic> {
         self.well_since.get(&node).copied()
     }
@@ -112,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clock_that_has_jumped_is_not_right_before_anybody_has_watched_it() {
+    fn a_clock_jump_is_detected_before_the_next_periodic_check() {
         let (mut peers, timings) = (Peers::default(), Timings::default());
         let at = |ms| Now { wall: raftline_proto::time::Timestamp(ms), ..Now::default() };
         peers.note_clock(at(1_000_000));

@@ -1,9 +1,9 @@
-//! The pulse of a node: what keeps node pairs informed that they live (docs/decisions/0003). One small message per pair and interval,
-//! however many groups the pair shares.
+//! Heartbeats and failure detection between brokers (docs/decisions/0003). Each broker sends each peer one small
+//! message per interval, however many groups they share.
 //!
-//! It beats beside the shards, not on one of them: a shard whose thread or disk hangs must not keep the others from being
-//! heard, nor be covered by their signs of life. Each sign says which of the sender's shards do not go on; whoever hears it
-//! lets those shards' groups look for other leaders, and no others.
+//! Heartbeats run outside the shards. A shard whose thread or disk hangs must neither silence the other shards nor be
+//! hidden by their heartbeats. Each heartbeat lists the sender's stuck shards, and the receiver lets only those shards'
+//! groups elect new leaders.
 
 use crate::config::Timings;
 use crate::limits::FEATURE_LEVEL_MAX;
@@ -15,44 +15,44 @@ use core::time::Duration;
 use raftline_proto::ids::{BootId, NodeId};
 use raftline_proto::time::{Monotonic, Now, Timestamp};
 
-/// What a node says of itself with each sign of life.
+/// The content of one heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sign {
-    /// The time as the sender knows it: its wall clock, or, while that is doubted, what it should say.
+    /// The sender's wall clock time, corrected by the estimated error while that clock is distrusted.
     pub wall: Timestamp,
-    /// How many records the sender's disk has on record, since it was formatted. A peer that comes with less than it told
-    /// has an older disk.
+    /// The number of records written to the sender's disk since it was formatted. A peer that returns with a lower
+    /// number has an older disk.
     pub recorded: u64,
-    /// Whether the sender has not heard the receiver for as long as makes a node count as down: it does not follow what that
-    /// one says, and votes for others.
+    /// True if the sender has not heard the receiver for the heartbeat timeout. It then does not follow the receiver,
+    /// and votes for others.
     pub deaf: bool,
-    /// How the sender is.
+    /// The sender's current health.
     pub condition: Condition,
-    /// When it was sent, by the sender's own clock.
+    /// The time of sending, on the sender's monotonic clock.
     pub sent: Monotonic,
-    /// What the sender heard last of the receiver: so that one learns how long the way there and back takes.
+    /// The last heartbeat that the sender got from the receiver, which lets the receiver measure the round-trip time.
     pub echo: Option<Echo>,
 }
 
-/// A sign of life, on its way back.
+/// A heartbeat's timestamp, returned to its sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Echo {
-    /// As [`Sign::sent`] said.
+    /// The original [`Sign::sent`] value.
     pub sent: Monotonic,
-    /// For how long it was kept since it came.
+    /// The time between receiving the heartbeat and sending the echo.
     pub held: Duration,
 }
 
-/// What a node sees of itself when its pulse beats.
+/// The local measurements that go into a heartbeat.
 #[derive(Clone, Copy, Debug)]
 pub struct Vitals<'a> {
-    /// What each of its shards is at.
+    /// The activity of each shard.
     pub shards: &'a [ShardVitals],
-    /// When its disk finished a sync last, whoever asked for it.
+    /// When the disk last completed any fsync.
     pub synced: Option<Monotonic>,
-    /// Since when the disk has been asked for a sync that no shard needs: only to see whether it goes on.
+    /// When the pending probe fsync started. A probe only checks that the disk responds.
     pub probe: Option<Monotonic>,
-    /// Whether the disk takes no records.
+    /// Whether the disk is too full to accept records.
     pub full: bool,
     /// See [`Condition::metadata_closed`].
     pub metadata_closed: bool,
@@ -60,39 +60,31 @@ pub struct Vitals<'a> {
     pub recorded: u64,
 }
 
-/// What a shard is at when the pulse beats.
+/// A shard's activity at the time of a heartbeat.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ShardVitals {
-    /// How many turns it has begun.
+    /// The number of turns that the shard has started.
     pub turns: u64,
-    /// Since when it has been at its present turn, if it is at one.
+    /// When the current turn started, if one is running.
     pub turn: Option<Monotonic>,
-    /// Since when a sync of its has been in flight, if one is.
+    /// When the shard's pending fsync started, if there is one.
     pub sync: Option<Monotonic>,
-    /// Whether something waits for its next turn.
+    /// Whether events are waiting for the shard's next turn.
     pub has_work: bool,
 }
 
-/// What the pulse wants done.
+/// An action that the heartbeat monitor asks its driver to perform.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Beat {
-    /// Send a sign of life.
-    Send {
-        to: NodeId,
-        /// What it says.
-        sign: Sign,
-    },
-    /// Tell all shards of this node.
-    Tell {
-        peer: NodeId,
-        /// What was found out.
-        change: LivenessChange,
-    },
-    /// The way to the peer and back took so long, with what either's threads added.
+    /// Send a heartbeat to a peer.
+    Send { to: NodeId, sign: Sign },
+    /// Report a liveness change to all local shards.
+    Tell { peer: NodeId, change: LivenessChange },
+    /// Record the round-trip time to a peer, including scheduling delays on both sides.
     RoundTrip { peer: NodeId, took: Duration },
 }
 
-/// What this node knows of its peers, and when it tells them that it lives.
+/// Tracks the liveness of this broker's peers, and schedules its own heartbeats.
 #[derive(Debug)]
 pub struct Pulse {
     own: NodeId,
@@ -100,44 +92,45 @@ pub struct Pulse {
     replicas_max: u32,
     timings: Timings,
     peers: BTreeMap<NodeId, Peer>,
-    /// How this node is, as last said.
+    /// This broker's health, as last reported.
     condition: Condition,
     wall: WallClock,
     next_beat: Monotonic,
-    /// Since when it has beaten in time: before that, nothing here may have had a core.
+    /// The time since which ticks have been punctual. Before it, the whole process may have been starved of CPU.
     awake_since: Monotonic,
-    /// When a peer whose connection broke counts as down. Invariant: one item for each peer with a grace.
+    /// When each disconnected peer will be considered down. Invariant: one item for each peer in a grace period.
     graces: BTreeSet<(Monotonic, NodeId)>,
-    /// When it began to listen.
+    /// When the monitor started listening.
     began: Monotonic,
-    /// Of each shard that has work and has not begun a turn since: how many it had begun, and since when.
+    /// For each shard with waiting work: its turn count, and the time since which that count has not changed.
     waiting: Vec<Option<(u64, Monotonic)>>,
-    /// Up with each beat that finds a sync overdue, down with each other; from 0 to [`SLOW_BEATS`].
+    /// A counter from 0 to [`SLOW_BEATS`]. It rises with each tick that finds an overdue fsync, and falls with every
+    /// other tick.
     slowness: u32,
     stopping: bool,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Peer {
-    /// The process last heard of.
+    /// The boot id in the peer's last heartbeat.
     boot: Option<BootId>,
-    /// When it was last heard of; `None` while it is silent.
+    /// When the peer was last heard from, or `None` while it is silent.
     heard: Option<Monotonic>,
-    /// Whether it said last that it does not hear this node.
+    /// Whether the peer last reported that it does not hear this broker.
     deaf: bool,
-    /// Whether it counts as up: it is heard, and hears this node.
+    /// True if this broker and the peer hear each other.
     is_up: bool,
     grace: Option<Monotonic>,
     condition: Condition,
-    /// How far the time that it told was from this node's monotonic clock when it was last heard, in milliseconds: a jump of
-    /// this node's own wall clock does not change that.
+    /// The offset of the peer's reported time from the local monotonic clock, in milliseconds. A jump of the local wall
+    /// clock does not affect it.
     wall: Option<i64>,
-    /// When its last sign of life was sent, by its clock, and when that came. Gone once it is on its way back.
+    /// When the peer's last heartbeat was sent, by its clock, and when it arrived. Cleared once it is echoed.
     sign: Option<(Monotonic, Monotonic)>,
 }
 
 impl Pulse {
-    /// The pulse of a node with so many shards, before it has heard of anybody. `now` is the right time as far as it is known.
+    /// Creates a monitor that has not heard from any peer yet. The wall clock in `now` is assumed to be correct.
     pub fn new(
         own: NodeId,
         shards: u32,
@@ -165,49 +158,49 @@ impl Pulse {
         pulse
     }
 
-    /// The process is about to stop. The next beat says so, and is due now.
+    /// Announces that the process is about to stop, in a heartbeat that is due immediately.
     pub fn announce_stop(&mut self, now: Monotonic) {
         (self.stopping, self.next_beat) = (true, self.next_beat.min(now));
     }
 
-    /// What this node said of itself last.
+    /// Returns this broker's health, as last reported.
     #[must_use]
     pub const fn condition(&self) -> &Condition {
         &self.condition
     }
 
-    /// Says how many replicas this node can hold.
+    /// Sets the replica limit that this broker reports.
     #[must_use]
     pub fn holding(self, replicas_max: u32) -> Self {
         Self { replicas_max, ..self }
     }
 
-    /// The wall clock was found wrong, or was set to another time, before this process began.
+    /// Starts with a distrusted wall clock, because it was found wrong or was changed before this process started.
     #[must_use]
     pub fn doubting_its_clock(mut self, found: ClockDoubt) -> Self {
         self.wall.doubt(found);
         self
     }
 
-    /// What is wrong with this node's wall clock, if it cannot be trusted.
+    /// Returns the wall clock's suspected error, or `None` if the clock is trusted.
     #[must_use]
     pub fn clock_doubt(&self) -> Option<ClockDoubt> {
         self.wall.doubted()
     }
 
-    /// Whoever looks after this node has set its wall clock right.
+    /// Trusts the wall clock again, after an operator has corrected it.
     pub fn trust_clock(&mut self, now: Now) {
         self.wall.trust(now);
     }
 
-    /// More nodes to keep in touch with; known ones stay as they are.
+    /// Adds peers to monitor. Known peers keep their state.
     pub fn learn(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         for node in nodes.into_iter().filter(|node| *node != self.own) {
             self.peers.entry(node).or_default();
         }
     }
 
-    /// A sign of life came at `now`.
+    /// Handles a heartbeat that arrived at `now`.
     pub fn heard(&mut self, from: NodeId, boot: BootId, sign: Sign, now: Now, beats: &mut Vec<Beat>) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         let restarted = peer.boot.replace(boot).is_some_and(|known| known != boot);
@@ -216,20 +209,21 @@ impl Pulse {
         peer.deaf = sign.deaf;
         peer.wall = Some(wall::distance(Now { wall: sign.wall, ..now }));
         peer.sign = Some((sign.sent, now.monotonic));
-        // What a process before this one sent may come back to it, with a time that this one's clock has yet to reach.
+        // Ignore an echo from the future: it answers a heartbeat of this broker's previous process.
         if let Some(echo) = sign.echo.filter(|echo| echo.sent + echo.held <= now.monotonic) {
             let took = now.monotonic.since(echo.sent + echo.held);
             beats.push(Beat::RoundTrip { peer: from, took });
         }
         if changed {
-            // First of all: what comes up with a stuck shard is not up for that shard's groups.
+            // Report the health first, so that a peer that comes up with a stuck shard is never up for that shard's
+            // groups.
             let change = LivenessChange::Condition(peer.condition.clone());
             beats.push(Beat::Tell { peer: from, change });
         }
         self.answers(from, now.monotonic, restarted, beats);
     }
 
-    /// A connection to the peer was made, perhaps anew: both have heard each other.
+    /// Handles a new connection to a peer, which proves that both sides hear each other.
     pub fn connected(&mut self, to: NodeId, now: Monotonic, beats: &mut Vec<Beat>) {
         if let Some(peer) = self.peers.get_mut(&to) {
             peer.deaf = false;
@@ -248,7 +242,7 @@ impl Pulse {
         }
     }
 
-    /// A connection broke: the peer has a short while to be heard of again.
+    /// Starts a short grace period for a peer whose connection broke.
     pub fn disconnected(&mut self, from: NodeId, now: Monotonic) {
         let Some(peer) = self.peers.get_mut(&from) else { return };
         if peer.heard.is_some() && peer.grace.is_none() {
@@ -258,7 +252,7 @@ impl Pulse {
         }
     }
 
-    /// The peer's host says that nothing listens there: its process is gone.
+    /// Marks a peer as down at once, because a refused connection means that its process is gone.
     pub fn refused(&mut self, by: NodeId, beats: &mut Vec<Beat>) {
         let Some(peer) = self.peers.get_mut(&by) else { return };
         if let Some(grace) = peer.grace.take() {
@@ -268,27 +262,26 @@ impl Pulse {
         peer.judge(by, beats);
     }
 
-    /// How many peers it waits for whose connections broke.
+    /// Returns the number of disconnected peers that are in their grace period.
     #[must_use]
     pub fn waiting(&self) -> usize {
         self.graces.len()
     }
 
-    /// When [`Pulse::tick`] is next due.
+    /// Returns when [`Pulse::tick`] is next due.
     #[must_use]
     pub fn deadline(&self) -> Monotonic {
         let grace = self.graces.first().map(|(grace, _)| *grace);
         grace.map_or(self.next_beat, |grace| grace.min(self.next_beat))
     }
 
-    /// Looks for peers that fell silent, and sends signs of life when they are due.
+    /// Detects peers that have timed out, and sends the heartbeats that are due.
     pub fn tick(&mut self, now: Now, vitals: Vitals<'_>, beats: &mut Vec<Beat>) {
         let Vitals { full, metadata_closed, recorded, .. } = vitals;
         let Now { monotonic, wall } = now;
         let late = monotonic.since(self.next_beat);
         if late >= self.timings.alive_interval {
-            // Nobody listened here meanwhile, be it that the process was stopped or had no core: that is not the peers'
-            // silence.
+            // Time during which this process was paused or starved of CPU does not count toward a peer's timeout.
             self.excuse(late, monotonic);
             self.awake_since = monotonic;
         }
@@ -303,7 +296,7 @@ impl Pulse {
         if monotonic < self.next_beat {
             return;
         }
-        // Alone it only looks at its own clock and shards.
+        // A broker without peers only checks its own clock and shards, so it can tick less often.
         let beats_apart = if self.peers.is_empty() { LONELY_INTERVALS } else { 1 };
         self.next_beat = monotonic + self.timings.alive_interval * beats_apart;
         for (node, peer) in &mut self.peers {
@@ -341,13 +334,13 @@ impl Pulse {
         };
         if self.condition != condition {
             self.condition.clone_from(&condition);
-            // Its own shards hear of it, too: one whose disk alone hangs can still give up what it leads.
+            // Tell the local shards too: one whose disk hangs but whose thread runs can still resign its leaderships.
             let change = LivenessChange::Condition(condition.clone());
             beats.push(Beat::Tell { peer: self.own, change });
         }
         let ahead = self.wall.doubted().and_then(|doubt| doubt.ahead).unwrap_or(0);
         let wall = Timestamp(wall.get().saturating_sub(ahead));
-        // One that has not been heard yet may be about to.
+        // Do not report a peer as unheard before listening for a full heartbeat timeout.
         let has_listened = monotonic.since(self.began.max(self.awake_since)) >= self.timings.alive_lapse;
         beats.extend(self.peers.iter_mut().map(|(to, peer)| {
             let (deaf, condition) = (has_listened && peer.heard.is_none(), condition.clone());
@@ -357,8 +350,8 @@ impl Pulse {
         }));
     }
 
-    /// The shards that do not go on: they have been at one turn or one sync for too long, do not begin a turn though they have
-    /// work, or have a disk under them that finishes nothing any more.
+    /// Returns the stuck shards. A shard is stuck if one turn or fsync takes too long, if it has work but starts no
+    /// turn, or if the disk completes no fsync at all.
     fn stuck(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> Vec<u32> {
         let Vitals { shards, synced, probe, .. } = vitals;
         let asked = shards.iter().filter_map(|shard| shard.sync).chain(*probe).min();
@@ -377,7 +370,7 @@ impl Pulse {
         stuck
     }
 
-    /// Whether syncs are overdue most of the time. It takes as many beats to get out of that as into it.
+    /// Returns whether fsyncs are overdue most of the time. Leaving that state takes as many ticks as entering it.
     fn is_slow(&mut self, now: Monotonic, vitals: &Vitals<'_>) -> bool {
         let oldest = vitals.shards.iter().filter_map(|shard| shard.sync).min();
         let is_overdue = oldest.is_some_and(|since| {
@@ -404,7 +397,7 @@ impl Pulse {
 }
 
 impl Peer {
-    /// Tells whether it counts as up or down, if that has changed; says whether it has.
+    /// Reports the peer as up or down if its state changed, and returns whether it did.
     fn judge(&mut self, node: NodeId, beats: &mut Vec<Beat>) -> bool {
         let is_up = self.heard.is_some() && !self.deaf;
         let has_changed = is_up != core::mem::replace(&mut self.is_up, is_up);
@@ -416,12 +409,12 @@ impl Peer {
     }
 }
 
-/// A sync is overdue after this fraction of the time that makes its shard stuck: 100 ms by default.
+/// An fsync is overdue after this fraction of the stuck timeout: 100 ms by default.
 const OVERDUE_FRACTION: u32 = 20;
-/// 5 s by default.
+/// The net number of ticks with an overdue fsync that marks a disk as slow: 5 s by default.
 const SLOW_BEATS: u32 = 50;
 
-/// So many intervals pass between two looks where there are no peers.
+/// The number of heartbeat intervals between ticks when there are no peers.
 const LONELY_INTERVALS: u32 = 10;
 
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! This node's replica of a group: the group, and what it is for. Whatever the group's engine says to an event is carried out
-//! here, and the kind hears what concerns it, in the order in which it happened.
+//! This broker's replica of a group, which joins the Raft group to its kind. It carries out Raft's outputs for each
+//! event, and passes the relevant ones to the kind in order.
 
 use crate::coordinator::Coordinator;
 use crate::group::context::Context;
@@ -19,7 +19,7 @@ use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Offset};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{Alarm, Input, LogStart, Message, Output, ReplicateOutcome, Replicated};
 
-/// A Raft group on this node, and what it is for.
+/// A Raft group on this broker, together with its partition or controller state.
 #[derive(Debug)]
 pub(crate) struct Replica {
     pub group: Group,
@@ -27,7 +27,7 @@ pub(crate) struct Replica {
 }
 
 impl Replica {
-    /// Has a partition do something. Says whether this is one.
+    /// Runs `ask` on the partition and processes Raft's outputs. Returns false if this group is not a partition.
     pub fn ask_partition<P>(
         &mut self,
         turn: &mut Turn<'_, P>,
@@ -39,7 +39,7 @@ impl Replica {
         true
     }
 
-    /// Has the coordinator do something. Says whether this is it.
+    /// Runs `ask` on the controller and processes Raft's outputs. Returns false if this is not the metadata group.
     pub fn ask_coordinator<P>(
         &mut self,
         turn: &mut Turn<'_, P>,
@@ -51,7 +51,7 @@ impl Replica {
         true
     }
 
-    /// Tells the kind something, and carries out what it may have proposed.
+    /// Runs `tell` on the kind, and processes anything that it proposed.
     pub fn tell<P, R>(
         &mut self,
         turn: &mut Turn<'_, P>,
@@ -64,15 +64,14 @@ impl Replica {
         told
     }
 
-    /// Feeds the engine with something that brings no entries.
+    /// Feeds Raft an input that carries no entries.
     pub fn step<P>(&mut self, input: Input<'_>, turn: &mut Turn<'_, P>) {
         if self.group.step(input, turn) {
             self.settle(None, turn);
         }
     }
 
-    /// A peer's message, and the entries that came beside it. The transport has checked who sent it, and the checksums of
-    /// what came with it.
+    /// Handles a peer's Raft message and its entries. The transport has verified the sender and the checksums.
     pub fn message<P>(
         &mut self,
         from: NodeId,
@@ -85,7 +84,7 @@ impl Replica {
             return;
         }
         let belongs = entries.iter().all(|entry| self.kind.accepts(&entry.body));
-        let foreign = ShardAlarm::Unexpected("an entry of a kind that does not belong into this group");
+        let foreign = ShardAlarm::Unexpected("a peer sent an entry of a type that this group cannot contain");
         let checked =
             if belongs { self.group.check_entries(&entries, payload.is_some()) } else { Err(foreign) };
         if let Err(alarm) = checked {
@@ -99,7 +98,7 @@ impl Replica {
         }
     }
 
-    /// Another replica asks or answers something beside Raft.
+    /// Handles a non-Raft message from another replica.
     pub fn side_message<P>(
         &mut self,
         from: NodeId,
@@ -135,13 +134,14 @@ impl Replica {
         }
     }
 
-    /// Gives leadership up, to nobody in particular.
+    /// Steps down as the leader, without choosing a successor.
     pub fn resign<P>(&mut self, turn: &mut Turn<'_, P>) {
         self.group.resign(turn);
         self.settle(None, turn);
     }
 
-    /// Who is to lead a partition instead of this replica. The coordinator's leader may be anywhere.
+    /// Returns the preferred leader, if this replica leads a partition in its place. The metadata group has no
+    /// preferred leader.
     pub fn stands_in_for(&self) -> Option<NodeId> {
         match self.kind {
             Kind::Partition(_) => self.group.stands_in_for(),
@@ -149,7 +149,7 @@ impl Replica {
         }
     }
 
-    /// Begins to hand leadership over; says whether a hand-over is under way.
+    /// Starts a leadership transfer, and returns whether one is in progress.
     pub fn hand_over<P>(&mut self, to: Option<NodeId>, turn: &mut Turn<'_, P>) -> bool {
         if self.group.leading.is_none() {
             return false;
@@ -158,7 +158,7 @@ impl Replica {
         self.group.is_transferring()
     }
 
-    /// Ends a batch of events: what it brought leaves now.
+    /// Finishes the turn: advances reassignments, reads and shipments, and sends the accumulated messages.
     pub fn end_turn<P>(&mut self, feature_level: u32, turn: &mut Turn<'_, P>) {
         self.group.follow_recovery(turn);
         if let Some(partition) = self.kind.partition() {
@@ -186,7 +186,7 @@ impl Replica {
         }
     }
 
-    /// Holds back what the engine has ordered for followers that catch up, where they get segments or the pacer says so.
+    /// Withholds or limits replication to lagging followers that receive segments instead, or are limited by the pacer.
     fn pace<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(status) = self.group.status().filter(|status| status.leads()) else { return };
         if let Some(partition) = self.kind.partition_mut() {
@@ -217,7 +217,7 @@ impl Replica {
         }
     }
 
-    /// How many bytes of entries may leave for a follower now.
+    /// Returns how many bytes of entries may be sent to a follower now, or `None` if it must wait.
     fn grant<P>(&mut self, to: NodeId, from: Index, turn: &mut Turn<'_, P>) -> Option<u64> {
         let may_send = |partition: &mut Partition| {
             partition.may_send(to, from, &mut Context::new(&mut self.group, turn))
@@ -244,7 +244,7 @@ impl Replica {
         }
     }
 
-    /// Entries have left for a follower, or have not.
+    /// Handles the executor's result of sending entries to a follower.
     pub fn replicated<P>(&mut self, replicated: Replicated, turn: &mut Turn<'_, P>) {
         if let (Some(partition), Some(status)) = (self.kind.partition_mut(), self.group.status())
             && partition.is_paced(replicated.to, &status)
@@ -256,7 +256,7 @@ impl Replica {
         self.step(Input::Replicated(replicated), turn);
     }
 
-    /// Lets the engine look at the clock, and answers requests whose time is over.
+    /// Runs Raft's timers and the repair timers, and answers expired requests.
     pub fn tick<P>(&mut self, turn: &mut Turn<'_, P>) {
         self.step(Input::Tick, turn);
         self.group.say_stepped_down(turn);
@@ -264,17 +264,17 @@ impl Replica {
         self.tell(turn, Kind::tick);
     }
 
-    /// When this replica wants to be looked at next.
+    /// Returns when this replica next needs a tick.
     pub fn deadline(&self) -> Option<Monotonic> {
         self.group.deadline().into_iter().chain(self.kind.deadline(&self.group)).min()
     }
 
-    /// The replica as operators see it.
+    /// Describes the replica for operators.
     pub fn describe(&self) -> ReplicaDescription {
         self.kind.describe(&self.group)
     }
 
-    /// Entries of the log, in order, while the group opens. Those up to `commit_hint` are applied at once.
+    /// Replays log entries in order while the group opens. Entries through `commit_hint` are applied immediately.
     pub fn replay<P>(&mut self, entries: &[EntryInfo], commit_hint: Index, turn: &mut Turn<'_, P>) {
         for entry in entries {
             if !self.group.replaying(entry) {
@@ -292,7 +292,7 @@ impl Replica {
         }
     }
 
-    /// The log is open and replayed: the group takes part from here on.
+    /// Finishes the replay and starts taking part in Raft.
     pub fn opened<P>(&mut self, found: OpenedGroup, turn: &mut Turn<'_, P>) {
         let memberships = match self.group.replayed(&found) {
             Ok(memberships) => memberships,
@@ -307,7 +307,7 @@ impl Replica {
                 return;
             }
         };
-        // The hint may be ahead of a log whose end was lost; never behind what is applied already.
+        // The hint may be beyond the end of a log that lost its tail. It is never below the applied index.
         let commit_hint = found.commit_hint.min(found.last.index);
         self.apply(commit_hint, turn);
         self.group.open(found, memberships, commit_hint, turn);
@@ -319,14 +319,14 @@ impl Replica {
         }
     }
 
-    /// The log begins at `start` now.
+    /// Handles a completed trim, after which the log begins at `start`.
     pub fn trimmed<P>(&mut self, start: LogStart, turn: &mut Turn<'_, P>) {
         self.group.tail.trimmed(start);
         self.step(Input::Trimmed { start }, turn);
         self.tell(turn, Kind::trimmed);
     }
 
-    /// The disk kept nothing after `last`, where offsets end at `next_offset`.
+    /// Rolls back the entries after `last`, which the disk rejected. The log now ends at `next_offset`.
     pub fn append_failed<P>(&mut self, last: EntryId, next_offset: Offset, turn: &mut Turn<'_, P>) {
         if self.group.status().is_none() {
             return;
@@ -338,7 +338,7 @@ impl Replica {
         self.step(Input::AppendFailed { last }, turn);
     }
 
-    /// Closes the group because its log failed or something impossible happened.
+    /// Closes the group after a storage error or a broken invariant.
     pub fn close<P>(&mut self, cause: FailureCause, reason: &str, turn: &mut Turn<'_, P>) {
         if self.group.is_closed() {
             return;
@@ -357,7 +357,8 @@ impl Replica {
         self.close(cause, &reason, turn);
     }
 
-    /// Carries out what the engine has said, and tells the kind. `received` came with what it answers.
+    /// Processes Raft's outputs and notifies the kind, until no output is left. `received` holds the entries of the
+    /// message that caused them.
     fn settle<P>(&mut self, mut received: Option<Received<P>>, turn: &mut Turn<'_, P>) {
         loop {
             self.tell_appended();
@@ -372,7 +373,7 @@ impl Replica {
                 }
                 is_elected |= self.carry_out(output, &mut received, turn);
             }
-            // The room of the scratch space is kept.
+            // Put the buffer back, to reuse its capacity.
             core::mem::swap(&mut outputs, turn.outputs);
             turn.outputs.append(&mut outputs);
             self.kind.settled(&mut Context::new(&mut self.group, turn));
@@ -385,7 +386,7 @@ impl Replica {
         }
     }
 
-    /// Carries out one output; says whether it made this replica the leader.
+    /// Carries out one output, and returns whether it made this replica the leader.
     fn carry_out<P>(
         &mut self,
         output: Output,
@@ -419,14 +420,14 @@ impl Replica {
         false
     }
 
-    /// Tells the kind which entries are new at the log's end.
+    /// Passes the newly appended entries to the kind.
     fn tell_appended(&mut self) {
         for entry in self.group.tail.take_untold() {
             self.kind.appended(entry);
         }
     }
 
-    /// Applies what is committed.
+    /// Applies the pending entries through the committed index `through`.
     fn apply<P>(&mut self, through: Index, turn: &mut Turn<'_, P>) {
         while let Some(entry) = self.group.tail.pop_committed(through) {
             self.kind.committed(&entry, &mut Context::new(&mut self.group, turn));
@@ -441,7 +442,7 @@ impl Replica {
         self.kind.reset(start, applied);
     }
 
-    /// Has everybody answered who waits for this replica as the leader.
+    /// Fails the requests that need a leader, if this replica was leading.
     fn stop_leading<P>(&mut self, leader: Option<NodeId>, turn: &mut Turn<'_, P>) {
         if self.group.leading.take().is_some() {
             self.kind.follows(leader, &mut Context::new(&mut self.group, turn));
@@ -471,8 +472,8 @@ mod tests {
     const NODE: NodeId = NodeId(1);
     const REQUEST: RequestId = RequestId(1);
 
-    /// What `act` makes the only replica of a group do that has just won its election, where the shard's view of the
-    /// log's end has gone astray: whatever is proposed cannot be appended and closes the group.
+    /// Runs `act` on a newly elected single replica whose tail disagrees with Raft's log, so that any proposal closes
+    /// the group. Returns the replica and the effects.
     fn astray(
         id: GroupId,
         kind: Kind,
@@ -514,7 +515,7 @@ mod tests {
         effects.iter().filter_map(reply).collect()
     }
 
-    /// Nothing was written, and whoever asked may try again elsewhere.
+    /// Nothing was written, so the client may retry on another broker.
     #[test]
     fn a_produce_that_closes_the_group_is_answered() {
         for durability in [Durability::Quorum, Durability::Memory, Durability::Leader, Durability::None] {

@@ -1,4 +1,4 @@
-//! The shard itself: its groups, the turn, and the deadlines.
+//! The shard: its groups, its turn, and its timers.
 
 pub mod footprint;
 
@@ -36,29 +36,29 @@ use raftline_proto::time::{Monotonic, Now};
 use raftline_raft::types::Output;
 use timers::Timers;
 
-/// Many groups as one function of what happens to them.
+/// A set of Raft groups, driven as a pure function from events to effects.
 #[derive(Debug)]
 pub struct Shard {
     pub(crate) config: ShardConfig,
     pub(crate) groups: BTreeMap<GroupId, Box<Replica>>,
-    /// Groups that something happened to since the last [`Shard::end_turn`].
+    /// The groups that had an event since the last [`Shard::end_turn`].
     pub(crate) dirty: BTreeSet<GroupId>,
     pub(crate) timers: Timers,
     pub(crate) peers: Peers,
     pacer: Pacer,
-    /// Groups whose files were found at the start and that no image has accounted for yet.
+    /// The groups whose files were found at startup, and that no image has accounted for yet.
     pub(crate) found: BTreeSet<GroupId>,
-    /// The coordinator's entry through which earlier processes have followed deletions, and replicas that came back: no older image
-    /// counts.
+    /// The metadata index through which earlier processes acted on deletions and re-added replicas. Older images are
+    /// ignored.
     pub(crate) followed: Index,
-    /// The last image that did not count for that reason.
+    /// The last image that was ignored for being older than `followed`.
     pub(crate) passed_over: Option<Arc<MetadataImage>>,
-    /// The image that this shard's groups follow.
+    /// The image that this shard's groups currently match.
     pub(crate) image: Arc<MetadataImage>,
-    /// Groups that are still to look what of their logs may go, in this round of the slow timer.
+    /// The groups that still await their check in the current retention round.
     retaining: BTreeSet<GroupId>,
     pub(crate) disk: DiskSpace,
-    /// When to look again for others to lead what is led here without room.
+    /// When to try again to transfer leaderships away, while this broker is unfit to lead.
     pub(crate) room_wanted: Option<Monotonic>,
     pub(crate) stand_ins: StandIns,
     pub(crate) drain: Option<Drain>,
@@ -66,17 +66,17 @@ pub struct Shard {
     outputs: Vec<Output>,
 }
 
-/// What is dropped without an answer, counted.
+/// The counts of messages that were dropped without a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counters {
-    /// Messages for groups that this shard does not have (yet, or any more).
+    /// Messages for groups that are not on this shard, either yet or any more.
     pub messages_to_unknown_groups: u64,
     /// Messages for groups that are not open.
     pub messages_to_closed_groups: u64,
 }
 
 impl Shard {
-    /// A shard before its start.
+    /// Creates a shard that has no groups and has not started.
     #[must_use]
     pub fn new(config: ShardConfig) -> Self {
         Self {
@@ -100,15 +100,15 @@ impl Shard {
         }
     }
 
-    /// The groups of this shard whose files are on the disk, before [`Shard::start`]. Those that turn out to belong to
-    /// a deleted topic are deleted: the process stopped before it came to that. `followed` is the highest that an
-    /// [`Effect::Delete`] or [`Effect::Followed`] ever said here.
+    /// Registers the groups whose files are on disk. Must be called before [`Shard::start`]. Groups of deleted topics
+    /// are removed later, in case the last process stopped before removing them. `followed` is the highest index from
+    /// any earlier [`Effect::Delete`] or [`Effect::Followed`].
     pub fn found(&mut self, groups: impl IntoIterator<Item = GroupId>, followed: Index) {
         self.found.extend(groups.into_iter().filter(|group| *group != GroupId::COORDINATOR));
         self.followed = self.followed.max(followed);
     }
 
-    /// What is to be done first: shard 0 opens the coordinator's log.
+    /// Emits the startup effects: shard 0 opens the metadata log.
     pub fn start<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         if self.config.shard == 0 {
             self.open_coordinator(Coordinator::default(), effects);
@@ -129,8 +129,9 @@ impl Shard {
         self.groups.insert(group.id, Box::new(Replica { group, kind }));
     }
 
-    /// One turn: the executor's answers first, since the shard has to know what became of its last orders before it gives new
-    /// ones; then what else happened; then what is due; then what all of that brought.
+    /// Runs one turn. It handles the executor's `answers` first, because the shard must know the results of its last
+    /// effects before it emits new ones. It then handles `events` and expired timers, and finally flushes the affected
+    /// groups.
     pub fn turn<P>(
         &mut self,
         now: Now,
@@ -141,7 +142,7 @@ impl Shard {
         self.watched_turn(now, answers, events, effects, |_, _| {});
     }
 
-    /// The same for those who look at the shard before each event.
+    /// Runs one turn like `turn`, and calls `watch` before each event.
     pub fn watched_turn<P>(
         &mut self,
         now: Now,
@@ -160,7 +161,7 @@ impl Shard {
         self.end_turn(now, effects);
     }
 
-    /// Ends a batch of events: what the batch brought leaves now, and deadlines are set.
+    /// Flushes every group that had an event in this turn, and updates its timers.
     fn end_turn<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         while let Some(id) = self.dirty.pop_first() {
             let level = self.image.feature_level;
@@ -182,7 +183,7 @@ impl Shard {
         self.end_drain(now, effects);
     }
 
-    /// When the next [`Shard::turn`] is due, at the latest, whether anything happens or not.
+    /// Returns when the next [`Shard::turn`] is due even if no event arrives.
     #[must_use]
     pub fn deadline(&self) -> Option<Monotonic> {
         let drain = self.drain.as_ref().and_then(Drain::deadline);
@@ -195,31 +196,30 @@ impl Shard {
             .min()
     }
 
-    /// What was dropped without an answer so far.
+    /// Returns the counts of dropped messages so far.
     #[must_use]
     pub const fn counters(&self) -> Counters {
         self.counters
     }
 
-    /// The committed cluster as this shard knows it.
+    /// Returns the committed metadata that this shard currently follows.
     #[must_use]
     pub const fn image(&self) -> &Arc<MetadataImage> {
         &self.image
     }
 
-    /// The groups on this shard.
+    /// Returns the ids of this shard's groups.
     pub fn groups(&self) -> impl Iterator<Item = GroupId> + '_ {
         self.groups.keys().copied()
     }
 
-    /// A group as this node sees it, if it has a replica.
+    /// Describes this broker's replica of a group, if it has one.
     #[must_use]
     pub fn describe(&self, group: GroupId) -> Option<ReplicaDescription> {
         self.groups.get(&group).map(|replica| replica.describe())
     }
 
-    /// What this replica knows of a partition's idempotent producers: of each, the stamp that its next batch is to have.
-    /// For those who watch a replica from outside.
+    /// Returns the id, epoch and next expected sequence of a partition's idempotent producers, for external checkers.
     #[must_use]
     pub fn producers(&self, group: GroupId) -> Vec<ProducerBatch> {
         self.groups.get(&group).map(|replica| replica.kind.producers()).unwrap_or_default()
@@ -253,7 +253,7 @@ impl Shard {
         self.tick_drain(now, effects);
     }
 
-    /// Sets the group's deadline, and remembers that its commit index is to be noted.
+    /// Updates the group's deadline, and schedules its commit hint and retention check.
     fn rearm(&mut self, now: Now, id: GroupId) {
         let Some(replica) = self.groups.get_mut(&id) else { return };
         let deadline = replica.deadline();
@@ -271,7 +271,7 @@ impl Shard {
         }
     }
 
-    /// Lets partitions look whether something of their logs may go.
+    /// Runs the retention and compaction checks of the partitions that `look` selects.
     fn retain<P>(&mut self, now: Now, look: Look, effects: &mut Vec<Effect<P>>) {
         self.peers.watch_clock(now, &self.config.timings);
         let goes_on = look == Look::Due && !self.retaining.is_empty();
@@ -290,7 +290,7 @@ impl Shard {
         if !rest.is_empty() {
             self.timers.want_retention(now.monotonic + RETENTION_PACE);
         } else if goes_on {
-            // The timer holds one plan: when the others are due was lost over these.
+            // The timer holds a single deadline, so the batches of this round overwrote the other groups' deadlines.
             self.timers.want_retention(now.monotonic + self.config.timings.retention_interval);
         }
         for id in core::mem::replace(&mut self.retaining, rest) {
@@ -300,7 +300,7 @@ impl Shard {
         }
     }
 
-    /// Looks which replicas are in sync, in a group to which something happened.
+    /// Checks the in-sync replicas of a group that had an event.
     fn look_in_sync<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
         let is_due_later = self.timers.wants_look(id);
         let is_known = |replica: &Replica| replica.kind.is_in_sync_known(&replica.group, is_due_later);
@@ -314,14 +314,14 @@ impl Shard {
         }
     }
 
-    /// Looks at the groups where something was missing at the last look.
+    /// Checks again the groups that had a lagging follower at their last check.
     fn look_in_sync_again<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         for id in self.timers.take_looks() {
             self.look_in_sync(now, id, effects);
         }
     }
 
-    /// Notes the commit index of every group where it moved.
+    /// Saves a commit hint for every group whose commit index has advanced.
     pub(crate) fn note_all_commits<P>(&mut self, effects: &mut Vec<Effect<P>>) {
         let ids: Vec<GroupId> = self.groups.keys().copied().collect();
         self.note(ids, effects);
@@ -344,7 +344,7 @@ impl Shard {
         }
     }
 
-    /// Lets the group handle something and marks it for the end of the turn; says whether there is such a group.
+    /// Runs `act` on a group and marks it for flushing at the end of the turn. Returns whether the group exists.
     pub(crate) fn touch<P>(
         &mut self,
         now: Now,
@@ -381,7 +381,8 @@ impl Shard {
         true
     }
 
-    /// As [`Shard::touch`], for what only partitions do; says whether the group is one.
+    /// Runs `ask` on a partition, as [`Shard::touch`] does. Returns false if the group is missing or is not a
+    /// partition.
     fn ask_partition<P>(
         &mut self,
         now: Now,
@@ -394,7 +395,7 @@ impl Shard {
         is_one
     }
 
-    /// As [`Shard::answered`], for what only partitions had asked for.
+    /// Passes an executor's answer to the partition that requested it, if that partition still exists.
     fn partition_answered<P>(
         &mut self,
         now: Now,
@@ -419,7 +420,7 @@ impl Shard {
         let was_enough = self.disk == DiskSpace::Enough;
         self.disk = disk;
         if was_enough && disk != DiskSpace::Enough {
-            // What retention lets go is let go now.
+            // Run retention immediately, to free disk space.
             self.retain(now, Look::All, effects);
         }
         self.look_for_room(now, effects);

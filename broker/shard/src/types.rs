@@ -1,7 +1,7 @@
-//! What goes into and comes out of a shard.
+//! A shard's inputs and outputs.
 //!
-//! `P` is the payload: the bytes of a record batch or of a run of entries. It moves through untouched; having no
-//! bounds, it cannot even be looked at here.
+//! `P` is the payload: the bytes of a record batch or of a run of entries. It has no trait bounds, so the shard can
+//! only pass it through.
 
 mod client;
 mod condition;

@@ -1,65 +1,66 @@
-//! Whether this node's wall clock can be trusted. Records go by their age: a clock that is days ahead would let all of them go.
+//! Decides whether this broker's wall clock can be trusted. A clock that is days ahead would make retention delete
+//! everything.
 //!
-//! Brokers tell each other the time. With three or more, the clock that is off their median by more than a bound is wrong. A
-//! clock that jumps against the time since the machine was started is doubted at once, with however few brokers. One that was
-//! doubted is trusted again when it has been near the median of at least three for a while. Meanwhile the right time is what
-//! the median says, or how it was before the jump.
+//! Brokers exchange their times. With three or more, a clock that differs from the median by more than a bound is
+//! distrusted. A clock that jumps relative to the monotonic clock is distrusted at once, with any number of brokers. It
+//! is trusted again after staying near the median of at least three clocks for a while. Meanwhile, the correct time is
+//! estimated from the median or from the time before the jump.
 //!
-//! The clocks of all brokers may jump by the same, as after a wrong word from the server that they follow, and would confirm each
-//! other:
-//! 1. three clocks jump by eight days, and each is doubted by its own broker;
-//! 2. a minute later each has been near the median all that time;
-//! 3. all of them are trusted, and every record of the last week is too old.
+//! All clocks may jump together, for example after a bad NTP response, and would then confirm each other:
+//! 1. Three clocks jump by eight days, and each broker distrusts its own.
+//! 2. A minute later, each has been near the median the whole time.
+//! 3. All are trusted again, and every record of the last week has expired.
 //!
-//! So a broker that doubts its clock tells what it knows to be right instead, and that it doubts: whoever is doubted casts
-//! doubt on nobody.
+//! So a broker with a distrusted clock reports its corrected time, flagged as distrusted. A flagged time never causes
+//! another clock to be distrusted.
 
 use crate::config::Timings;
 use alloc::vec::Vec;
 use raftline_proto::time::{Monotonic, Now};
 
-/// A wall clock that cannot be trusted.
+/// The suspected error of a distrusted wall clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockDoubt {
-    /// How far it is ahead of the right time, in milliseconds, if that is known.
+    /// How far the clock is ahead of the correct time, in milliseconds, if that is known.
     pub ahead: Option<i64>,
 }
 
-/// The time as another broker tells it.
+/// The time that a peer reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PeerTime {
-    /// How far it is ahead of this node's wall clock, in milliseconds.
+    /// How far the peer's time is ahead of the local wall clock, in milliseconds.
     pub ahead: i64,
-    /// Whether that broker doubts its own clock, and tells what was right before.
+    /// Whether the peer distrusts its own clock, and so reports a corrected time.
     pub is_doubted: bool,
 }
 
-/// This node's wall clock, as it is judged.
+/// Tracks whether this broker's wall clock can be trusted.
 #[derive(Debug, Default)]
 pub(crate) struct WallClock {
-    /// Its distance from the monotonic clock when last looked at, in milliseconds.
+    /// The wall clock's offset from the monotonic clock at the last check, in milliseconds.
     distance: Option<i64>,
-    /// What that distance should be, and when it was taken over last: it follows slowly, so that many small steps are a jump, too.
+    /// The expected offset, and when it was last adjusted. It follows the actual offset slowly, so that many small
+    /// steps count as a jump.
     right: Option<(i64, Monotonic)>,
     doubt: Option<Doubt>,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Doubt {
-    /// Since when it has been near the median.
+    /// The time since which the clock has been near the median.
     right_since: Option<Monotonic>,
-    /// How far it is ahead of the right time, if that is known.
+    /// How far the clock is ahead of the correct time, if that is known.
     ahead: Option<i64>,
 }
 
 impl WallClock {
-    /// A clock that is right as far as anybody knows. Whatever it does from now on is seen by the first look.
+    /// Creates a tracker for a clock that is assumed correct at `now`. The first check detects any later jump.
     pub fn right(now: Now) -> Self {
         let distance = distance(now);
         Self { distance: Some(distance), right: Some((distance, now.monotonic)), doubt: None }
     }
 
-    /// Looks at it, beside what the peers tell that answer. To be called several times a minute.
+    /// Checks the clock for jumps and against the live peers' times. Must be called several times a minute.
     pub fn look(&mut self, now: Now, peers: &[PeerTime], timings: &Timings) {
         let bound = i64::try_from(timings.clock_off_max.as_millis()).unwrap_or(i64::MAX);
         let distance = distance(now);
@@ -80,8 +81,8 @@ impl WallClock {
             self.doubt = Some(Doubt { right_since: None, ahead: None });
         }
         let Some(doubt) = &mut self.doubt else { return };
-        // Half of them cannot outvote the other half: then the median does not say what is right. Nor do brokers that have it
-        // from each other: that would go on and on, and lose a little each time.
+        // Estimate the error from trusted peers only, and not from an even split. Estimates that brokers copied from
+        // each other would drift a little with each exchange.
         if let Some((lower, upper)) = of_trusted
             && upper.saturating_sub(lower) <= bound
         {
@@ -99,7 +100,7 @@ impl WallClock {
         }
     }
 
-    /// How far it has been moved, but for what clocks are set by in the course of time.
+    /// Returns how far the clock has moved, beyond what normal adjustments explain.
     fn off(&mut self, distance: i64, now: Monotonic) -> i64 {
         let (right, since) = self.right.get_or_insert((distance, now));
         let passed = i64::try_from(now.since(*since).as_millis()).unwrap_or(i64::MAX);
@@ -111,41 +112,42 @@ impl WallClock {
         distance.saturating_sub(*right)
     }
 
-    /// It was found wrong before this process began, which knows the right time as far as it is known.
+    /// Distrusts the clock because of a finding from before this process started. The tracker was created with the
+    /// corrected time, if known.
     pub fn doubt(&mut self, found: ClockDoubt) {
         self.distance = self.distance.map(|right| right.saturating_add(found.ahead.unwrap_or(0)));
         self.doubt = Some(Doubt { right_since: None, ahead: found.ahead });
     }
 
-    /// Whoever looks after this node says that its clock is right now. With two others that say otherwise it is doubted
-    /// again.
+    /// Trusts the clock on an operator's order. It is distrusted again if two peers disagree.
     pub fn trust(&mut self, now: Now) {
         *self = Self::right(now);
     }
 
-    /// Whether nothing may be decided by it.
+    /// Returns whether the clock must not be used for decisions.
     pub fn is_doubted(&self) -> bool {
         self.doubt.is_some()
     }
 
-    /// What is wrong with it, if it is doubted.
+    /// Returns the suspected error, or `None` if the clock is trusted.
     pub fn doubted(&self) -> Option<ClockDoubt> {
         self.doubt.map(|doubt| ClockDoubt { ahead: doubt.ahead })
     }
 }
 
-/// A clock that is set now and then moves by less than one part in so many: 43 s a day.
+/// Normal adjustments move a clock by less than one part in this many, which is 43 s a day.
 const STEPS_SHARE: i64 = 2000;
 
-/// How far the wall clock is from the monotonic one, in milliseconds. It changes only where the wall clock is set.
+/// Returns the wall clock's offset from the monotonic clock, in milliseconds. It changes only when the wall clock is
+/// set.
 #[must_use]
 pub fn distance(now: Now) -> i64 {
     let since_start = i64::try_from(now.monotonic.0 / 1000).unwrap_or(i64::MAX);
     now.wall.get().saturating_sub(since_start)
 }
 
-/// How far the median of these and this node's clock is ahead of that: of an even number the two in the middle. `None` with fewer
-/// than three.
+/// Returns the lower and upper median of the peers' offsets and the local clock's, which is zero. Returns `None` with
+/// fewer than three clocks.
 fn median<'a>(peers: impl Iterator<Item = &'a PeerTime>) -> Option<(i64, i64)> {
     let mut all: Vec<i64> = peers.map(|told| told.ahead).chain([0]).collect();
     if all.len() < 3 {
@@ -173,34 +175,34 @@ mod tests {
         peers.iter().map(|ahead| PeerTime { ahead: *ahead, is_doubted }).collect()
     }
 
-    /// Beside peers that trust their clocks.
+    /// Checks the clock against peers that trust their own, and returns whether it is distrusted.
     fn doubted(clock: &mut WallClock, now: Now, peers: &[i64]) -> bool {
         clock.look(now, &told(peers, false), &Timings::default());
         clock.is_doubted()
     }
 
-    /// Beside peers that doubt theirs.
+    /// Checks the clock against peers that distrust their own, and returns whether it is distrusted.
     fn doubted_by_doubted(clock: &mut WallClock, now: Now, peers: &[i64]) -> bool {
         clock.look(now, &told(peers, true), &Timings::default());
         clock.is_doubted()
     }
 
-    /// A process that stands still while it starts may be days late when it looks first.
+    /// A process that is paused during startup may run its first check days late.
     #[test]
-    fn a_jump_before_the_first_look_is_seen() {
+    fn a_jump_before_the_first_check_is_detected() {
         let mut clock = WallClock::right(at(0, 0));
         assert!(doubted(&mut clock, at(1, 8 * DAY), &[]));
         assert_eq!(clock.doubted(), Some(ClockDoubt { ahead: Some(8 * DAY) }));
     }
 
     #[test]
-    fn many_small_steps_are_a_jump() {
+    fn many_small_steps_count_as_a_jump() {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[]));
         assert!(!doubted(&mut clock, at(10, 50_000), &[]));
         assert!(doubted(&mut clock, at(20, 100_000), &[]));
         assert!(clock.doubted().is_some_and(|doubt| doubt.ahead.is_some_and(|ahead| ahead > 99_000)));
-        // One that is set right by 20 s each day is trusted for years.
+        // A clock that is corrected by 20 s each day stays trusted.
         let mut clock = WallClock::default();
         for minute in 0..300_000 {
             let steps = i64::try_from(minute / 1440).unwrap() * 20_000;
@@ -217,23 +219,26 @@ mod tests {
             assert!(doubted_by_doubted(&mut clock, at(second, 8 * DAY), &others));
             assert_eq!(clock.doubted(), Some(ClockDoubt { ahead: Some(8 * DAY) }));
         }
-        // All are set right, and nobody has to say so.
+        // All clocks are corrected, and are trusted again without an operator.
         assert!(doubted_by_doubted(&mut clock, at(1000, 0), &[5, -5]));
         assert!(!doubted_by_doubted(&mut clock, at(1060, 0), &[5, -5]));
 
-        // Or the new time is the right one, and somebody says so to one of them.
+        // Alternatively the new time is correct, and an operator confirms it on one broker.
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[0, 0]));
         assert!(doubted_by_doubted(&mut clock, at(1, 8 * DAY), &others));
         clock.trust(at(2, 8 * DAY));
-        assert!(!doubted_by_doubted(&mut clock, at(3, 8 * DAY), &others), "they cast no doubt on it");
+        assert!(
+            !doubted_by_doubted(&mut clock, at(3, 8 * DAY), &others),
+            "distrusted peers cannot cause distrust"
+        );
         let mut next = WallClock::default();
         next.doubt(ClockDoubt { ahead: Some(8 * DAY) });
         let one_trusted =
             [PeerTime { ahead: 0, is_doubted: false }, PeerTime { ahead: -8 * DAY, is_doubted: true }];
         next.look(at(3, 8 * DAY), &one_trusted, &Timings::default());
         next.look(at(63, 8 * DAY), &one_trusted, &Timings::default());
-        assert!(!next.is_doubted(), "it follows");
+        assert!(!next.is_doubted(), "the next broker agrees with the trusted one");
     }
 
     #[test]
@@ -241,24 +246,24 @@ mod tests {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[0, 0]));
         for second in 1..100 {
-            // They tell what they know to be right; at first they may not have noticed.
+            // The peers normally report corrected times, but may not have measured the jump yet.
             assert!(!doubted_by_doubted(&mut clock, at(second, 0), &[8 * DAY, 8 * DAY]));
         }
     }
 
     #[test]
-    fn one_of_three_that_is_off_is_doubted_until_it_is_right_for_a_minute() {
+    fn a_skewed_clock_is_distrusted_until_it_is_correct_for_a_minute() {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[100, -59_000]));
         // Eight days ahead of both.
         assert!(doubted(&mut clock, at(1, 8 * DAY), &[-8 * DAY, -8 * DAY]));
-        assert!(doubted(&mut clock, at(2, 0), &[0, 0]), "set right just now");
+        assert!(doubted(&mut clock, at(2, 0), &[0, 0]), "corrected only just now");
         assert!(doubted(&mut clock, at(61, 0), &[0, 0]));
         assert!(!doubted(&mut clock, at(62, 0), &[0, 0]));
     }
 
     #[test]
-    fn one_that_is_right_is_not_doubted_for_another_ones_sake() {
+    fn a_correct_clock_is_not_distrusted_because_of_a_skewed_peer() {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[8 * DAY, 10]));
         assert!(!doubted(&mut clock, at(1, 0), &[8 * DAY, -8 * DAY]));
@@ -266,10 +271,10 @@ mod tests {
     }
 
     #[test]
-    fn of_two_against_two_nobody_is_trusted() {
+    fn no_clock_is_trusted_in_an_even_split() {
         let mut clock = WallClock::default();
         assert!(doubted(&mut clock, at(0, 0), &[8 * DAY, 8 * DAY, 5]));
-        assert_eq!(clock.doubted(), Some(ClockDoubt { ahead: None }), "who is right is not known");
+        assert_eq!(clock.doubted(), Some(ClockDoubt { ahead: None }), "the correct time is unknown");
         assert!(
             doubted(&mut clock, at(1, 0), &[5, 5, 8 * DAY])
                 && doubted(&mut clock, at(60, 0), &[5, 5, 8 * DAY])
@@ -278,9 +283,9 @@ mod tests {
     }
 
     #[test]
-    fn the_right_time_is_known_from_before_a_jump_and_from_the_others() {
+    fn the_error_is_estimated_from_the_jump_and_from_peers() {
         let mut clock = WallClock::default();
-        let off = |clock: &WallClock| clock.doubted().expect("it is doubted").ahead;
+        let off = |clock: &WallClock| clock.doubted().expect("the clock is distrusted").ahead;
         assert!(!doubted(&mut clock, at(0, 0), &[]) && clock.doubted().is_none());
         assert!(doubted(&mut clock, at(1, 8 * DAY), &[-8 * DAY]));
         assert_eq!(off(&clock), Some(8 * DAY));
@@ -291,13 +296,13 @@ mod tests {
         let mut clock = WallClock::right(at(0, 0));
         clock.doubt(ClockDoubt { ahead: Some(DAY) });
         assert!(doubted(&mut clock, at(0, DAY), &[]));
-        assert_eq!(off(&clock), Some(DAY), "as the last process knew it");
+        assert_eq!(off(&clock), Some(DAY), "the previous process's estimate is kept");
         assert!(doubted(&mut clock, at(1, 3 * DAY), &[]));
         assert_eq!(off(&clock), Some(3 * DAY), "it has jumped since");
     }
 
     #[test]
-    fn one_that_is_off_from_the_start_is_doubted_once_two_others_are_heard() {
+    fn a_clock_skewed_at_startup_is_distrusted_once_two_peers_are_heard() {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 2 * DAY), &[]));
         assert!(!doubted(&mut clock, at(1, 2 * DAY), &[-2 * DAY]), "which of two is wrong?");
@@ -305,30 +310,30 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_that_was_set_right_is_trusted_at_a_word_unless_two_others_differ() {
+    fn an_operator_can_restore_trust_unless_two_peers_disagree() {
         let mut clock = WallClock::default();
         assert!(!doubted(&mut clock, at(0, 0), &[]));
         assert!(doubted(&mut clock, at(1, 8 * DAY), &[]));
-        assert!(doubted(&mut clock, at(500, 0), &[0]), "set right, and nobody can tell");
+        assert!(doubted(&mut clock, at(500, 0), &[0]), "corrected, but one peer cannot confirm that");
         clock.trust(at(500, 0));
         assert!(!clock.is_doubted() && !doubted(&mut clock, at(501, 0), &[0]));
         assert!(doubted(&mut clock, at(502, 8 * DAY), &[-8 * DAY, -8 * DAY]));
         clock.trust(at(503, 8 * DAY));
-        assert!(doubted(&mut clock, at(504, 8 * DAY), &[-8 * DAY, -8 * DAY]), "it is wrong");
+        assert!(doubted(&mut clock, at(504, 8 * DAY), &[-8 * DAY, -8 * DAY]), "two peers disagree");
     }
 
     #[test]
-    fn a_jump_is_doubted_with_however_few_and_drift_is_not() {
+    fn a_jump_is_distrusted_without_peers_but_slow_drift_is_not() {
         for jump in [8 * DAY, -8 * DAY] {
             let mut clock = WallClock::default();
             assert!(!doubted(&mut clock, at(0, 0), &[]));
             assert!(doubted(&mut clock, at(1, jump), &[]));
-            assert!(doubted(&mut clock, at(100_000, jump), &[-jump]), "nobody can say that it is right");
+            assert!(doubted(&mut clock, at(100_000, jump), &[-jump]), "one peer cannot confirm the clock");
             assert!(doubted(&mut clock, at(100_001, jump), &[0, 5]));
-            assert!(!doubted(&mut clock, at(100_061, jump), &[0, 5]), "two can");
+            assert!(!doubted(&mut clock, at(100_061, jump), &[0, 5]), "two peers confirm the clock");
         }
         let mut clock = WallClock::default();
-        // What adjusts a clock's pace adjusts both: no more than this is left between them.
+        // Frequency adjustments affect both clocks, so they drift apart by less than this.
         for second in 0..1_000_000 {
             assert!(!doubted(&mut clock, at(second, i64::try_from(second).unwrap() * 4 / 10), &[]));
         }

@@ -1,4 +1,5 @@
-//! What ACLs say, against Kafka's rules and against a twin that looks at every ACL; and which changes the coordinator takes.
+//! Tests ACL evaluation against Kafka's rules and against a linear scan, and the controller's validation of access
+//! changes.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use proptest::prelude::*;
@@ -17,7 +18,7 @@ use raftline_shard::image::access::{Access, Ruling};
 use raftline_shard::limits::ACCESS_LEVEL;
 use raftline_shard::types::CoordinatorCommand;
 
-/// `PERMISSION USER OPERATION TOPIC HOST`; a topic that ends in `+` is a prefix.
+/// Parses `PERMISSION USER OPERATION TOPIC HOST`. A topic that ends in `+` is a prefix.
 fn acl(line: &str) -> AccessRecord {
     let [permission, user, operation, name, host] = line.split(' ').collect::<Vec<_>>().try_into().unwrap();
     let pattern_type = if name.ends_with('+') { 4 } else { 3 };
@@ -40,7 +41,7 @@ fn with(lines: &str) -> Access {
 }
 
 #[test]
-fn acls_mean_what_kafkas_do() {
+fn acls_follow_kafkas_semantics() {
     for (acls, allowed) in [
         ("allow a read orders *", "read describe"),
         ("allow * write ord+ 10.0.0.0/8", "write describe"),
@@ -66,7 +67,7 @@ fn acls_mean_what_kafkas_do() {
 }
 
 #[test]
-fn some_topic_may_be_written_unless_denials_cover_all_that_is_allowed() {
+fn writing_to_some_topic_is_allowed_unless_denials_cover_every_allowance() {
     for (acls, expected) in [
         ("allow a write t *", true),
         ("allow a read t *", false),
@@ -86,7 +87,7 @@ fn some_topic_may_be_written_unless_denials_cover_all_that_is_allowed() {
 
 proptest! {
     #[test]
-    fn the_search_finds_what_looking_at_every_acl_finds(
+    fn the_indexed_search_matches_a_linear_scan(
         acls in prop::collection::vec(([2..4, 3..5, 2..5, 2..4], "[aäö*]{1,3}", "User:[ab*]", any::<bool>()), 0..40),
         name in "[aäö*]{0,4}",
     ) {
@@ -122,7 +123,7 @@ fn change(image: &mut MetadataImage, changes: &[AccessRecord]) -> Result<(), Str
 }
 
 #[test]
-fn changes_need_their_feature_level_are_checked_and_outlast_snapshots() {
+fn access_changes_need_their_feature_level_are_validated_and_survive_snapshots() {
     let user = |name: &str, iterations| AccessRecord::Credential {
         user: name.into(),
         mechanism: ScramMechanism::Sha256,

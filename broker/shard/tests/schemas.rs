@@ -1,4 +1,4 @@
-//! Schemas and subjects as the coordinator decides them.
+//! Tests the controller's planning of schema registry changes.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 use proptest::prelude::*;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 struct World {
     image: MetadataImage,
-    /// Every id that a schema ever had, and that schema's digest.
+    /// The digest of the schema behind every id that was ever allocated.
     given: BTreeMap<(String, SchemaId), [u8; 32]>,
 }
 
@@ -38,7 +38,7 @@ impl World {
         self.image.schemas.subject(name).map(|subject| (**subject).clone()).unwrap_or_default()
     }
 
-    /// Decides by the subject as it is now.
+    /// Plans and applies a change that was validated against the subject's current state.
     fn change(&mut self, change: SchemaChange) -> Decided {
         let subject = match &change {
             SchemaChange::Register { subject, .. }
@@ -53,7 +53,7 @@ impl World {
     fn decide(&mut self, judged: BTreeMap<String, SubjectImage>, change: SchemaChange) -> Decided {
         let (alive, conditions) = (BTreeSet::new(), BTreeMap::new());
         let defaults = TopicDefaults::default();
-        // Whoever copies schemas from another registry says which ids they have.
+        // An import from another registry specifies the schemas' ids.
         let is_copied = matches!(change, SchemaChange::Register { id: Some(_), .. });
         let (image, quorum) = (&self.image, Quorum::default());
         let situation = Situation { image, alive: &alive, conditions: &conditions, defaults, quorum };
@@ -81,7 +81,7 @@ impl World {
                 used.insert((context, version.id));
             }
         }
-        assert_eq!(schemas.len(), used.len(), "a schema goes with its last version");
+        assert_eq!(schemas.len(), used.len(), "a schema is removed with its last version");
         assert_eq!(restored(&self.image, &parts(&self.image)).as_ref(), Ok(&self.image));
     }
 
@@ -134,13 +134,13 @@ fn a_schema_has_one_id_in_its_context() {
     assert_eq!(world.register("a", &schema(1, &[])), registered(1));
     assert_eq!(world.register("a", &schema(2, &[])), registered(2));
     assert_eq!(world.register("b", &schema(2, &[])), registered(2));
-    assert_eq!(world.register(":.other:a", &schema(2, &[])), registered(1), "each context counts by itself");
+    assert_eq!(world.register(":.other:a", &schema(2, &[])), registered(1), "each context has its own ids");
     assert_eq!(world.versions("a"), [(1, 1, false), (2, 2, false)]);
     assert_eq!(world.versions("b"), [(1, 2, false)]);
 }
 
 #[test]
-fn what_was_judged_by_something_else_is_judged_anew() {
+fn a_change_validated_against_stale_subjects_is_rejected() {
     let mut world = World::new(SCHEMAS_LEVEL);
     let judged =
         BTreeMap::from([("a".to_owned(), SubjectImage::default()), (String::new(), SubjectImage::default())]);
@@ -153,7 +153,7 @@ fn what_was_judged_by_something_else_is_judged_anew() {
     assert_eq!(world.decide(judged.clone(), first(1)), registered(1));
     assert_eq!(world.decide(judged.clone(), first(2)), Err(CoordinatorError::SchemasChanged));
     assert_eq!(world.versions("a"), [(1, 1, false)]);
-    // What is set for all subjects counts, too.
+    // A change of the global settings counts too.
     let configs = BTreeMap::from([("compatibility".to_owned(), "NONE".to_owned())]);
     world.change(SchemaChange::Configure { subject: String::new(), configs }).unwrap();
     let judged = BTreeMap::from([(String::new(), SubjectImage::default())]);
@@ -161,7 +161,7 @@ fn what_was_judged_by_something_else_is_judged_anew() {
 }
 
 #[test]
-fn schemas_that_others_name_stay() {
+fn referenced_schemas_cannot_be_deleted() {
     let mut world = World::new(SCHEMAS_LEVEL);
     let unknown = CoordinatorError::UnknownReference { subject: "user".into(), version: 1 };
     assert_eq!(world.register("order", &schema(2, &[("user", 1)])), Err(unknown));
@@ -171,35 +171,35 @@ fn schemas_that_others_name_stay() {
     assert_eq!(world.change(delete("user", &[1])), named);
     world.change(delete("order", &[1])).unwrap();
     world.change(delete("user", &[1])).unwrap();
-    assert_eq!(world.change(remove("user", &[1])), named, "the order may be brought back");
+    assert_eq!(world.change(remove("user", &[1])), named, "a soft-deleted schema references it");
     world.change(remove("order", &[1])).unwrap();
     world.change(remove("user", &[1])).unwrap();
     assert!(world.image.schemas.is_empty() && world.image.schemas.bytes() == 0);
 }
 
 #[test]
-fn ids_are_never_given_twice() {
+fn schema_ids_are_never_reused() {
     let mut world = World::new(SCHEMAS_LEVEL);
     world.register("a", &schema(1, &[])).unwrap();
     world.change(delete("a", &[1])).unwrap();
-    assert_eq!(world.register("a", &schema(1, &[])), registered(1), "it is there still");
-    assert_eq!(world.versions("a"), [(2, 1, false)], "in the place of what was deleted");
+    assert_eq!(world.register("a", &schema(1, &[])), registered(1), "the soft-deleted schema keeps its id");
+    assert_eq!(world.versions("a"), [(2, 1, false)], "the soft-deleted version is replaced");
     world.change(delete("a", &[2])).unwrap();
     world.change(remove("a", &[2])).unwrap();
     assert_eq!(world.register("a", &schema(3, &[])), registered(2));
 }
 
 #[test]
-fn a_cluster_of_an_older_level_holds_none() {
+fn schemas_require_their_feature_level() {
     let mut world = World::new(SCHEMAS_LEVEL - 1);
     let refused = world.register("a", &schema(1, &[])).unwrap_err();
     let told = format!("{refused}");
-    assert!(told.starts_with("for schemas feature level"), "{told}");
+    assert!(told.starts_with("schemas cannot be stored yet: feature level"), "{told}");
     assert!(told.contains("raftline cluster upgrade finalize"), "{told}");
 }
 
 #[test]
-fn names_say_their_context() {
+fn subject_names_resolve_to_their_context() {
     for (name, context) in
         [("a", ""), (":.c:a", ":.c:"), (":.c:", ":.c:"), (":a:b", ""), (":.c", ""), ("", "")]
     {
@@ -321,14 +321,14 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// What holds is looked at after each step: [`World::check`].
+    /// [`World::check`] verifies the invariants after each step.
     #[test]
-    fn whatever_is_asked_for_it_holds_together(steps in steps()) {
+    fn random_changes_preserve_the_invariants(steps in steps()) {
         let mut world = World::new(SCHEMAS_LEVEL);
         for step in steps {
             let _decided = match step {
                 Step::Register { subject, schema: number, named, id } => {
-                    // Another reference makes another schema.
+                    // Schemas with different references must get different digests.
                     let mark = named.map_or(0, |(subject, version)| 1 + subject * 4 + version);
                     let named = named.map(|(subject, version)| (SUBJECTS[usize::from(subject)], u32::from(version)));
                     let wanted = schema(number * 20 + mark, named.as_slice());

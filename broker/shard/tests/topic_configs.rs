@@ -1,17 +1,17 @@
-//! `docs/topic-configs.md` says of every topic config what the table says.
+//! Checks that `docs/topic-configs.md` matches the table of topic configs.
 
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, ConfigDefault, ConfigKind};
 
 const PAGE: &str = include_str!("../../../docs/topic-configs.md");
 
-/// The cells of the page's table rows whose first cell is a name in code marks.
+/// Returns the cells of the page's table rows that start with a name in backticks.
 fn rows() -> Vec<Vec<&'static str>> {
     let lines = PAGE.lines().filter(|line| line.starts_with("| `"));
     lines.map(|line| line.trim_matches('|').split(" | ").map(str::trim).collect()).collect()
 }
 
 #[test]
-fn the_page_says_what_the_table_says() {
+fn the_docs_page_matches_the_config_table() {
     let mut expected: Vec<Vec<String>> = Vec::new();
     for key in CONFIG_KEYS {
         let kind = match key.kind {
@@ -33,8 +33,8 @@ fn the_page_says_what_the_table_says() {
     }
     let found: Vec<_> = rows().into_iter().filter(|cells| cells.len() == 6).collect();
     for (found, expected) in found.iter().zip(&expected) {
-        assert_eq!(found[..5], expected[..], "mend the page:\n| {} | … |\n", expected.join(" | "));
-        assert!(!found[5].is_empty(), "{}: what is different from Kafka", found[0]);
+        assert_eq!(found[..5], expected[..], "update the page:\n| {} | … |\n", expected.join(" | "));
+        assert!(!found[5].is_empty(), "{}: the difference from Kafka is missing", found[0]);
     }
     assert_eq!(found.len(), expected.len(), "the page has as many rows as the table");
 }

@@ -1,4 +1,4 @@
-//! Which changes of users, ACLs and quotas the cluster takes.
+//! Validates and plans changes to users, ACLs and quotas.
 
 use super::levels::raise_first;
 use super::situation::{Plan, at_most};
@@ -13,7 +13,7 @@ use raftline_proto::limits::SCRAM_ITERATIONS;
 use raftline_proto::metadata::MetadataRecord;
 use raftline_proto::payload::encode_metadata;
 
-/// All of them, in one entry, or none.
+/// Plans all `changes` as one entry, or rejects them all.
 pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
     if image.feature_level < ACCESS_LEVEL {
         let why = format!(
@@ -33,10 +33,10 @@ pub(super) fn plan(image: &MetadataImage, changes: &[AccessRecord]) -> Plan {
     Ok((records, CoordinatorReply::Done))
 }
 
-/// Judges one change by itself.
+/// Validates one change, independently of the cluster's state.
 ///
 /// # Errors
-/// Says what no cluster would take.
+/// Returns the reason why the change is invalid.
 pub fn check(change: &AccessRecord) -> Result<(), String> {
     match change {
         AccessRecord::Credential { user, credential: Some(credential), .. } => {
@@ -53,7 +53,7 @@ fn check_credential(
     ScramCredential { iterations, salt, .. }: &ScramCredential,
 ) -> Result<(), String> {
     if ["", "*", "ANONYMOUS"].contains(&user) || user.contains(char::is_control) {
-        return Err("a user's name cannot be empty, * or ANONYMOUS, or have control characters".into());
+        return Err("a user's name cannot be empty, * or ANONYMOUS, or contain control characters".into());
     }
     if !SCRAM_ITERATIONS.contains(iterations) {
         return Err(format!(
@@ -71,7 +71,7 @@ fn check_credential(
 fn check_quota(entity: &QuotaEntity, kind: QuotaKind) -> Result<(), String> {
     let is_client = entity.user.is_some() || entity.client_id.is_some();
     if is_client == entity.ip.is_some() {
-        return Err("a quota is for a user, a client id or both, or else for an ip".into());
+        return Err("a quota applies to a user, a client id, both, or an ip alone".into());
     }
     match (kind, is_client) {
         (QuotaKind::Connections, true) => Err(format!("{kind} is for an ip, not for a user or a client id")),

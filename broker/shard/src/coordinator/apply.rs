@@ -1,7 +1,7 @@
-//! What a committed metadata record does to the image. The same on every replica; never panics.
+//! Applies committed metadata records to the image. The result is the same on every replica, and nothing here panics.
 //!
-//! A record that cannot apply (`plan` would never have made it) changes nothing, on every replica alike, and is
-//! reported: a poison entry stops nobody.
+//! An invalid record, which `plan` never produces, is skipped on every replica and reported. A bad entry therefore
+//! cannot stop the cluster.
 
 use super::losses::{changed, without};
 use crate::image::schemas::SubjectVersion;
@@ -13,15 +13,15 @@ use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
-/// Applies one record.
+/// Applies one record to the image.
 ///
 /// # Errors
-/// Says why the record changes nothing.
+/// Returns the reason why the record is invalid. The image is then unchanged.
 pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &'static str> {
     match record {
         MetadataRecord::Cluster { id, name, feature_level } => {
             if image.cluster.is_some() {
-                return Err("the cluster has an id already");
+                return Err("the cluster already has an id");
             }
             if *feature_level > FEATURE_LEVEL_MAX {
                 return Err("the cluster's feature level is newer than this version: run a newer Raftline");
@@ -36,13 +36,13 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
                 return Err("the broker is registered with another disk");
             }
             if image.removed.contains(&(broker.node, broker.incarnation)) {
-                return Err("the broker's disk is no part of the cluster any more");
+                return Err("the broker's disk was removed from the cluster");
             }
             Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
         }
         MetadataRecord::BrokerRemoved { node, incarnation } => {
             if !Arc::make_mut(&mut image.removed).insert((*node, *incarnation)) {
-                return Err("the broker's disk is no part of the cluster any more");
+                return Err("the broker's disk was already removed from the cluster");
             }
             if image.brokers.get(node).is_some_and(|known| known.incarnation == *incarnation) {
                 Arc::make_mut(&mut image.brokers).remove(node);
@@ -64,7 +64,7 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         MetadataRecord::Access(record) => image.access.apply(record),
         MetadataRecord::TopicCreated { id, name, partitions, configs } => {
             if image.topics.get(*id).is_some() || image.topics.named(name).is_some() {
-                return Err("the topic exists already");
+                return Err("the topic already exists");
             }
             take_groups(image, partitions)?;
             let topic = TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone());
@@ -89,7 +89,8 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.topics.insert(Arc::new(grown));
         }
         MetadataRecord::PartitionPlaced { id, index, partition } => {
-            let topic = image.topics.get(*id).ok_or("the topic of the partition to place does not exist")?;
+            let topic =
+                image.topics.get(*id).ok_or("the topic of the partition to reassign does not exist")?;
             let mut placed = TopicImage::clone(topic);
             place_partition(&mut placed, *index, partition)?;
             image.topics.insert(Arc::new(placed));
@@ -105,17 +106,17 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
         }
         MetadataRecord::FeatureLevel { level } => {
             if *level <= image.feature_level {
-                return Err("the feature level would go back");
+                return Err("the feature level would not increase");
             }
             if *level > FEATURE_LEVEL_MAX {
                 return Err("the cluster's feature level is newer than this version: run a newer Raftline");
             }
             image.feature_level = *level;
         }
-        MetadataRecord::Groups { .. } => return Err("it belongs into a snapshot"),
+        MetadataRecord::Groups { .. } => return Err("this record is only valid in a snapshot"),
         MetadataRecord::ProducerIds { next } => {
             if *next < image.next_producer {
-                return Err("producer ids would be given out twice");
+                return Err("producer ids would be allocated twice");
             }
             image.next_producer = *next;
         }
@@ -128,12 +129,12 @@ pub fn apply(image: &mut MetadataImage, record: &MetadataRecord) -> Result<(), &
             image.schemas.remove_version(subject, *version)?;
         }
         MetadataRecord::SubjectConfigured { subject, configs } => image.schemas.configure(subject, configs),
-        MetadataRecord::SchemaIds { .. } => return Err("it belongs into a snapshot"),
+        MetadataRecord::SchemaIds { .. } => return Err("this record is only valid in a snapshot"),
     }
     Ok(())
 }
 
-/// Changes each partition that `change` has something for.
+/// Replaces each partition for which `change` returns a new record.
 fn change_partitions(
     image: &mut MetadataImage,
     change: impl Fn(&PartitionRecord) -> Option<PartitionRecord>,
@@ -143,7 +144,7 @@ fn change_partitions(
     topics.into_iter().for_each(|topic| image.topics.insert(topic));
 }
 
-/// Puts a partition whose replicas were changed in the place of the same one before.
+/// Replaces the partition at `index` with its reassigned version.
 pub(super) fn place_partition(
     topic: &mut TopicImage,
     index: PartitionIndex,
@@ -151,10 +152,10 @@ pub(super) fn place_partition(
 ) -> Result<(), &'static str> {
     let known = usize::try_from(index.0).ok().and_then(|index| topic.partitions.get_mut(index));
     let known = known.filter(|known| known.group == partition.group);
-    let known = known.ok_or("the partition to place does not exist")?;
+    let known = known.ok_or("the partition to reassign does not exist")?;
     let wanted: Vec<NodeId> = partition.wanted().collect();
     if wanted.is_empty() || wanted.len() > VOTERS_MAX || has_repeats(&partition.replicas) {
-        return Err("a partition cannot have such replicas");
+        return Err("the partition's replicas are missing, too many, or duplicated");
     }
     *known = partition.clone();
     Ok(())
@@ -164,22 +165,22 @@ fn has_repeats(nodes: &[NodeId]) -> bool {
     nodes.iter().enumerate().any(|(nth, node)| nodes[..nth].contains(node))
 }
 
-/// Takes the groups of new partitions out of the image's supply.
+/// Validates new partitions and advances the image's next group id past their groups.
 fn take_groups(image: &mut MetadataImage, partitions: &[PartitionRecord]) -> Result<(), &'static str> {
     let mut next = image.next_group;
     for partition in partitions {
         if partition.group < next || partition.group == GroupId::COORDINATOR {
-            return Err("a group would be used twice");
+            return Err("a group id would be used twice");
         }
         if partition.replicas.is_empty() {
-            return Err("a partition without replicas");
+            return Err("a partition has no replicas");
         }
-        // All of them vote; the engine stops the process at more voters than these.
+        // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
         if partition.replicas.len() > VOTERS_MAX {
-            return Err("a partition with more replicas than may vote");
+            return Err("a partition has more replicas than the voter limit");
         }
         if has_repeats(&partition.replicas) {
-            return Err("a partition with two replicas on one broker");
+            return Err("a partition has two replicas on one broker");
         }
         next = GroupId(partition.group.get().saturating_add(1));
     }
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn poison_changes_nothing() {
+    fn invalid_records_leave_the_image_unchanged() {
         let poison = [
             cluster(1),
             broker(1, 12),
@@ -279,21 +280,21 @@ mod tests {
     }
 
     #[test]
-    fn as_many_replicas_as_may_vote_apply() {
+    fn a_partition_may_have_the_maximum_number_of_voters() {
         let mut image = image();
         apply(&mut image, &placed_topic((1..=9).collect())).expect("applies");
         assert_eq!(VOTERS_MAX, 9);
     }
 
     #[test]
-    fn a_newer_feature_level_is_refused() {
+    fn an_unsupported_feature_level_is_rejected() {
         let mut image = MetadataImage::default();
         assert!(apply(&mut image, &cluster(FEATURE_LEVEL_MAX + 1)).is_err());
         assert_eq!(image, MetadataImage::default());
     }
 
     #[test]
-    fn producer_ids_never_go_back() {
+    fn the_next_producer_id_never_decreases() {
         let mut image = image();
         apply(&mut image, &MetadataRecord::ProducerIds { next: ProducerId(5) }).expect("applies");
         assert!(apply(&mut image, &MetadataRecord::ProducerIds { next: ProducerId(4) }).is_err());
@@ -301,12 +302,12 @@ mod tests {
     }
 
     #[test]
-    fn a_deleted_topic_leaves_its_groups_on_record() {
+    fn deleting_a_topic_records_its_groups_as_deleted() {
         let mut image = image();
         apply(&mut image, &MetadataRecord::TopicDeleted { id: TopicId(1) }).expect("applies");
         assert!(image.topics.is_empty() && image.topics.named("a").is_none());
         assert!(image.deleted_groups.contains(GroupId(1)) && image.deleted_groups.contains(GroupId(2)));
         assert!(!image.deleted_groups.contains(GroupId(3)));
-        assert_eq!(image.next_group, GroupId(3), "never given out again");
+        assert_eq!(image.next_group, GroupId(3), "group ids are never reused");
     }
 }

@@ -1,8 +1,8 @@
-//! Preferred leaders are spread over the brokers, of each topic and of all together (docs/decisions/0018). The coordinator puts another of
-//! a partition's replicas first; whoever leads it then hands over (`shard/preferred.rs`).
+//! Balances preferred leaders across brokers, per topic and overall (docs/decisions/0018). The controller reorders a
+//! partition's replicas, and the current leader then transfers leadership (`shard/preferred.rs`).
 //!
-//! It goes by the metadata, and not by who leads at the moment. Each change lowers the sum of the squares of all counts, so that none is
-//! ever taken back unless topics, brokers or an operator's word change.
+//! Balancing uses only the metadata, not the current leaders. Each change lowers the sum of the squared counts, so no
+//! change is reverted unless topics, brokers or operator settings change.
 
 use super::broker_configs::{leader_priority, preferred_leader};
 use super::moves::placed;
@@ -14,8 +14,8 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, PartitionIndex, TopicId};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
-/// The next changes that spread preferred leaders better, at most [`PREFERRED_AT_ONCE`]; none if there are none. Only brokers that
-/// `can_lead` get more.
+/// Returns up to [`PREFERRED_AT_ONCE`] records that improve the balance of preferred leaders. Only brokers that satisfy
+/// `can_lead` gain partitions.
 #[must_use]
 pub fn spread(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
@@ -29,7 +29,7 @@ pub fn spread(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Vec<M
             let Some(from) = preferred_leader(image, partition) else { continue };
             let load = |node: NodeId| of_all.on(node) + of_topic.on(node);
             let others = alternatives(image, partition, from).filter(|node| can_lead(*node));
-            // Both counts of one broker fall by one, and both of the other rise.
+            // A move lowers the source's load by 2 and raises the target's by 2, so a smaller difference gains nothing.
             let Some(to) = others.min_by_key(|node| load(*node)).filter(|to| load(from) > load(*to) + 2)
             else {
                 continue;
@@ -51,7 +51,8 @@ pub fn spread(image: &MetadataImage, can_lead: impl Fn(NodeId) -> bool) -> Vec<M
     records
 }
 
-/// The record that pins these partitions of a topic, or unpins them; `None` if that is no news, or older brokers could not read it.
+/// Returns the record that pins or unpins these partitions, or `None` if nothing changes or the feature level is too
+/// low.
 pub(super) fn pin(
     image: &MetadataImage,
     id: TopicId,
@@ -71,14 +72,14 @@ pub(super) fn pin(
         .then_some(MetadataRecord::LeadersPinned { id, partitions, is_pinned })
 }
 
-/// Those that are not pinned, and whose replicas are where they are to be.
+/// Returns the partitions that may be balanced: those that are not pinned, moving, or waiting for a replica.
 fn open_to_choice(topic: &TopicImage) -> impl Iterator<Item = (PartitionIndex, &PartitionRecord)> {
     (0..).map(PartitionIndex).zip(&topic.partitions).filter(|(index, partition)| {
         !topic.pinned.contains(index) && !partition.is_moving() && partition.awaited().next().is_none()
     })
 }
 
-/// The replicas that would be preferred if they came first.
+/// Returns the replicas that would be the preferred leader if they were listed first.
 fn alternatives<'a>(
     image: &'a MetadataImage,
     partition: &'a PartitionRecord,
@@ -91,7 +92,7 @@ fn alternatives<'a>(
     partition.wanted().filter(suits)
 }
 
-/// Of how many partitions each broker is the preferred leader. Those with one replica leave nothing to choose, and are not counted.
+/// The number of partitions for which each broker is the preferred leader. Partitions with one replica are not counted.
 struct Preferred(BTreeMap<NodeId, usize>);
 
 impl Preferred {

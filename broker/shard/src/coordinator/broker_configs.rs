@@ -1,4 +1,5 @@
-//! What can be set for a broker while the cluster runs, under Kafka's names. All else comes from its flags and its file.
+//! The broker configs that can change at runtime, under Kafka's names. All others come from flags and the configuration
+//! file.
 
 use super::configs::{ConfigDefault, ConfigKey, ConfigKind, Values, invalid};
 use super::levels::raise_first;
@@ -14,7 +15,8 @@ use raftline_proto::ids::NodeId;
 use raftline_proto::limits::TEXT_BYTES_MAX;
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
-/// KIP-1066. A broker has one data directory, so whatever is named here cordons all of it.
+/// The config that cordons a broker (KIP-1066). A broker has one data directory, so any non-empty value cordons all of
+/// it.
 pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
     name: "cordoned.log.dirs",
     kind: ConfigKind::List,
@@ -24,7 +26,7 @@ pub const CORDONED_LOG_DIRS: ConfigKey = ConfigKey {
      new ones.",
 };
 
-/// Raftline's own.
+/// The config that ranks brokers as preferred leaders. Kafka has no equivalent.
 pub const LEADER_PRIORITY: ConfigKey = ConfigKey {
     name: "leader.priority",
     kind: ConfigKind::Int,
@@ -34,7 +36,7 @@ pub const LEADER_PRIORITY: ConfigKey = ConfigKey {
      only when no other can.",
 };
 
-/// Ascending by name.
+/// All runtime broker configs, sorted by name.
 pub const BROKER_CONFIG_KEYS: [ConfigKey; 5] = [
     CORDONED_LOG_DIRS,
     throttle("follower.replication.throttled.rate"),
@@ -54,21 +56,21 @@ const fn throttle(name: &'static str) -> ConfigKey {
     }
 }
 
-/// Whether new replicas are kept from the broker. Those that it had and lost come back all the same.
+/// Returns whether the broker is excluded from new replicas. Replicas that it lost are still rebuilt there.
 #[must_use]
 pub fn is_cordoned(image: &MetadataImage, node: NodeId) -> bool {
     let directories = image.broker_configs.get(&node).and_then(|configs| configs.get(CORDONED_LOG_DIRS.name));
     directories.is_some_and(|directories| !directories.trim().is_empty())
 }
 
-/// See [`LEADER_PRIORITY`].
+/// Returns the broker's value of [`LEADER_PRIORITY`].
 #[must_use]
 pub fn leader_priority(image: &MetadataImage, node: NodeId) -> u32 {
     let set = image.broker_configs.get(&node).and_then(|configs| configs.get(LEADER_PRIORITY.name));
     set.and_then(|priority| priority.trim().parse().ok()).unwrap_or(100)
 }
 
-/// Who is to lead a partition: the first of the replicas with the highest priority.
+/// Returns the partition's preferred leader: the first non-witness replica among those with the highest priority.
 #[must_use]
 pub fn preferred_leader(image: &MetadataImage, partition: &PartitionRecord) -> Option<NodeId> {
     partition
@@ -77,14 +79,15 @@ pub fn preferred_leader(image: &MetadataImage, partition: &PartitionRecord) -> O
         .min_by_key(|node| Reverse(leader_priority(image, *node)))
 }
 
-/// The record that cordons a broker, unless it is.
+/// Returns the record that cordons a broker, or `None` if it is already cordoned.
 pub(super) fn cordon(image: &MetadataImage, node: NodeId) -> Option<MetadataRecord> {
     let mut configs = image.broker_configs.get(&node).cloned().unwrap_or_default();
     configs.insert(CORDONED_LOG_DIRS.name.into(), "*".into());
     (!is_cordoned(image, node)).then_some(MetadataRecord::BrokerConfigured { node, configs })
 }
 
-/// Resetting what is not set is always taken: Kafka's tools do so after each reassignment.
+/// Plans a change of broker configs. Resetting an unset config always succeeds, because Kafka's tools do so after each
+/// reassignment.
 pub(super) fn alter(image: &MetadataImage, node: NodeId, changes: &BTreeMap<String, Option<String>>) -> Plan {
     if !image.brokers.contains_key(&node) {
         return Err(CoordinatorError::UnknownBroker { node });

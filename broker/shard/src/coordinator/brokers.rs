@@ -1,5 +1,5 @@
-//! The cluster's brokers: they register, go for good, and come back with another disk (docs/decisions/0020). And which of them vote in
-//! the coordinator group.
+//! Plans the registration, removal and readmission of brokers (docs/decisions/0020), and chooses the metadata group's
+//! voters.
 
 use super::broker_configs::{cordon, is_cordoned};
 use super::levels::raise_first;
@@ -19,7 +19,7 @@ use raftline_proto::metadata::{BrokerRecord, MetadataRecord};
 
 pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan {
     let image = situation.image;
-    // Brokers of an older version could not read it. It is registered again once the upgrade is finalized.
+    // Older brokers cannot read a rack. The broker registers again once the upgrade is finalized.
     let rack = broker.rack.clone().filter(|_| image.feature_level >= MOVES_LEVEL);
     let broker = &BrokerRecord { rack, ..broker.clone() };
     let listeners = broker.kafka.iter().flat_map(|(name, address)| [name, address]);
@@ -50,7 +50,7 @@ pub(super) fn register(situation: Situation<'_>, broker: &BrokerRecord) -> Plan 
     Ok((records, CoordinatorReply::Done))
 }
 
-/// A broker that knows nothing may begin, and from where.
+/// Admits a broker with an empty disk. If it was a member before, the reply gives the metadata position to start from.
 pub(super) fn admit(situation: Situation<'_>, node: NodeId) -> Plan {
     check_forgotten(situation, node)?;
     let Situation { image, quorum, .. } = situation;
@@ -58,8 +58,8 @@ pub(super) fn admit(situation: Situation<'_>, node: NodeId) -> Plan {
     Ok((Vec::new(), CoordinatorReply::Admitted(joined)))
 }
 
-/// Whether the coordinator group has settled without the node, if that was removed: what its last disk has acknowledged would count for
-/// the next one.
+/// Fails as busy while a removed broker may still be a member of the metadata group. Otherwise its old disk's
+/// acknowledgements would count for its new disk.
 fn check_forgotten(
     Situation { image, quorum, .. }: Situation<'_>,
     node: NodeId,
@@ -70,8 +70,8 @@ fn check_forgotten(
     }
 }
 
-/// A broker goes. If it is lost, its replicas are, and the groups go on without them; else it must have none, and is refused as busy
-/// until it votes no more ([`step_aside`]).
+/// Plans a broker's removal. If its disk is lost, the groups continue without its replicas. Otherwise it must have no
+/// replicas, and the command fails as busy until it is no longer a voter ([`step_aside`]).
 pub(super) fn remove(
     situation: Situation<'_>,
     (node, incarnation): (NodeId, Incarnation),
@@ -113,7 +113,7 @@ pub(super) fn remove(
     let is_voter = voting.contains(&node);
     if is_voter && voting.len() == 1 && change.is_none() {
         return refuse(
-            "it alone has the cluster's metadata: there has to be another broker first".to_string(),
+            "it has the only copy of the cluster's metadata: add another broker first".to_string(),
         );
     }
     if is_lost {
@@ -148,8 +148,8 @@ pub(super) fn remove(
     Ok((change.into_iter().chain([removed]).collect(), CoordinatorReply::Done))
 }
 
-/// What has to come before a broker that votes can be removed: others vote, and it is cordoned, so that it is not taken in again. A removed
-/// broker is shut out at once, and the group may need its vote to go on without it.
+/// Returns the records that must precede a voter's removal: they replace it, and cordon it so that it is not chosen
+/// again. A removed broker is shut out at once, but the group may need its vote to commit the membership change.
 pub(super) fn step_aside(situation: Situation<'_>, disk: (NodeId, Incarnation)) -> Vec<MetadataRecord> {
     if remove(situation, disk, Removal::Drained) != Err(CoordinatorError::Busy) {
         return Vec::new();
@@ -158,7 +158,7 @@ pub(super) fn step_aside(situation: Situation<'_>, disk: (NodeId, Incarnation)) 
     cordon(situation.image, node).into_iter().chain(voters(situation, Change::Goes(node))).collect()
 }
 
-/// So many brokers are to vote in the coordinator group.
+/// Plans a change of the number of metadata voters.
 pub(super) fn count_voters(situation: Situation<'_>, wanted: u32) -> Plan {
     let image = situation.image;
     let max = image.brokers.len().min(limits::VOTERS_MAX);
@@ -176,7 +176,7 @@ pub(super) fn count_voters(situation: Situation<'_>, wanted: u32) -> Plan {
     Ok((voters(situation, Change::Counts(wanted)).into_iter().collect(), CoordinatorReply::Done))
 }
 
-/// Another broker has come, or come back: who is to vote from now on, if there are too few that do.
+/// Returns a new voter set if there are too few voters, or if a chosen voter went down before it was promoted.
 pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
     let Situation { image, quorum, .. } = situation;
     let now = image.coordinators.as_ref().map_or(quorum.founders.len(), |now| now.voters.len());
@@ -187,24 +187,26 @@ pub(super) fn more_voters(situation: Situation<'_>) -> Option<MetadataRecord> {
     if is_due { voters(situation, Change::None) } else { None }
 }
 
-/// Who is to vote in the coordinator group.
+/// Returns the metadata group's target voters.
 pub(super) fn voting(situation: Situation<'_>) -> &[NodeId] {
     situation.image.coordinators.as_ref().map_or(situation.quorum.founders, |now| &now.voters)
 }
 
-/// Who is to vote with another broker in the place of this one, if there is another, and the last change is through.
+/// Returns a voter set in which another broker replaces `node`, if one is available and the last membership change is
+/// complete.
 pub(super) fn replace_voter(situation: Situation<'_>, node: NodeId) -> Option<MetadataRecord> {
     let now = situation.quorum.settled.filter(|members| members.voters == voting(situation))?;
     let are_as_many = |record: &MetadataRecord| matches!(record, MetadataRecord::CoordinatorVoters { voters, .. } if voters.len() >= now.voters.len());
     voters(situation, Change::Goes(node)).filter(are_as_many)
 }
 
-/// Whether a broker is to vote, does not yet, and has gone meanwhile: the others would wait for it.
+/// Returns whether a chosen voter went down before it was promoted. The membership change would wait for it.
 fn comes_in_vain(Situation { alive, quorum, .. }: Situation<'_>, node: NodeId) -> bool {
     !alive.contains(&node) && quorum.settled.is_some_and(|members| !members.is_voter(node))
 }
 
-/// How many can vote of so many brokers, if so many are wanted. Another one to an odd number makes decisions slower, and survives no more.
+/// Returns the largest odd number of voters within both `wanted` and `brokers`. An even number is slower and tolerates
+/// no more failures.
 fn voters_possible(quorum: Quorum<'_>, wanted: u32, brokers: usize) -> usize {
     let most = match usize::try_from(wanted) {
         Ok(0) | Err(_) => quorum.founders.len().max(COORDINATOR_VOTERS),
@@ -213,7 +215,7 @@ fn voters_possible(quorum: Quorum<'_>, wanted: u32, brokers: usize) -> usize {
     most.min(brokers).div_ceil(2).saturating_mul(2).saturating_sub(1)
 }
 
-/// Why others may have to vote.
+/// The reason for recomputing the voters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
     None,
@@ -221,8 +223,8 @@ enum Change {
     Counts(u32),
 }
 
-/// Who is to vote after this, if that is news. Whoever votes goes on, unless it goes; others that are up and not cordoned come in
-/// if there are too few.
+/// Returns the voter set after `change`, or `None` if it is unchanged. Current voters stay unless they are leaving.
+/// Vacancies are filled with brokers that are up and not cordoned.
 fn voters(situation: Situation<'_>, change: Change) -> Option<MetadataRecord> {
     let Situation { image, alive, quorum, .. } = situation;
     if image.feature_level < MOVES_LEVEL || (image.coordinators.is_none() && quorum.founders.is_empty()) {

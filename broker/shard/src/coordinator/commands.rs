@@ -1,5 +1,5 @@
-//! What clients, tools and brokers want of the coordinator: planned against the image as it will be, proposed, and answered once
-//! that is committed.
+//! Handles commands to the controller, and runs its periodic tasks. A command is planned against the planned image,
+//! proposed, and answered once it commits.
 
 use super::brokers::{more_voters, replace_voter, step_aside, voting};
 use super::placement::Fitness;
@@ -26,7 +26,7 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
 
 impl Coordinator {
-    /// Somebody wants something of the coordinator.
+    /// Plans and proposes a command, and replies or parks the request.
     pub fn coordinate<P>(
         &mut self,
         request: RequestId,
@@ -43,7 +43,8 @@ impl Coordinator {
         self.propose_first_records(context);
         self.prepare_removal(command, context);
         match self.plan(command, context) {
-            // Whoever leads and has room decides. One that was replaced and has not heard of it would refuse by what was once.
+            // Only these two errors are returned at once. Others need confirmed leadership, because a deposed leader's
+            // image is stale.
             Err(error @ (CoordinatorError::NotLeader { .. } | CoordinatorError::Busy)) => {
                 context.effect(answer(request, Err(error)));
             }
@@ -73,7 +74,7 @@ impl Coordinator {
         }
     }
 
-    /// Answers what changes nothing once a majority has followed this leader since.
+    /// Sends a reply that changes no metadata, once a majority has confirmed this leader.
     fn answer_once_sure<P>(
         &mut self,
         request: RequestId,
@@ -100,8 +101,7 @@ impl Coordinator {
             return Err(CoordinatorError::Busy);
         }
         let (records, reply) = plan(situation(image, context), command)?;
-        // What cannot be written down is refused before it is proposed: an entry that no replica could read again
-        // would stop them all.
+        // Reject records that cannot be encoded before proposing them: an unreadable entry would stop every replica.
         encode_metadata(&records).map_err(|_| CoordinatorError::LimitExceeded {
             what: "size of one metadata change",
             asked: records.len() as u64,
@@ -110,7 +110,7 @@ impl Coordinator {
         Ok((records, reply))
     }
 
-    /// Makes this replica the group's only voter, if it has no majority.
+    /// Makes this replica the metadata group's only voter, if the group has lost its majority.
     fn take_over<P>(
         &self,
         lost: &[(NodeId, Incarnation)],
@@ -119,14 +119,15 @@ impl Coordinator {
         let (own, alive) = (context.node(), context.peers().alive());
         let status = context.status().ok_or(CoordinatorError::Busy)?;
         let is_alone = status.is_majority(|node| node == own);
-        // A power cut may keep the entry of a take-over, and lose that this replica votes again.
+        // A power loss can keep the recovery's entry but lose the hard state that lets this replica vote again.
         if is_alone && !status.is_joining() {
             return Ok(());
         }
         if status.leader().is_some() || (!is_alone && status.is_majority(|node| alive.contains(&node))) {
             return Err(recovery::has_majority());
         }
-        // Nobody is left to tell that the feature level in the log is committed.
+        // Use the uncommitted records too: no majority is left to confirm that the feature level in the log is
+        // committed.
         let image = self.with_pending(context.tail());
         recovery::check_lost(situation(&self.image, context), &image, lost)?;
         let term = recovery::next_epoch(&image, status.term())?;
@@ -143,12 +144,13 @@ impl Coordinator {
         let Some(image) = self.planned() else { return };
         let records = step_aside(situation(image, context), (node, incarnation));
         if !records.is_empty() {
-            // The command is refused as busy either way, and comes again.
+            // The command fails as busy either way, and its sender retries.
             let _proposed = self.propose_records(records, context);
         }
     }
 
-    /// Has others vote in this group, if too few do or one has been down for long, and there are some.
+    /// Changes the metadata voters if there are too few or one has been down too long, provided that other brokers are
+    /// available.
     pub fn fill_quorum<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = &self.planned else { return };
         let (situation, now) = (situation(image, context), context.now().monotonic);
@@ -160,12 +162,12 @@ impl Coordinator {
         }
         let overdue = self.absent.iter().find(|(_, due)| due.is_none());
         if let Some(record) = more_voters(situation).or_else(|| replace_voter(situation, *overdue?.0)) {
-            // If it is refused as busy, it is tried again at the end of the next turn.
+            // If the proposal fails as busy, it is retried at the end of the next turn.
             let _proposed = self.propose_records(vec![record], context);
         }
     }
 
-    /// While brokers are down, looks now and then for rebuilds that wait for one which was down at the last look, too.
+    /// Periodically unblocks rebuilds that wait for a broker which was down at two consecutive checks.
     pub fn unblock_rebuilds<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = self.planned.as_ref().filter(|image| image.feature_level >= NEWCOMERS_LEVEL) else {
             return;
@@ -186,14 +188,14 @@ impl Coordinator {
         };
         let next_look = now + context.config().timings.election_max * NEWCOMER_PATIENCE_TIMEOUTS;
         self.missed = if !records.is_empty() && self.propose_records(records, context).is_ok() {
-            // There may be more of them.
+            // One entry holds a limited number of changes, so check again at once.
             Some((now, long_down))
         } else {
             (!down.is_empty()).then_some((next_look, down))
         };
     }
 
-    /// Spreads preferred leaders, a while after the metadata have changed, and then some at a time.
+    /// Balances preferred leaders in small batches, starting a while after the metadata changes.
     pub fn balance<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let (Some(image), Some(after)) = (&self.planned, context.config().timings.preferred_after) else {
             return;
@@ -209,19 +211,20 @@ impl Coordinator {
         let records = balancing::spread(image, |node| situation.fitness(node) == Fitness::Well);
         if !records.is_empty() {
             self.balance_due = Some(now + after / PREFERRED_LOOKS_PER_WAIT);
-            // If it is refused as busy, it is tried again then.
+            // If the proposal fails as busy, it is retried at the next check.
             let _proposed = self.propose_records(records, context);
         } else if !balancing::spread(image, |node| situation.fitness(node) != Fitness::Cordoned).is_empty() {
-            // A broker is to have more once it is well.
+            // An unhealthy broker should gain partitions once it recovers.
             self.balance_due = Some(now + after);
         }
     }
 
-    /// The first leader of a new cluster gives it its id, and one that has taken the group over gives the lost disks up.
+    /// Proposes the records that must come first: the removal of lost disks after an unsafe recovery, and a new
+    /// cluster's id.
     pub fn propose_first_records<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if let Some((image, members)) = self.unrecorded_recovery(context) {
             let records = recovery::conclusion(image, members);
-            // If it is refused as busy, it is tried again at the end of the next turn.
+            // If the proposal fails as busy, it is retried at the end of the next turn.
             let _proposed = self.append(records, context);
         }
         if self.planned().is_some_and(|image| image.cluster.is_none()) {
@@ -229,7 +232,7 @@ impl Coordinator {
             let (id, name) = (ClusterId(config.cluster_id_seed), config.cluster_name.clone());
             let feature_level = levels::first(context.peers().alive(), context.peers().conditions());
             let record = MetadataRecord::Cluster { id, name, feature_level };
-            // If it is refused as busy, the next command tries again.
+            // If the proposal fails as busy, the next command retries it.
             let _proposed = self.propose_records(vec![record], context);
         }
     }
@@ -242,7 +245,8 @@ impl Coordinator {
         recovery::is_under_way(image, members).then_some((image, members))
     }
 
-    /// Nothing comes between a take-over and its record: the old majority could take it for its own.
+    /// Proposes `records` as one entry, unless an unsafe recovery is not recorded yet. The old majority could mistake
+    /// an entry between the recovery and its record for one of its own.
     fn propose_records<P>(
         &mut self,
         records: Vec<MetadataRecord>,
@@ -271,7 +275,7 @@ impl Coordinator {
     }
 }
 
-/// All that the leader of the coordinator group decides by.
+/// Collects the inputs for planning.
 fn situation<'a, P>(image: &'a MetadataImage, context: &'a Context<'_, '_, P>) -> Situation<'a> {
     let config = context.config();
     Situation {
@@ -287,8 +291,8 @@ fn situation<'a, P>(image: &'a MetadataImage, context: &'a Context<'_, '_, P>) -
     }
 }
 
-/// The last entry with metadata that is not committed yet: what a command without a change of its own waits for, so that it
-/// never confirms what may still be lost.
+/// Returns the last uncommitted metadata entry. A command that changes nothing waits for this entry, so that its reply
+/// never confirms a change that may still be lost.
 fn last_metadata(tail: &Tail) -> Option<EntryId> {
     let metadata = |entry: &&TailEntry| matches!(entry.body, TailBody::Metadata(_));
     tail.pending().rev().find(metadata).map(|entry| entry.id)

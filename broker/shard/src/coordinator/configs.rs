@@ -1,13 +1,13 @@
-//! Topic configs: Kafka's names, what each takes, what holds by default, and what the broker makes of them.
+//! Topic configs: their Kafka names, valid values and defaults, and the settings that the broker derives from them.
 //!
-//! A value is taken only if the topic behaves as it says. So where Kafka knows a config and this broker does one thing
-//! anyway, that one value is taken and any other refused with the reason; a value that promises less than is done (how
-//! often to sync, how many replicas to wait for) is taken, since it is kept. Every default is a value that is taken, so
-//! that a client can read all configs and send them back. Kafka's configs of files that are made otherwise here are kept
-//! and told back, and have no effect; their documentation says so.
+//! A value is accepted only if the topic behaves as the value says. Where Raftline supports a single behaviour, it
+//! accepts that value and rejects others with the reason. A value that promises less than Raftline provides (how often
+//! to fsync, how many replicas to wait for) is accepted. Every default is valid, so a client can read all configs and
+//! write them back. Configs for Kafka's own file layout are stored and reported but have no effect, as their
+//! documentation says.
 //!
-//! In reading order: this file ([`ConfigKey`], the checks, [`Settings`]), [`table`] (all keys). `docs/topic-configs.md`
-//! is the same for people; a test compares them.
+//! This file has [`ConfigKey`], the validation and [`Settings`]; [`table`] lists all keys. A test compares that list
+//! with `docs/topic-configs.md`.
 
 pub mod table;
 
@@ -33,18 +33,17 @@ use table::{
     RETENTION_BYTES, RETENTION_MS, SEGMENT_BYTES, SEGMENT_MS, SUBJECT_NAME_STRATEGIES,
 };
 
-/// One config of a topic or of a broker.
+/// The definition of one topic or broker config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConfigKey {
-    /// Kafka's name; ours begin with `raftline.`.
+    /// Kafka's name for the config. Raftline's own topic configs start with `raftline.`.
     pub name: &'static str,
-    /// The type that Kafka's tools are told.
+    /// The type that is reported to Kafka's tools.
     pub kind: ConfigKind,
-    /// What holds where a topic says nothing.
+    /// The value that applies while the config is unset.
     pub default: ConfigDefault,
-    /// What is taken.
     pub values: Values,
-    /// What it means, for people.
+    /// The description that is shown to users.
     pub documentation: &'static str,
 }
 
@@ -53,57 +52,57 @@ pub struct ConfigKey {
 pub enum ConfigKind {
     /// `true` or `false`.
     Boolean,
-    /// A word.
+    /// A plain string.
     Text,
-    /// A whole number of 32 bits.
+    /// A 32-bit integer.
     Int,
-    /// A whole number of 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// A number with a fraction.
+    /// A floating-point number.
     Double,
-    /// Words with commas between them.
+    /// A comma-separated list.
     List,
 }
 
-/// What holds where a topic says nothing.
+/// The value of a config that is not set.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigDefault {
-    /// This value.
+    /// A fixed value.
     Value(&'static str),
-    /// How many replicas have a record when `acks=all` is answered: a majority of the topic's replicas, or one where
-    /// `raftline.durability` does not wait for others.
+    /// The number of replicas that have a record when `acks=all` is acknowledged: a majority, or one if
+    /// `raftline.durability` does not wait for followers.
     ReplicasAwaited,
 }
 
-/// What values are taken.
+/// The values that a config accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Values {
-    /// Whole numbers from `min` through `max`.
+    /// Integers from `min` through `max`.
     Whole { min: i64, max: i64 },
     /// Numbers from 0 through 1.
     Fraction,
     /// One of these words.
     Words(&'static [&'static str]),
-    /// Some of these words, at least one, with commas between them.
+    /// A comma-separated list of one or more of these words.
     AnyOf(&'static [&'static str]),
-    /// Any text. This says what it is meant to hold.
+    /// Any text. The string describes the expected content.
     Free(&'static str),
-    /// This value alone, because the broker does that and nothing else.
+    /// A single value, because the broker supports no other behaviour.
     Only {
         value: &'static str,
-        /// Why there is no other.
+        /// The reason why other values are rejected.
         why: &'static str,
     },
 }
 
 impl ConfigKey {
-    /// The key of this name.
+    /// Looks up a topic config by name.
     #[must_use]
     pub fn find(name: &str) -> Option<&'static Self> {
         CONFIG_KEYS.iter().find(|key| key.name == name)
     }
 
-    /// What holds for a topic of so many replicas and these other configs, if it does not set this one.
+    /// Returns this config's default for a topic with the given other `configs` and number of `replicas`.
     #[must_use]
     pub fn default_for(&self, configs: &BTreeMap<String, String>, replicas: usize) -> String {
         match self.default {
@@ -112,10 +111,10 @@ impl ConfigKey {
         }
     }
 
-    /// Checks a value. Kafka's clients may put blanks around it, and write `true` and `false` as they like.
+    /// Validates a value. As in Kafka, surrounding whitespace and the case of `true` and `false` are ignored.
     ///
     /// # Errors
-    /// Says what is wrong and what would be right.
+    /// Returns a message with the problem and the valid values.
     pub fn check(&self, text: &str) -> Result<(), String> {
         let text = text.trim();
         let (fits, why) = match self.values {
@@ -151,7 +150,7 @@ impl ConfigKey {
         self.parsed(configs)
     }
 
-    /// A fraction, in millionths.
+    /// Parses a fraction and returns it in millionths.
     fn millionths(&self, configs: &BTreeMap<String, String>) -> u32 {
         let fraction: f64 = self.parsed(configs).unwrap_or_default();
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "from 0 to a million")]
@@ -170,7 +169,7 @@ impl ConfigKey {
 }
 
 impl Values {
-    /// What is taken, for people.
+    /// Describes the accepted values for users.
     #[must_use]
     pub fn text(&self) -> String {
         match self {
@@ -186,10 +185,10 @@ impl Values {
     }
 }
 
-/// Checks one config entry by itself.
+/// Validates one topic config, independently of the others.
 ///
 /// # Errors
-/// [`CoordinatorError::InvalidConfig`]: says what is wrong and what would be right.
+/// [`CoordinatorError::InvalidConfig`], with the problem and the valid values.
 pub fn check_config(name: &str, value: &str) -> Result<(), CoordinatorError> {
     let fault = match ConfigKey::find(name) {
         Some(key) => match key.check(value) {
@@ -201,7 +200,7 @@ pub fn check_config(name: &str, value: &str) -> Result<(), CoordinatorError> {
     Err(invalid(name, value, fault))
 }
 
-/// Checks that every broker of a cluster at this feature level knows a config that is right by itself: the others would pass over it.
+/// Checks that the feature level allows a config. Older brokers would silently ignore a config that they do not know.
 ///
 /// # Errors
 /// [`CoordinatorError::InvalidConfig`].
@@ -219,7 +218,7 @@ pub fn check_config_level(name: &str, value: &str, feature_level: u32) -> Result
     Err(invalid(name, value, ConfigFault::Value(why)))
 }
 
-/// Checks that there is a config of this name.
+/// Checks that a topic config with this name exists.
 ///
 /// # Errors
 /// [`CoordinatorError::InvalidConfig`].
@@ -231,10 +230,10 @@ fn unknown() -> ConfigFault {
     ConfigFault::Unknown { names: CONFIG_KEYS.map(|key| key.name).join(", ") }
 }
 
-/// Checks the configs of a topic of so many replicas against each other; each by itself is right.
+/// Checks that a topic's individually valid configs are consistent with each other and with its number of `replicas`.
 ///
 /// # Errors
-/// [`CoordinatorError::InvalidConfig`]: says what is wrong and what would be right.
+/// [`CoordinatorError::InvalidConfig`], with the problem and the valid values.
 pub fn check_together(configs: &BTreeMap<String, String>, replicas: usize) -> Result<(), CoordinatorError> {
     let refuse = |key: &ConfigKey, why: String| {
         let value = configs.get(key.name).map_or("", String::as_str);
@@ -250,7 +249,7 @@ pub fn check_together(configs: &BTreeMap<String, String>, replicas: usize) -> Re
                      a higher value cannot be guaranteed"
                 ),
                 Durability::Leader | Durability::None => format!(
-                    "with {}={} the leader alone answers: set that to quorum first",
+                    "with {}={}, acks=all waits for the leader only: set it to quorum first",
                     RAFTLINE_DURABILITY.name,
                     word(durability)
                 ),
@@ -269,50 +268,49 @@ pub(super) fn invalid(name: &str, value: &str, fault: ConfigFault) -> Coordinato
     CoordinatorError::InvalidConfig { name: name.to_owned(), value: value.to_owned(), fault }
 }
 
-/// The value of `key` that holds for a topic of so many replicas, as text.
+/// Returns the topic's value of `key`, or the default if it is unset.
 #[must_use]
 pub fn effective(key: &ConfigKey, configs: &BTreeMap<String, String>, replicas: usize) -> String {
     configs.get(key.name).cloned().unwrap_or_else(|| key.default_for(configs, replicas))
 }
 
-/// A topic's configs as the shard uses them.
+/// A topic's configs, parsed into the form that the shard uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// The largest batch taken.
+    /// The size of the largest accepted batch.
     pub message_bytes_max: u32,
-    /// How long records are kept; `None`: for ever.
+    /// How long records are kept. `None` means forever.
     pub retention_ms: Option<i64>,
-    /// How many bytes are kept; `None`: all.
+    /// How many bytes are kept. `None` means no limit.
     pub retention_bytes: Option<u64>,
-    /// When a segment is sealed: by its size,
+    /// The size at which a segment is sealed.
     pub segment_bytes: u64,
-    /// or by the time between its first record and the next one.
+    /// A segment is also sealed when the next record is this much newer than its first record.
     pub segment_ms: i64,
-    /// What happens to old records.
     pub cleanup: Cleanup,
-    /// What part of a log has to be uncompacted before it is compacted, in millionths.
+    /// The uncompacted fraction of a log at which compaction starts, in millionths.
     pub dirty_ratio_millionths: u32,
-    /// How long records stay as they are.
+    /// The minimum age of a record before it may be compacted.
     pub compaction_lag_ms_min: i64,
-    /// After how long a log is compacted however little there is to do; `None`: never for that reason.
+    /// The age at which a record is compacted regardless of the dirty ratio. `None` means no limit.
     pub compaction_lag_ms_max: Option<i64>,
-    /// How long deletions are kept.
+    /// How long tombstones are kept.
     pub delete_retention_ms: i64,
 }
 
-/// What happens to old records.
+/// The value of `cleanup.policy`, which determines how old records are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cleanup {
-    /// Whole segments go by age and size.
+    /// Whole segments are deleted by age and size.
     Delete,
-    /// Records go when a later one has their key.
+    /// A record is removed when a later one has the same key.
     Compact,
-    /// Both.
+    /// Both compaction and deletion apply.
     CompactAndDelete,
 }
 
 impl Cleanup {
-    /// Reads `cleanup.policy`.
+    /// Parses `cleanup.policy` from a topic's configs.
     #[must_use]
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         let words = configs.get(CLEANUP_POLICY.name).filter(|text| CLEANUP_POLICY.check(text).is_ok());
@@ -324,13 +322,13 @@ impl Cleanup {
         }
     }
 
-    /// Whether records go because a later one has their key. Then each has to have one.
+    /// Returns whether the topic is compacted. Every record must then have a key.
     #[must_use]
     pub const fn compacts(self) -> bool {
         matches!(self, Self::Compact | Self::CompactAndDelete)
     }
 
-    /// Whether records go by age, by size, or by request.
+    /// Returns whether records can be deleted by age, by size, or on request.
     #[must_use]
     pub const fn deletes(self) -> bool {
         matches!(self, Self::Delete | Self::CompactAndDelete)
@@ -338,7 +336,8 @@ impl Cleanup {
 }
 
 impl Settings {
-    /// Reads a topic's configs. What is missing, unknown or out of range (a newer version wrote it) takes its default.
+    /// Parses a topic's configs. A missing or invalid value, which a newer version may have written, falls back to its
+    /// default.
     #[must_use]
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
         let value = |key: &ConfigKey| key.whole(configs).unwrap_or_default();
@@ -357,23 +356,23 @@ impl Settings {
         }
     }
 
-    /// How a partition's log is stored.
+    /// Returns the storage settings for the topic's logs.
     #[must_use]
     pub const fn log_config(&self) -> LogConfig {
         LogConfig { segment_bytes: self.segment_bytes, segment_ms: self.segment_ms }
     }
 }
 
-/// Whose time a topic's records have.
+/// The source of a topic's record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// Their producer's.
+    /// The producer sets the timestamp.
     CreateTime,
-    /// That of the leader when it took them.
+    /// The leader sets the timestamp when it accepts the batch.
     LogAppendTime,
 }
 
-/// `message.timestamp.type`: whoever takes batches from clients stamps them by it.
+/// Parses `message.timestamp.type`. The code that accepts batches from clients stamps them accordingly.
 #[must_use]
 pub fn timestamp_type(configs: &BTreeMap<String, String>) -> TimestampType {
     match configs.get(MESSAGE_TIMESTAMP_TYPE.name).map(|text| text.trim()) {
@@ -382,18 +381,18 @@ pub fn timestamp_type(configs: &BTreeMap<String, String>) -> TimestampType {
     }
 }
 
-/// Which subject the schema of a key or value has to be a version of.
+/// The rule that names the subject under which a key's or value's schema must be registered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SubjectNameStrategy {
-    /// The topic's, with `-key` or `-value` behind it.
+    /// The topic name followed by `-key` or `-value`.
     Topic,
-    /// That of the record's type.
+    /// The name of the record's type.
     Record,
-    /// The topic's name and the type's, with a dash between them.
+    /// The topic name and the type name, joined by a dash.
     TopicRecord,
 }
 
-/// `confluent.key.schema.validation` or the one for values: by which subjects it is to be checked; `None` if it is not.
+/// Returns the strategy with which the schemas of keys or values are validated, or `None` if their validation is off.
 #[must_use]
 pub fn schemas_wanted(configs: &BTreeMap<String, String>, part: RecordPart) -> Option<SubjectNameStrategy> {
     let (validation, strategy) = match part {
@@ -410,8 +409,8 @@ pub fn schemas_wanted(configs: &BTreeMap<String, String>, part: RecordPart) -> O
     is_on.then_some(strategy)
 }
 
-/// The times that a topic's records may have when a batch comes in at `now`, both ends among them; `None` if any will do,
-/// as it does where the broker gives the time.
+/// Returns the inclusive range of valid record timestamps for a batch that arrives at `now`. Returns `None` if any
+/// timestamp is valid, which includes topics where the broker sets it.
 #[must_use]
 pub fn timestamps_taken(
     configs: &BTreeMap<String, String>,
@@ -428,7 +427,7 @@ pub fn timestamps_taken(
     (is_bounded && timestamp_type(configs) == TimestampType::CreateTime).then_some(bounds)
 }
 
-/// `raftline.durability`: what a Kafka producer's `acks=all` waits for.
+/// Parses `raftline.durability`, which determines what a Kafka producer's `acks=all` waits for.
 #[must_use]
 pub fn durability(configs: &BTreeMap<String, String>) -> Durability {
     match configs.get(RAFTLINE_DURABILITY.name).map(|text| text.trim()) {
@@ -439,7 +438,7 @@ pub fn durability(configs: &BTreeMap<String, String>) -> Durability {
     }
 }
 
-/// Reads `raftline.validate.compressed`.
+/// Parses `raftline.validate.compressed`, which defaults to true.
 #[must_use]
 pub fn validates_compressed(configs: &BTreeMap<String, String>) -> bool {
     configs
@@ -447,7 +446,7 @@ pub fn validates_compressed(configs: &BTreeMap<String, String>) -> bool {
         .is_none_or(|text| !text.trim().eq_ignore_ascii_case("false"))
 }
 
-/// What [`durability`] reads as this.
+/// Returns the config value that [`durability`] parses as this level.
 const fn word(durability: Durability) -> &'static str {
     match durability {
         Durability::Quorum => "quorum",
@@ -457,7 +456,7 @@ const fn word(durability: Durability) -> &'static str {
     }
 }
 
-/// How many replicas surely have a record once `acks=all` is answered.
+/// Returns how many replicas are guaranteed to have a record once `acks=all` is acknowledged.
 const fn replicas_awaited(durability: Durability, replicas: usize) -> usize {
     match durability {
         Durability::Quorum | Durability::Memory => replicas / 2 + 1,
@@ -465,8 +464,8 @@ const fn replicas_awaited(durability: Durability, replicas: usize) -> usize {
     }
 }
 
-/// A list config's value with `words` added (those that are not there yet) or taken out, as IncrementalAlterConfigs
-/// wants it. `None` if the config is no list.
+/// Appends the missing `words` to a list config or subtracts them, as IncrementalAlterConfigs requires. Returns `None`
+/// if the config is not a list.
 #[must_use]
 pub fn changed_list(key: &ConfigKey, value: &str, words: &str, change: ListChange) -> Option<String> {
     let (mut changed, words): (Vec<&str>, Vec<&str>) = (list(value).collect(), list(words).collect());
@@ -483,21 +482,21 @@ pub fn changed_list(key: &ConfigKey, value: &str, words: &str, change: ListChang
     (key.kind == ConfigKind::List).then(|| changed.join(","))
 }
 
-/// The words of a list.
+/// Splits a comma-separated list into its trimmed, non-empty items.
 fn list(text: &str) -> impl Iterator<Item = &str> {
     text.split(',').map(str::trim).filter(|word| !word.is_empty())
 }
 
-/// What is done to a list.
+/// An incremental change to a list config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ListChange {
-    /// Words are added.
+    /// Adds the items that are not in the list yet.
     Append,
-    /// Words are taken out.
+    /// Removes the items from the list.
     Subtract,
 }
 
-/// `min.cleanable.dirty.ratio` is kept in millionths.
+/// The value 1.0 of `min.cleanable.dirty.ratio`, which is stored in millionths.
 pub(crate) const RATIO_ONE: u32 = 1_000_000;
 
 #[cfg(test)]

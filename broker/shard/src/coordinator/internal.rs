@@ -1,6 +1,6 @@
-//! The topics that brokers keep for themselves: state machines ride on their partitions (docs/decisions/0006). Clients may read
-//! them. What they wrote would be taken for the machines' own word, or keep a machine from reading its log; another number of
-//! partitions would have each thing looked for elsewhere.
+//! The internal topics, whose partitions back the brokers' state machines (docs/decisions/0006). Clients may only read
+//! them: a state machine would trust a client's record as its own, or fail to parse it. Their partition counts are
+//! fixed, because the count determines where each key is stored.
 
 use super::configs::table::{CLEANUP_POLICY, MAX_MESSAGE_BYTES};
 use crate::limits::GROUP_PARTITIONS;
@@ -11,57 +11,57 @@ use alloc::format;
 use alloc::string::{String, ToString};
 use raftline_proto::limits::BATCH_BYTES_MAX;
 
-/// One of them.
+/// The definition of an internal topic.
 #[derive(Debug)]
 pub struct InternalTopic {
-    /// Kafka's name, where it has one.
+    /// The topic's name, which matches Kafka's if Kafka has such a topic.
     pub name: &'static str,
-    /// How many it is made with, and has for ever.
+    /// The number of partitions, which never changes.
     pub partitions: u32,
     cleanup_policy: &'static str,
-    /// What it is made with beside what it needs, and operators may change.
+    /// Initial configs that operators may change, unlike the required ones.
     suggested: &'static [(&'static str, &'static str)],
-    /// What is in it, as people are told.
+    /// A description of the contents, for error messages.
     keeps: &'static str,
-    /// Why it is not deleted, and what to do instead.
+    /// The error text for a deletion: why it is rejected, and what to do instead.
     undeletable: &'static str,
-    /// When brokers make it, as who tries to is told.
+    /// The error text for a client that tries to create the topic.
     made: &'static str,
 }
 
-/// Consumer groups and their offsets: one key for each, whose last record holds.
+/// The compacted topic that stores consumer groups and their offsets, each under its own key.
 pub const GROUPS: InternalTopic = InternalTopic {
     name: "__consumer_offsets",
     partitions: GROUP_PARTITIONS,
     cleanup_policy: "compact",
     suggested: &[],
     keeps: "the offsets of consumer groups",
-    undeletable: "all committed offsets are in it: delete groups, or offsets of a group, instead",
+    undeletable: "it stores all committed offsets; delete consumer groups or their offsets instead",
     made: "the brokers create it automatically when a client first uses a consumer group",
 };
 
-/// Who changed what, and who was refused: kept for 90 days.
+/// The audit log of changes and denied requests. Records are kept for 90 days by default.
 pub const AUDIT: InternalTopic = InternalTopic {
     name: "__audit",
     partitions: 1,
     cleanup_policy: "delete",
     suggested: &[("retention.ms", "7776000000")],
     keeps: "the audit log",
-    undeletable: "the audit log is in it: set its retention.ms instead",
+    undeletable: "it stores the audit log; set its retention.ms instead",
     made: "the brokers create it automatically when one is started with --audit true",
 };
 
-/// All of them.
+/// The list of all internal topics.
 pub const INTERNAL_TOPICS: [&InternalTopic; 2] = [&GROUPS, &AUDIT];
 
 impl InternalTopic {
-    /// The topic of this name, if brokers keep it for themselves.
+    /// Looks up an internal topic by name.
     #[must_use]
     pub fn named(name: &str) -> Option<&'static Self> {
         INTERNAL_TOPICS.into_iter().find(|topic| topic.name == name)
     }
 
-    /// What it needs: its kind of cleanup, and that nothing is too large to be written.
+    /// Returns the required configs: the cleanup policy, and a batch size limit that accepts every batch.
     #[must_use]
     pub fn configs(&self) -> BTreeMap<String, String> {
         let configs = [
@@ -71,7 +71,7 @@ impl InternalTopic {
         configs.map(|(name, value)| (name.to_owned(), value)).into()
     }
 
-    /// Those that it is made with.
+    /// Returns the configs that the topic is created with.
     #[must_use]
     pub fn first_configs(&self) -> BTreeMap<String, String> {
         self.suggested
@@ -81,7 +81,7 @@ impl InternalTopic {
             .collect()
     }
 
-    /// The first config that is not as it needs it, and how it should be.
+    /// Returns the name and required value of the first required config that `configs` violates.
     fn first_difference(&self, configs: &BTreeMap<String, String>) -> Option<(String, String)> {
         self.configs().into_iter().find(|(name, needed)| configs.get(name) != Some(needed))
     }
@@ -91,16 +91,16 @@ impl InternalTopic {
     }
 }
 
-/// Whether clients may only read the topic of this name.
+/// Returns whether the topic is internal, and therefore read-only for clients.
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
     InternalTopic::named(name).is_some()
 }
 
-/// Checks the creation of a topic: an internal one is made by brokers, who know its configs.
+/// Checks that a topic may be created. Only brokers are expected to know an internal topic's required configs.
 ///
 /// # Errors
-/// It is internal, and has others.
+/// Fails if the topic is internal and lacks a required config.
 pub fn check_created(name: &str, configs: &BTreeMap<String, String>) -> Result<(), CoordinatorError> {
     match InternalTopic::named(name) {
         Some(topic) if topic.first_difference(configs).is_some() => Err(topic.refusal(topic.made)),
@@ -108,14 +108,14 @@ pub fn check_created(name: &str, configs: &BTreeMap<String, String>) -> Result<(
     }
 }
 
-/// Checks the configs that a topic would have.
+/// Checks that a topic's configs may be changed to `configs`.
 ///
 /// # Errors
-/// It is internal, and with one of them it would lose something.
+/// Fails if the topic is internal and a required config would change, which could lose data.
 pub fn check_altered(name: &str, configs: &BTreeMap<String, String>) -> Result<(), CoordinatorError> {
     let Some(topic) = InternalTopic::named(name) else { return Ok(()) };
     let Some((key, needed)) = topic.first_difference(configs) else { return Ok(()) };
-    let why = format!("{name} keeps {}, and needs {needed}", topic.keeps);
+    let why = format!("{name} stores {}, and requires the value {needed}", topic.keeps);
     let value = configs.get(&key).cloned().unwrap_or_default();
     Err(CoordinatorError::InvalidConfig { name: key, value, fault: ConfigFault::Value(why) })
 }
@@ -123,15 +123,15 @@ pub fn check_altered(name: &str, configs: &BTreeMap<String, String>) -> Result<(
 /// Checks that a topic may be deleted.
 ///
 /// # Errors
-/// It is internal.
+/// Fails if the topic is internal.
 pub fn check_deleted(name: &str) -> Result<(), CoordinatorError> {
     InternalTopic::named(name).map_or(Ok(()), |topic| Err(topic.refusal(topic.undeletable)))
 }
 
-/// Checks that a topic may have more partitions.
+/// Checks that partitions may be added to a topic.
 ///
 /// # Errors
-/// It is internal.
+/// Fails if the topic is internal.
 pub fn check_partitions_added(name: &str) -> Result<(), CoordinatorError> {
     let why = "its number of partitions is fixed, because it determines where each key is stored";
     InternalTopic::named(name).map_or(Ok(()), |topic| Err(topic.refusal(why)))

@@ -1,5 +1,5 @@
-//! The cluster's feature level: what it may write. Raised when all brokers know the next one, and never lowered: what was written
-//! by then could not be read any more.
+//! The cluster's feature level, which determines the formats that brokers may write. It can be raised once all brokers
+//! support the new level. It is never lowered, because data written since would be unreadable.
 
 use super::situation::{Plan, Situation};
 use crate::limits::{FEATURE_LEVEL_MAX, SNAPSHOT_LEVEL};
@@ -13,14 +13,14 @@ use alloc::vec::Vec;
 use raftline_proto::ids::NodeId;
 use raftline_proto::metadata::MetadataRecord;
 
-/// The level that a new cluster begins with: the highest that all know who answer its first leader.
+/// Returns a new cluster's feature level: the highest that all live brokers support.
 #[must_use]
 pub fn first(alive: &BTreeSet<NodeId>, conditions: &BTreeMap<NodeId, Condition>) -> u32 {
     let known = alive.iter().filter_map(|node| conditions.get(node)).map(level_of);
     known.min().unwrap_or(FEATURE_LEVEL_MAX).min(FEATURE_LEVEL_MAX)
 }
 
-/// Changes nothing; refuses where older brokers could not read a snapshot.
+/// Returns an empty plan, or an error if the feature level is too low for metadata snapshots.
 pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
     match situation.image.feature_level {
         SNAPSHOT_LEVEL.. => Ok((Vec::new(), CoordinatorReply::Done)),
@@ -28,7 +28,7 @@ pub(super) fn allows_snapshots(situation: Situation<'_>) -> Plan {
     }
 }
 
-/// Raises the level to `asked`, or to the highest that all brokers know if that is zero.
+/// Raises the level to `asked`. Zero means the highest level that all brokers support.
 pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     let Situation { image, alive, conditions, .. } = situation;
     let is_heard = |node: &NodeId| alive.contains(node) && conditions.contains_key(node);
@@ -57,12 +57,11 @@ pub(super) fn raise(situation: Situation<'_>, asked: u32) -> Plan {
     if level > newest {
         let behind = image.brokers.keys().filter(|node| known(node) < level);
         let behind: Vec<String> = behind.map(|node| format!("{node}")).collect();
-        let who = if behind.is_empty() {
-            "its coordinator".into()
-        } else {
-            format!("broker {}", behind.join(", "))
-        };
-        let why = format!("{who} knows none above {newest}: run a newer raftlined there, then try again");
+        let who =
+            if behind.is_empty() { "the controller".into() } else { format!("broker {}", behind.join(", ")) };
+        let why = format!(
+            "the highest level supported by {who} is {newest}: run a newer raftlined there, then try again"
+        );
         return Err(stays(&why));
     }
     let records = if level == now { Vec::new() } else { vec![MetadataRecord::FeatureLevel { level }] };
@@ -74,7 +73,7 @@ fn stays(why: &str) -> CoordinatorError {
     CoordinatorError::InvalidFeatureLevel { why }
 }
 
-/// What to do about a level that is too low for something.
+/// Returns the message that tells an operator to raise the feature level from `now` to `needed`.
 #[must_use]
 pub fn raise_first(needed: u32, now: u32) -> String {
     format!(
@@ -83,7 +82,7 @@ pub fn raise_first(needed: u32, now: u32) -> String {
     )
 }
 
-/// Versions that tell no level know the first.
+/// Returns the highest level that a broker supports. Versions that report no level support level 1.
 fn level_of(condition: &Condition) -> u32 {
     condition.feature_level_max.max(1)
 }
@@ -98,7 +97,7 @@ mod tests {
     use raftline_proto::ids::{ClusterId, Incarnation};
     use raftline_proto::metadata::BrokerRecord;
 
-    /// A cluster at this level, and which level each broker knows; `None`: it does not answer.
+    /// Raises a cluster at level `now` to `level`. `known` has each broker's highest level, or `None` if it is down.
     fn asked(now: u32, known: &[Option<u32>], level: u32) -> Result<(bool, u32), String> {
         let mut image = MetadataImage::default();
         let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level: now };
@@ -135,24 +134,28 @@ mod tests {
     }
 
     #[test]
-    fn the_level_is_raised_when_all_brokers_know_the_next() {
+    fn the_level_is_raised_only_if_all_brokers_support_it() {
         for level in [0, 2] {
             assert_eq!(asked(1, &[Some(2), Some(2), Some(3)], level), Ok((true, 2)));
             assert_eq!(asked(2, &[Some(2), Some(2), Some(3)], level), Ok((false, 2)));
         }
-        assert_eq!(asked(1, &[Some(2), Some(0), Some(2)], 0), Ok((false, 1)), "an older one tells none");
+        assert_eq!(
+            asked(1, &[Some(2), Some(0), Some(2)], 0),
+            Ok((false, 1)),
+            "an older broker reports no level"
+        );
         let refused = asked(1, &[Some(2), Some(0), Some(1)], 2).unwrap_err();
-        assert!(refused.contains("broker 2, 3 knows none above 1"), "{refused}");
+        assert!(refused.contains("supported by broker 2, 3 is 1"), "{refused}");
         let refused = asked(1, &[Some(2), None], 0).unwrap_err();
         assert!(refused.contains("the supported feature level of broker 2 is unknown"), "{refused}");
         let refused = asked(1, &[Some(FEATURE_LEVEL_MAX + 1)], FEATURE_LEVEL_MAX + 1).unwrap_err();
-        let newest = format!("its coordinator knows none above {FEATURE_LEVEL_MAX}");
+        let newest = format!("supported by the controller is {FEATURE_LEVEL_MAX}");
         assert!(refused.contains(&newest), "{refused}");
         assert!(asked(2, &[Some(2)], 1).unwrap_err().contains("the cluster is at 2"));
     }
 
     #[test]
-    fn a_new_cluster_begins_with_what_all_know_who_are_there() {
+    fn a_new_cluster_starts_at_the_highest_level_that_all_live_brokers_support() {
         let level = |known: &[(u32, u32)]| {
             let of = |(node, feature_level_max): &(u32, u32)| {
                 (NodeId(*node), Condition { feature_level_max: *feature_level_max, ..Condition::default() })
@@ -160,7 +163,7 @@ mod tests {
             first(&BTreeSet::from([NodeId(1), NodeId(2)]), &known.iter().map(of).collect())
         };
         assert_eq!(level(&[]), FEATURE_LEVEL_MAX);
-        assert_eq!(level(&[(1, 2), (2, 9), (3, 0)]), 2, "who does not answer is not asked");
+        assert_eq!(level(&[(1, 2), (2, 9), (3, 0)]), 2, "a broker that is down is ignored");
         assert_eq!(level(&[(1, 2), (2, 0)]), 1);
     }
 }

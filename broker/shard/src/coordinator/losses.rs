@@ -1,5 +1,5 @@
-//! Replicas that are lost with a broker's disk (docs/decisions/0020), or damaged (0021). The group goes on without them. Once it has
-//! settled so, the broker asks for new ones, as if it had never had any.
+//! Handles replicas that are lost with a broker's disk (docs/decisions/0020) or corrupt (0021). The group first removes
+//! such a replica. Once that change has settled, the broker requests a new, empty one.
 
 use super::moves::{change, changes_of, find_partition, placed};
 use super::situation::{Plan, Situation};
@@ -15,7 +15,7 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, PartitionIndex};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord};
 
-/// Takes the next step of rebuilding a replica, unless the report is out of date or the group cannot do without the replica.
+/// Plans the next step of a rebuild, unless the report is stale or the group needs the replica for its majority.
 pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: RebuildStep) -> Plan {
     let RebuildStep { id, index, node, wish, fate } = report;
     let records = image.topics.get(id).and_then(|topic| {
@@ -28,7 +28,7 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
                 given_up(&placed(partition, &changes_of(partition).before), node)?
             }
             ReplicaFate::Damaged if needs(partition, node) => return None,
-            // It is open, and helps the group to go on without it.
+            // An outdated replica is still open, so it can help to commit its own removal.
             ReplicaFate::Outdated if !partition.adding().any(|comes| comes == node) => return None,
             ReplicaFate::Damaged | ReplicaFate::Outdated => given_up(partition, node)?,
             ReplicaFate::Gone => returned(partition, node)?,
@@ -39,8 +39,9 @@ pub(super) fn rebuild(Situation { image, alive, .. }: Situation<'_>, report: Reb
     Ok((records.unwrap_or_default(), CoordinatorReply::Done))
 }
 
-/// Whether an operator's move has to be called off for the damaged replica on `node` to be rebuilt: the group could do without it where it is,
-/// but not where it goes to; or the replica is to go, and waits for a broker that is down.
+/// Returns whether a reassignment must be cancelled so that the corrupt replica on `node` can be rebuilt. The old
+/// replica set must be able to spare it. In addition, either the new set needs it, or it is leaving and waits for a
+/// broker that is down.
 fn is_move_in_the_way(partition: &PartitionRecord, node: NodeId, alive: &BTreeSet<NodeId>) -> bool {
     let Some(changes) = partition.changes.as_deref() else { return false };
     let is_plain_move = changes.returning.is_empty() && changes.lost.is_empty();
@@ -49,8 +50,8 @@ fn is_move_in_the_way(partition: &PartitionRecord, node: NodeId, alive: &BTreeSe
     is_plain_move && others_are_a_majority && (waits || needs(partition, node))
 }
 
-/// A group settles only with all newcomers, and a replica is rebuilt only after that. So newcomers that are `down` are given up where a
-/// rebuild waits for them. Their move goes on when they are back and ask for a replica.
+/// Removes adding replicas that are `down` and block a rebuild. A group settles only once all adding replicas have
+/// joined, and a rebuild waits for that. The reassignment resumes when their brokers return and request a replica.
 pub(super) fn without_absent_newcomers(
     image: &MetadataImage,
     down: &BTreeSet<NodeId>,
@@ -74,7 +75,8 @@ pub(super) fn without_absent_newcomers(
     records.take(GIVEN_UP_AT_ONCE).collect()
 }
 
-/// The partition with a damaged replica on its way out. As in any move, its files stay until the others have settled without it.
+/// Returns the partition with the replica on `node` marked as leaving. As in any reassignment, its files stay until the
+/// group has settled without it.
 fn given_up(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
     let wanted: Vec<NodeId> = partition.wanted().collect();
     let others = wanted.iter().copied().filter(|other| *other != node);
@@ -90,8 +92,8 @@ fn given_up(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord
     Some(next)
 }
 
-/// If the replica on `node` is one that comes: one that was to go for it, and stays until it has come again. Else the move would end with
-/// a copy fewer than it began with.
+/// If the replica on `node` is being added, returns a leaving replica that should stay until `node` is rebuilt.
+/// Otherwise the reassignment would end with one copy fewer than it began with.
 fn stand_in(partition: &PartitionRecord, node: NodeId) -> Option<NodeId> {
     let changes = partition.changes.as_deref().filter(|_| partition.adding().any(|comes| comes == node))?;
     let is_sound = |other: &NodeId| {
@@ -102,7 +104,7 @@ fn stand_in(partition: &PartitionRecord, node: NodeId) -> Option<NodeId> {
     changes.leaving.iter().copied().find(is_sound)
 }
 
-/// The partition without its replica on this broker, which is lost; `None` if it has none there.
+/// Returns the partition without its lost replica on `node`, or `None` if it has no replica there.
 pub(super) fn without(
     partition: &PartitionRecord,
     node: NodeId,
@@ -114,7 +116,8 @@ pub(super) fn without(
     }
     let mut changes = changes_of(partition);
     if replicas.is_empty() {
-        // The broker's next replica waits for a recovery: that begins a new epoch, in which the lost offsets are given out again.
+        // The broker's next replica waits for an unsafe recovery, which starts a new epoch in which the lost offsets
+        // are reused.
         if let Err(place) = changes.former.binary_search(&node) {
             changes.former.insert(place, node);
         }
@@ -126,7 +129,7 @@ pub(super) fn without(
     let stays = stand_in(partition, node).filter(|_| feature_level >= NEWCOMERS_LEVEL);
     changes.leaving.retain(|leaves| *leaves != node && Some(*leaves) != stays);
     if changes.leaving.len() == replicas.len() {
-        // Nobody else has a copy yet.
+        // Only the leaving replicas remain, so they must stay.
         changes.leaving.clear();
     }
     changes.before.retain(|was| *was != node);
@@ -138,7 +141,8 @@ pub(super) fn without(
     Some(PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) })
 }
 
-/// The partition with a new replica on a broker that it waits for, in the place that the old one had.
+/// Returns the partition with a new replica on `node` in the old one's position, or `None` if the partition is not
+/// waiting for that broker.
 fn returned(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord> {
     if !partition.takes_back(node) {
         return None;
@@ -151,7 +155,7 @@ fn returned(partition: &PartitionRecord, node: NodeId) -> Option<PartitionRecord
     Some(placed(partition, &wanted))
 }
 
-/// Changes those partitions of the topic that `change` has something for; `None` if it has nothing.
+/// Returns the topic with `change` applied to its partitions, or `None` if no partition changes.
 pub(super) fn changed(
     topic: &TopicImage,
     change: impl Fn(&PartitionRecord) -> Option<PartitionRecord>,
@@ -165,14 +169,14 @@ pub(super) fn changed(
     Some(Arc::new(TopicImage { partitions, ..topic.clone() }))
 }
 
-/// Whether the group has no majority without its replica on this broker.
+/// Returns whether the group would lose its majority without the replica on `node`.
 fn needs(partition: &PartitionRecord, node: NodeId) -> bool {
     let changes = partition.changes.as_deref();
     let before = changes.map_or(&[][..], |changes| &changes.before);
     let lost = changes.map_or(&[][..], |changes| &changes.lost);
     let wanted: Vec<NodeId> = partition.wanted().chain(lost.iter().copied()).collect();
     let before: Vec<NodeId> = before.iter().chain(lost).copied().collect();
-    // Whichever of these vote by now.
+    // During a reassignment, either set may be the current voters.
     partition.replicas.contains(&node)
         && [wanted, before].iter().any(|voters| {
             let left = voters.iter().filter(|voter| **voter != node && !lost.contains(voter)).count();
@@ -180,34 +184,35 @@ fn needs(partition: &PartitionRecord, node: NodeId) -> bool {
         })
 }
 
-/// Why the broker's disk cannot be given up, and what to do: partitions could decide nothing any more, or would lose all their records.
+/// Returns an error message if giving up the broker's disk would cost a partition its majority or its only copy.
 pub(super) fn why_needed(image: &MetadataImage, node: NodeId, removal: Removal) -> Option<String> {
     let coming =
         named(image, |partition| partition.adding().any(|comes| comes == node) && needs(partition, node));
     if !coming.is_empty() {
         return Some(format!(
-            "it may vote in {coming} already, which were moving to it: run `raftline cluster cancel \
-             {node}` first. If that is rejected because a replica is being rebuilt, try again after the \
-             rebuild"
+            "it may already be a voter of {coming}, which are being moved to it: run `raftline cluster cancel \
+             {node}` first. If that is rejected because a replica is being rebuilt, try again after the rebuild"
         ));
     }
     let stuck = named(image, |partition| partition.replicas != [node] && needs(partition, node));
     if !stuck.is_empty() {
         return Some(format!(
-            "less than a majority of their replicas would be left to {stuck}: start it with its data directory, or see `raftline partition recover`"
+            "it is needed for the majority of {stuck}: start it with its data directory, or see \
+             `raftline partition recover`"
         ));
     }
     let alone = named(image, |partition| partition.replicas == [node]);
     (!alone.is_empty() && removal != Removal::LostWithRecords).then(|| {
         format!(
-            "it has the only copy of {alone}: start it with its data directory, or give these records up with `raftline cluster replace {node} \
-             --accept-loss`"
+            "it has the only copy of {alone}: start it with its data directory, or accept the loss of these \
+             records with `raftline cluster replace {node} --accept-loss`"
         )
     })
 }
 
-/// Why a broker's disk cannot be given up though a majority would be left: a partition of it `is_led` by no other broker. The others may lack
-/// what it has acknowledged, as a witness does, and one that has lost its log.
+/// Returns an error message if one of the broker's replicated partitions has no other leader, according to `is_led`.
+/// Even a surviving majority may lack records that the broker acknowledged, if it includes a witness or a replica that
+/// lost its log.
 #[must_use]
 pub fn why_irreplaceable(
     image: &MetadataImage,
@@ -224,7 +229,7 @@ pub fn why_irreplaceable(
     })
 }
 
-/// The names of a few of the partitions that are so.
+/// Lists the names of the first few partitions that satisfy `is_so`.
 fn named(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bool) -> String {
     let partitions =
         image.topics.iter().flat_map(|topic| topic.partitions.iter().enumerate().map(move |it| (topic, it)));
@@ -232,8 +237,8 @@ fn named(image: &MetadataImage, is_so: impl Fn(&PartitionRecord) -> bool) -> Str
     found.map(|(topic, (index, _))| format!("{}/{index}", topic.name)).collect::<Vec<_>>().join(", ")
 }
 
-/// So many partitions are named in a refusal.
+/// The maximum number of partitions listed in an error message.
 const NAMED_MAX: usize = 5;
 
-/// So many newcomers are given up by one entry.
+/// The maximum number of adding replicas that one entry removes.
 const GIVEN_UP_AT_ONCE: usize = 64;

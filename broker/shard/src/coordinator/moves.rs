@@ -1,5 +1,6 @@
-//! Replicas that move between brokers (docs/decisions/0017). The coordinator says where they are to be, and remembers who has a copy until
-//! the partition's group has settled: who leads the group sees to that, by changes of its membership, and reports.
+//! Plans partition reassignments (docs/decisions/0017). The controller records the target replicas, and keeps the old
+//! ones listed until the partition's group has settled. The group's leader performs the membership changes and reports
+//! when they are done.
 
 use super::levels::raise_first;
 use super::placement::{check_assignment, check_held};
@@ -18,7 +19,8 @@ use core::slice;
 use raftline_proto::ids::{NodeId, PartitionIndex, Term, TopicId};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord, ReplicaChanges, UnsafeRecovery};
 
-/// A partition's replicas are to be on these brokers, the preferred leader first; none: back to where they were when the group settled last.
+/// Plans a reassignment to the `wanted` brokers, with the preferred leader first. An empty list cancels the
+/// reassignment, and returns to the last settled replicas.
 pub(super) fn place(
     situation: Situation<'_>,
     name: &str,
@@ -34,7 +36,9 @@ pub(super) fn place(
         return Err(CoordinatorError::InvalidFeatureLevel { why });
     }
     if let Some(UnsafeRecovery { survivor: Some(node), .. }) = partition.recovery() {
-        let why = format!("{name}/{index} is being recovered on node {node}: try again once that leads it");
+        let why = format!(
+            "{name}/{index} is being recovered on node {node}: try again once that node is its leader"
+        );
         return Err(CoordinatorError::InvalidAssignment { why });
     }
     let wanted = match wanted {
@@ -80,14 +84,14 @@ pub(super) fn place(
     Ok((change(topic, index, placed), CoordinatorReply::Done))
 }
 
-/// Whether a move waits for brokers to come back, and the partition has a stand-in for each.
+/// Returns whether a reassignment waits for brokers to return, and the partition has a stand-in replica for each.
 fn is_held_up(partition: &PartitionRecord) -> bool {
     let stand_ins = partition.stand_ins().count();
     !partition.is_moving() && stand_ins > 0 && stand_ins >= partition.awaited().count()
 }
 
-/// Who is a witness once `new` is one. A broker has one role in a partition for ever: it may miss any change of the metadata, and a log without
-/// records must never pass for one with them.
+/// Returns the partition's witnesses after adding `new`. A broker keeps its role in a partition forever: it may miss
+/// any metadata change, and a log without records must never be mistaken for a full copy.
 fn witnesses(
     partition: &PartitionRecord,
     wanted: &[NodeId],
@@ -115,7 +119,8 @@ fn witnesses(
     };
     if let Some(node) = wanted.iter().find(is_unasked) {
         return Err(format!(
-            "broker {node} has been a witness of the partition, and can keep none of its records: choose another, or name it with --witness"
+            "broker {node} has been a witness of the partition, so it cannot store its records: choose another \
+             broker, or name it with --witness"
         ));
     }
     let of_wanted: Vec<&NodeId> = wanted.iter().filter(|node| witnesses.contains(node)).collect();
@@ -123,13 +128,14 @@ fn witnesses(
         [] => Ok(witnesses),
         [node] if wanted.len() >= 3 && wanted.first() != Some(node) => Ok(witnesses),
         [.., node] => Err(format!(
-            "broker {node} can only be a witness of the partition: there may be one, beside at least two brokers with records, and not first"
+            "broker {node} can only be a witness of the partition: a partition may have one witness, which needs \
+             at least two full replicas and cannot be listed first"
         )),
     }
 }
 
-/// The group of a partition has these voters alone, and they lead it in this term. Changes nothing if that answers an earlier wish: the group
-/// may be on its way elsewhere, and back, since.
+/// Completes a reassignment whose group now has exactly these `voters`, in `term`. A report for an earlier assignment
+/// epoch is ignored, because the group may have moved away and back since.
 pub(super) fn settle(
     situation: Situation<'_>,
     (id, index): (TopicId, PartitionIndex),
@@ -183,7 +189,7 @@ pub(super) fn find_partition(
     })
 }
 
-/// The record that says so; none if nothing is new.
+/// Returns the record that stores `partition`, or no record if it is unchanged.
 pub(super) fn change(
     topic: &TopicImage,
     index: PartitionIndex,
@@ -195,7 +201,8 @@ pub(super) fn change(
     vec![MetadataRecord::PartitionPlaced { id: topic.id, index, partition }]
 }
 
-/// The same partition with its replicas on their way to where they are wanted. Whoever has a copy keeps it until the group has settled.
+/// Returns the partition with `wanted` as its target replicas. The other replicas stay, marked as leaving, until the
+/// group has settled.
 pub(super) fn placed(partition: &PartitionRecord, wanted: &[NodeId]) -> PartitionRecord {
     let held = &partition.replicas;
     let mut changes = changes_of(partition);
@@ -208,7 +215,7 @@ pub(super) fn placed(partition: &PartitionRecord, wanted: &[NodeId]) -> Partitio
     PartitionRecord { group: partition.group, replicas, changes: Some(Box::new(changes)) }
 }
 
-/// What there is to know of how its replicas came to be where they are.
+/// Returns the partition's reassignment state, or the initial state if it was never reassigned.
 pub(super) fn changes_of(partition: &PartitionRecord) -> ReplicaChanges {
     let none = || ReplicaChanges { first: partition.replicas.clone(), ..ReplicaChanges::default() };
     partition.changes.as_deref().cloned().unwrap_or_else(none)
@@ -234,7 +241,7 @@ mod tests {
         nodes.iter().copied().map(NodeId).collect()
     }
 
-    /// Five brokers, and a topic whose only partition is on the first three.
+    /// Returns an image with five brokers, and one partition on the first three.
     fn image(feature_level: u32) -> MetadataImage {
         let mut image = MetadataImage::default();
         let cluster = MetadataRecord::Cluster { id: ClusterId(1), name: "c".into(), feature_level };
@@ -277,11 +284,11 @@ mod tests {
         decide(image, |situation| place(situation, "t", FIRST, &nodes(wanted), None))
     }
 
-    /// By the wish of this number.
+    /// Reports the group as settled under assignment epoch `wish`.
     fn settles_by(image: &mut MetadataImage, wish: u64, voters: &[u32], term: u64) -> usize {
         let report =
             |situation: Situation<'_>| settle(situation, (TOPIC, FIRST), &nodes(voters), Term(term), wish);
-        decide(image, report).expect("a report is never refused")
+        decide(image, report).expect("a report is never rejected")
     }
 
     fn settles(image: &mut MetadataImage, voters: &[u32], term: u64) -> usize {
@@ -289,7 +296,7 @@ mod tests {
         settles_by(image, changes.unwrap_or_default().wish, voters, term)
     }
 
-    /// Where the replicas are, where they were, and who goes.
+    /// Returns the partition's current, previous and leaving replicas.
     fn told(image: &MetadataImage) -> [Vec<NodeId>; 3] {
         let partition = &image.topics.get(TOPIC).expect("there").partitions[0];
         let changes = partition.changes.as_deref().cloned().unwrap_or_default();
@@ -297,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_to_go_has_a_copy_until_the_group_has_settled() {
+    fn a_leaving_replica_stays_until_the_group_has_settled() {
         let mut image = image(FEATURE_LEVEL_MAX);
         assert_eq!(wants(&mut image, &[4, 1, 2]), Ok(1));
         assert_eq!(told(&image), [nodes(&[4, 1, 2, 3]), nodes(&[1, 2, 3]), nodes(&[3])]);
@@ -312,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn a_change_of_mind_forgets_nobody_who_has_a_copy() {
+    fn changing_or_cancelling_a_reassignment_keeps_track_of_every_copy() {
         let mut image = image(FEATURE_LEVEL_MAX);
         wants(&mut image, &[4, 5]).expect("possible");
         wants(&mut image, &[1, 5]).expect("possible");
@@ -320,7 +327,7 @@ mod tests {
         wants(&mut image, &[]).expect("back");
         let [replicas, _, leaving] = told(&image);
         assert_eq!((replicas, leaving), (nodes(&[1, 2, 3, 5, 4]), nodes(&[5, 4])));
-        assert_eq!(settles_by(&mut image, 1, &[1, 2, 3], 9), 0, "it was there before it went");
+        assert_eq!(settles_by(&mut image, 1, &[1, 2, 3], 9), 0, "a report for an earlier assignment epoch");
         assert_eq!(settles(&mut image, &[1, 2, 3], 9), 1);
         assert_eq!(told(&image)[0], nodes(&[1, 2, 3]));
         let refused = wants(&mut image, &[]).expect_err("nothing moves");
@@ -330,7 +337,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_is_refused() {
+    fn invalid_reassignments_are_rejected() {
         let mut image = image(FEATURE_LEVEL_MAX);
         for wrong in [&[1, 1][..], &[1, 9], &[1, 2, 3, 4, 5, 6, 7, 8, 9, 10]] {
             assert!(wants(&mut image, wrong).is_err(), "{wrong:?}");

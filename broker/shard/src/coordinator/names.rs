@@ -1,11 +1,11 @@
-//! Which topic names are legal: Kafka's rule, so that names are file names, metric names and path segments too.
+//! Validates topic names by Kafka's rules, which make them safe as file names, metric names and path segments.
 
 use raftline_proto::limits::TOPIC_NAME_BYTES_MAX;
 
-/// Checks a topic name.
+/// Checks that `name` is a legal topic name.
 ///
 /// # Errors
-/// Says what is wrong with it.
+/// Returns the rule that the name violates.
 pub fn check_topic_name(name: &str) -> Result<(), &'static str> {
     if name.is_empty() {
         return Err("a topic name has at least one character");
@@ -18,7 +18,7 @@ pub fn check_topic_name(name: &str) -> Result<(), &'static str> {
     }
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     if !name.bytes().all(legal) {
-        return Err("a topic name is made of the characters a-z, A-Z, 0-9, '.', '_' and '-' only");
+        return Err("a topic name may contain only the characters a-z, A-Z, 0-9, '.', '_' and '-'");
     }
     Ok(())
 }
@@ -28,14 +28,14 @@ mod tests {
     use super::check_topic_name;
 
     #[test]
-    fn legal_names() {
+    fn legal_names_are_accepted() {
         for name in ["a", "orders", "Orders.v2_x-1", "...", "-", &"x".repeat(249)] {
             assert_eq!(check_topic_name(name), Ok(()), "{name}");
         }
     }
 
     #[test]
-    fn illegal_names() {
+    fn illegal_names_are_rejected() {
         for name in ["", ".", "..", "a/b", "/", "a b", "ä", "a\\b", "a\0", "a\n", "a:b", &"x".repeat(250)] {
             assert!(check_topic_name(name).is_err(), "{name:?}");
         }

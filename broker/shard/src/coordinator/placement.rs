@@ -1,4 +1,5 @@
-//! Which brokers hold a new partition's replicas: round robin, so that leaders and copies spread evenly, and in as many racks as there are.
+//! Chooses and validates the brokers for new replicas. Placement is round robin, so that leaders and replicas spread
+//! evenly, and uses as many racks as possible.
 
 use super::broker_configs::is_cordoned;
 use super::internal;
@@ -14,14 +15,14 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::limits::VOTERS_MAX;
 use raftline_proto::metadata::PartitionRecord;
 
-/// How well a broker can take a new replica: the best first.
+/// A broker's suitability for a new replica, ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fitness {
     Well,
-    /// It answers, but its disk takes no records, or its replica of the coordinator group is closed.
+    /// The broker is up, but its disk is full or its metadata replica is closed.
     Unwell,
     Silent,
-    /// An operator keeps new replicas from it.
+    /// An operator has excluded the broker from new replicas.
     Cordoned,
 }
 
@@ -37,9 +38,9 @@ impl Situation<'_> {
     }
 }
 
-/// Places `count` new partitions with `replication` replicas each. The fittest brokers are preferred; the others are
-/// taken only where there are not enough, or for a rack that would have no replica: a placement outlasts an outage. The group's number decides where the round begins, so successive topics
-/// continue where the last one ended.
+/// Places `count` new partitions with `replication` replicas each. Less fit brokers are used only if there are too few
+/// others, or to cover another rack, because a placement outlasts an outage. The group id determines where the round
+/// robin starts, so each topic continues where the last one ended.
 ///
 /// The caller has checked that `replication` is at least 1 and at most the number of registered brokers.
 pub(crate) fn place(
@@ -63,10 +64,10 @@ pub(crate) fn place(
         .collect()
 }
 
-/// Places new partitions where somebody wants their replicas.
+/// Creates partition records from an explicit replica assignment.
 ///
 /// # Errors
-/// What [`check_assignment`] says.
+/// Fails if [`check_assignment`] rejects the assignment.
 pub(crate) fn assign(
     image: &MetadataImage,
     assignment: &[Vec<NodeId>],
@@ -82,11 +83,10 @@ pub(crate) fn assign(
     Ok(assignment.iter().zip(0..).map(record).collect())
 }
 
-/// Whether the replicas of each partition can be where they are wanted: on different brokers, all of which there are, and
-/// as many of each.
+/// Checks that all partitions have the same number of replicas, on distinct brokers that satisfy `is_there`.
 ///
 /// # Errors
-/// What is wrong.
+/// Returns a message that describes the first problem.
 pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) -> bool) -> Result<(), String> {
     let replication = assignment.first().map_or(0, Vec::len);
     for replicas in assignment {
@@ -102,14 +102,16 @@ pub fn check_assignment(assignment: &[Vec<NodeId>], is_there: impl Fn(NodeId) ->
         }
         if let Some(missing) = replicas.iter().find(|node| !is_there(**node)) {
             return Err(format!(
-                "a replica is to be on broker {missing}, which is down or unknown: `raftline cluster nodes` lists those that are up"
+                "a replica is assigned to broker {missing}, which is down or unknown: `raftline cluster nodes` \
+                 lists the brokers"
             ));
         }
     }
     Ok(())
 }
 
-/// The same brokers: the first of each rack, then the second of each, and so on. Those without a rack count as one.
+/// Interleaves brokers by rack: the first of each rack, then the second of each, and so on. Brokers without a rack
+/// count as one rack.
 fn across_racks(image: &MetadataImage, brokers: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     let mut seen: BTreeMap<Option<&str>, usize> = BTreeMap::new();
     let with_turn = |node| {
@@ -122,7 +124,7 @@ fn across_racks(image: &MetadataImage, brokers: impl IntoIterator<Item = NodeId>
     brokers.into_iter().map(|(_, node)| node).collect()
 }
 
-/// All of `brokers` once, beginning at a place that `group` decides.
+/// Returns all `brokers`, rotated by an amount that depends on `group`.
 fn round(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> + '_ {
     let begin = match brokers.len() {
         0 => 0,
@@ -131,8 +133,8 @@ fn round(brokers: &[NodeId], group: GroupId) -> impl Iterator<Item = NodeId> + '
     brokers.iter().cycle().skip(begin).take(brokers.len()).copied()
 }
 
-/// Whether each broker can hold the replicas that it gets beside those that it has, and those of the consumer groups' topic
-/// if that is not made yet.
+/// Checks that no broker in `more` is cordoned or would exceed its replica limit. Capacity is reserved for the consumer
+/// offsets topic until that topic exists.
 pub(super) fn check_held(situation: Situation<'_>, more: &[PartitionRecord]) -> Result<(), CoordinatorError> {
     let Situation { image, conditions, .. } = situation;
     let mut asked: BTreeMap<NodeId, u64> = BTreeMap::new();
@@ -176,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn leaders_and_copies_spread() {
+    fn leaders_and_replicas_are_spread_evenly() {
         let partitions = place(&image(4), |_| Fitness::Well, 8, 3);
         let mut leaders: BTreeMap<NodeId, usize> = BTreeMap::new();
         let mut copies: BTreeMap<NodeId, usize> = BTreeMap::new();
@@ -217,12 +219,12 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_where_they_are_wanted_if_they_can_be() {
+    fn an_explicit_assignment_is_used_if_it_is_valid() {
         let wanted = |partitions: &[&[u32]]| -> Vec<Vec<NodeId>> {
             partitions.iter().map(|nodes| nodes.iter().copied().map(NodeId).collect()).collect()
         };
         let image = image(3);
-        let placed = assign(&image, &wanted(&[&[3, 1], &[2, 3]])).expect("it can be so");
+        let placed = assign(&image, &wanted(&[&[3, 1], &[2, 3]])).expect("the assignment is valid");
         let groups: Vec<u64> = placed.iter().map(|partition| partition.group.get()).collect();
         assert_eq!((groups, &placed[0].replicas), (alloc::vec![1, 2], &wanted(&[&[3, 1]])[0]));
         for wrong in [&[&[1, 1][..]][..], &[&[1, 4]], &[&[]], &[&[1, 2], &[3]]] {
@@ -231,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn silent_brokers_come_last_and_unwell_ones_before_them() {
+    fn healthy_brokers_are_chosen_before_unhealthy_and_down_ones() {
         let fitness = |node| match node {
             NodeId(1) => Fitness::Silent,
             NodeId(2) => Fitness::Unwell,

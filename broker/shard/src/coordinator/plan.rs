@@ -1,5 +1,5 @@
-//! What a command to the coordinator would change: pure, and may refuse. Runs on the leader against the image as it
-//! will be once everything proposed is committed.
+//! Turns a controller command into metadata records, or rejects it. Planning is pure. It runs on the leader, against an
+//! image that includes all proposed records.
 
 use super::broker_configs::{self, is_cordoned};
 use super::configs::{check_config, check_config_level, check_config_name, check_together};
@@ -20,10 +20,10 @@ use raftline_proto::ids::{NodeId, PartitionIndex, ProducerId, TopicId};
 use raftline_proto::limits;
 use raftline_proto::metadata::MetadataRecord;
 
-/// Says what `command` would change.
+/// Returns the records that carry out `command`, and the reply to send once they commit.
 ///
 /// # Errors
-/// The refusal, which changes nothing.
+/// Returns the reason why the command is rejected.
 pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
     let image = situation.image;
     match command {
@@ -52,7 +52,7 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
         }
         CoordinatorCommand::PlacePartition { name, index, replicas, witness, pinning } => {
             let (mut records, reply) = moves::place(situation, name, *index, replicas, *witness)?;
-            // To call a move off chooses nobody.
+            // Cancelling a reassignment does not choose a preferred leader, so it pins nothing.
             let chosen = (!replicas.is_empty()).then_some(*index);
             records.extend(balancing::pin(image, find_topic(image, name)?.id, chosen.into_iter(), *pinning));
             Ok((records, reply))
@@ -78,7 +78,7 @@ pub fn plan(situation: Situation<'_>, command: &CoordinatorCommand) -> Plan {
     }
 }
 
-/// How many partitions and replicas are asked for; `None`: the default.
+/// The requested partition count and replication factor. `None` selects the default.
 type Counts = (Option<u32>, Option<u32>);
 
 fn create_topic(
@@ -93,7 +93,7 @@ fn create_topic(
         .map_err(|reason| CoordinatorError::InvalidTopicName { name: name.to_owned(), reason })?;
     if let Some(topic) = image.topics.named(name) {
         if topic.id == id {
-            // A retry of the very request that made it: the first answer was lost.
+            // This is a retry of the request that created the topic, whose reply was lost.
             return Ok((Vec::new(), created(id, topic.partitions.len())));
         }
         return Err(CoordinatorError::TopicExists { name: name.to_owned() });
@@ -127,7 +127,7 @@ fn create_topic(
     } else {
         assigned
     };
-    // Nobody consumes in a group without it.
+    // Internal topics are exempt, because consumer groups cannot work without theirs.
     if !internal::is_internal(name) {
         check_held(situation, &partitions)?;
     }
@@ -150,7 +150,7 @@ fn alter_topic(image: &MetadataImage, name: &str, changes: &BTreeMap<String, Opt
                 check_config_level(name, value, image.feature_level)?;
                 configs.insert(name.clone(), value.clone());
             }
-            // What an older version took, and this one does not know, can still be removed.
+            // A config that an older version accepted can be removed even if this version does not know it.
             None if configs.remove(name).is_none() => check_config_name(name)?,
             None => {}
         }
@@ -186,7 +186,7 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
             return Err(CoordinatorError::InvalidAssignment { why });
         }
         Some(_) if u32::try_from(assigned.len()) != Ok(total - now) => {
-            let why = "there must be replicas for each new partition, and no others".to_owned();
+            let why = "the assignment must have exactly one replica list for each new partition".to_owned();
             return Err(CoordinatorError::InvalidAssignment { why });
         }
         Some(_) => assigned,
@@ -200,9 +200,9 @@ fn add_partitions(situation: Situation<'_>, name: &str, total: u32, assignment: 
 
 fn check_replication(image: &MetadataImage, topic: &str, asked: u32) -> Result<usize, CoordinatorError> {
     let replication = usize::try_from(asked).unwrap_or(usize::MAX);
-    // Every replica of a partition votes, and the engine stops the process at more voters than these.
+    // Every replica votes, and Raft panics if there are more than `VOTERS_MAX` voters.
     at_most("replicas of a partition", replication, limits::VOTERS_MAX)?;
-    // Nobody consumes in a group without the internal topic: it goes to cordoned brokers if it must.
+    // Consumer groups cannot work without their internal topic, so it may use cordoned brokers.
     let takes = |node: &&NodeId| internal::is_internal(topic) || !is_cordoned(image, **node);
     let takers = image.brokers.keys().filter(takes).count();
     if replication == 0 || replication > takers {

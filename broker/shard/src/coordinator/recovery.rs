@@ -1,4 +1,5 @@
-//! Going on without a majority, by an operator's word (docs/decisions/0026). What only the others have acknowledged is lost.
+//! Plans unsafe recovery, in which an operator orders a group to continue without its majority (docs/decisions/0026).
+//! Entries that only the other replicas hold are lost.
 
 use super::levels::raise_first;
 use super::moves::{change, changes_of, find_partition, placed};
@@ -14,7 +15,8 @@ use raftline_proto::ids::{Incarnation, Membership, NodeId, PartitionIndex, Produ
 use raftline_proto::limits::TERM_MAX;
 use raftline_proto::metadata::{MetadataRecord, UnsafeRecovery};
 
-/// The partition is wanted on the survivor alone. The others keep their files until it leads, and then come back as new replicas.
+/// Reassigns the partition to the survivor alone. The other replicas keep their files until the survivor leads, and
+/// then rejoin as new replicas.
 pub(super) fn partition(
     situation: Situation<'_>,
     (name, index): (&str, PartitionIndex),
@@ -29,7 +31,7 @@ pub(super) fn partition(
             "the replicas of {name}/{index} have changed meanwhile: check them and try again"
         )));
     }
-    // A replica that the operator has seen may have gone since, and the others have a leader then.
+    // The replica that the operator saw may have been removed since, which means that the others have a leader.
     let is_new = !partition.replicas.contains(&survivor);
     if (is_new && (term != Term::ZERO || !situation.image.brokers.contains_key(&survivor)))
         || partition.witnesses().contains(&survivor)
@@ -47,7 +49,7 @@ pub(super) fn partition(
         changes.returning = partition.wanted().collect();
     }
     if !changes.returning.contains(&survivor) {
-        // A broker that had no part in it takes the place of another: of one that is down, if there is one.
+        // A broker that had no replica replaces one that had, preferably one that is down.
         let with_records =
             changes.returning.iter_mut().filter(|node| is_new && !changes.witnesses.contains(node));
         match with_records.min_by_key(|node| situation.alive.contains(node)) {
@@ -66,21 +68,25 @@ pub(super) fn partition(
     Ok((change(topic, index, next), CoordinatorReply::Done))
 }
 
-/// The first term of the epoch after that of `term`.
+/// Returns the first term of the recovery epoch that follows `term`.
 pub(super) fn next_epoch(image: &MetadataImage, term: Term) -> Result<Term, CoordinatorError> {
     if image.feature_level < RECOVERY_LEVEL {
         return Err(refused(raise_first(RECOVERY_LEVEL, image.feature_level)));
     }
     if term.0 > TERM_MAX - 2 * RECOVERY_TERMS {
-        return Err(refused("the group has been recovered so often that no terms are left".into()));
+        return Err(refused(
+            "the group has been recovered so often that its term numbers are exhausted".into(),
+        ));
     }
     Ok(Term(term.0 + RECOVERY_TERMS))
 }
 
-/// Whether `lost` are just the brokers that do not answer. One that came back later might know metadata that are lost here.
+/// Checks that `lost` lists exactly the brokers that are down. An unlisted broker that returned later might hold
+/// metadata that is lost here.
 ///
-/// The operator has seen what is known here to be committed, which after a power cut may be nothing. So each disk that he names has to be
-/// known there or in `whole`, which has all of the log: else the order may be that of an earlier recovery, and come late.
+/// The operator saw this replica's committed image, which may be empty after a power loss. Each listed disk must appear
+/// in that image or in `whole`, which covers the entire log. Otherwise the command may be a delayed one from an earlier
+/// recovery.
 pub(super) fn check_lost(
     situation: Situation<'_>,
     whole: &MetadataImage,
@@ -90,21 +96,24 @@ pub(super) fn check_lost(
         let has_it =
             |image: &MetadataImage| image.brokers.get(node).is_some_and(|it| it.incarnation == *disk);
         if !has_it(situation.image) && !has_it(whole) {
-            return Err(refused(format!("node {node} has no disk {disk} in this cluster: look again")));
+            return Err(refused(format!(
+                "node {node} has no disk {disk} in this cluster: check the brokers and try again"
+            )));
         }
     }
     for broker in situation.image.brokers.values() {
         let answers = situation.alive.contains(&broker.node);
         if answers == lost.contains(&(broker.node, broker.incarnation)) {
             let does = if answers { "answers" } else { "does not answer" };
-            return Err(refused(format!("node {} {does} by now: look again", broker.node)));
+            return Err(refused(format!("node {} {does} now: check the brokers and try again", broker.node)));
         }
     }
     Ok(())
 }
 
-/// The members with which the survivor takes the coordinator group over. They say all that the operator has decided, so that a restart can
-/// finish it: who is not among them is given up, and their wish is the recovery's number. `image` has all of the survivor's log.
+/// Returns the membership with which the survivor takes over the metadata group. It encodes the operator's whole
+/// decision, so that a restart can finish the recovery: non-members are removed, and `wish` is the recovery's number.
+/// The image must cover the survivor's entire log.
 pub(super) fn survivors(situation: Situation<'_>, own: NodeId, before: &Membership) -> Membership {
     let Situation { image, alive, .. } = situation;
     let learners =
@@ -113,12 +122,12 @@ pub(super) fn survivors(situation: Situation<'_>, own: NodeId, before: &Membersh
     Membership { learners, wish, ..Membership::of_voters(vec![own]) }
 }
 
-/// Whether the group was taken over with these members, and the metadata do not say so yet.
+/// Returns whether `members` come from a recovery that the metadata does not record yet.
 pub(super) const fn is_under_way(image: &MetadataImage, members: &Membership) -> bool {
     members.wish > image.recoveries
 }
 
-/// What the survivor writes before anything else.
+/// Returns the records that complete a recovery. The survivor writes them before any others.
 pub(super) fn conclusion(image: &MetadataImage, members: &Membership) -> Vec<MetadataRecord> {
     let lost = image.brokers.values().filter(|broker| !members.contains(broker.node));
     let removed = lost
@@ -132,7 +141,8 @@ pub(super) fn conclusion(image: &MetadataImage, members: &Membership) -> Vec<Met
     removed.chain(rest).collect()
 }
 
-/// What a leader says to the wish for a recovery: it is done, or was not needed.
+/// Answers a metadata recovery command on a leader. It succeeds if the `lost` disks are no longer registered, and is
+/// rejected as unnecessary otherwise.
 pub(super) fn coordinator(image: &MetadataImage, lost: &[(NodeId, Incarnation)]) -> Plan {
     match image.brokers.values().any(|broker| lost.contains(&(broker.node, broker.incarnation))) {
         true => Err(has_majority()),
@@ -140,7 +150,8 @@ pub(super) fn coordinator(image: &MetadataImage, lost: &[(NodeId, Incarnation)])
     }
 }
 
-/// Above any that lost metadata may have given out: a new producer with an old one's id would have its batches taken for repeats.
+/// Returns a producer id above any that lost metadata may have allocated. If an id were reused, the new producer's
+/// batches would be treated as duplicates.
 #[must_use]
 pub const fn unused_producer_id(image: &MetadataImage) -> ProducerId {
     ProducerId(image.next_producer.0 + 1_000_000 * PRODUCER_IDS_BLOCK)

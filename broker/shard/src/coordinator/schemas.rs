@@ -1,5 +1,6 @@
-//! Changes of schemas. Whether a schema is sound and fits the ones before it is judged by the broker that was asked, by what it knows of
-//! the subject. Here it is seen to that this is still so, and that ids and names hold together.
+//! Plans schema registry changes. The broker that received the request has already checked validity and compatibility
+//! against its view of the subjects. This module checks that those subjects are unchanged, and that ids and references
+//! stay consistent.
 
 use super::levels;
 use super::situation::{Plan, at_most};
@@ -27,7 +28,10 @@ pub(super) fn plan(
     change: &SchemaChange,
 ) -> Plan {
     if image.feature_level < SCHEMAS_LEVEL {
-        let why = format!("for schemas {}", levels::raise_first(SCHEMAS_LEVEL, image.feature_level));
+        let why = format!(
+            "schemas cannot be stored yet: {}",
+            levels::raise_first(SCHEMAS_LEVEL, image.feature_level)
+        );
         return Err(CoordinatorError::InvalidFeatureLevel { why });
     }
     let schemas = &image.schemas;
@@ -123,7 +127,7 @@ fn register(
         id,
         is_deleted: false,
     });
-    // Of those that were the same schema and are marked as deleted this one takes the place.
+    // The new version replaces earlier soft-deleted, unreferenced versions of the same schema.
     let replaced = versions.into_iter().flatten().filter(|(number, known)| {
         known.id == id
             && known.is_deleted
@@ -180,7 +184,7 @@ fn removed(subject: &str, version: u32) -> MetadataRecord {
     MetadataRecord::SubjectVersionRemoved { subject: subject.to_owned(), version }
 }
 
-/// These versions, once each and with their schemas' ids.
+/// Maps each of `versions` to its schema id. Fails if a version does not exist.
 fn known(
     schemas: &Schemas,
     subject: &str,
@@ -191,16 +195,16 @@ fn known(
     versions.iter().map(|version| id(version).ok_or(CoordinatorError::SchemasChanged)).collect()
 }
 
-/// Whose references keep a version.
+/// The schemas whose references prevent a version's deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Referrers {
-    /// Schemas that some version is of that is not marked as deleted.
+    /// Schemas that have a version which is not soft-deleted.
     Live,
-    /// Those as well that could only be brought back.
+    /// All schemas, including those with only soft-deleted versions.
     All,
 }
 
-/// Whether no schema names any of these versions, but those that are versions of the same subject and go as well.
+/// Checks that no schema references any of `versions`, except schemas whose own versions are deleted with them.
 fn check_unreferenced(
     schemas: &Schemas,
     subject: &str,

@@ -10,32 +10,31 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{Membership, NodeId, Term};
 use raftline_proto::metadata::MetadataRecord;
 
-/// What a plan may look at.
+/// The cluster state that planners may read.
 #[derive(Clone, Copy, Debug)]
 pub struct Situation<'a> {
-    /// The cluster with all that is proposed.
+    /// The metadata image, including all proposed records.
     pub image: &'a MetadataImage,
-    /// The nodes that answer, this one among them.
+    /// The brokers that are up, including this one.
     pub alive: &'a BTreeSet<NodeId>,
-    /// How nodes are, as far as is known.
+    /// The last reported health of each broker.
     pub conditions: &'a BTreeMap<NodeId, Condition>,
-    /// What a topic gets where its creator does not say.
     pub defaults: TopicDefaults,
     pub quorum: Quorum<'a>,
 }
 
-/// The coordinator group's own members, as whoever leads it knows them.
+/// The metadata group's membership, as the controller knows it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Quorum<'a> {
-    /// The term in which it leads.
+    /// The controller's current term.
     pub term: Term,
-    /// Who voted when the cluster began.
+    /// The voters that the cluster was founded with.
     pub founders: &'a [NodeId],
-    /// Who is a member, if that is committed and nothing changes.
+    /// The current membership, if it is committed and no change is in progress.
     pub settled: Option<&'a Membership>,
 }
 
-/// Records to propose as one entry, perhaps none, and what to answer once they are committed.
+/// The records to propose as one entry, possibly none, and the reply to send once they commit.
 pub type Plan = Result<(Vec<MetadataRecord>, CoordinatorReply), CoordinatorError>;
 
 pub(super) fn find_topic<'a>(

@@ -1,5 +1,5 @@
-//! Snapshots of the cluster's image in the coordinator group's log (docs/decisions/0014): when the leader writes one, how a
-//! replica begins with one, and what of the log may go because of it.
+//! Snapshots of the metadata image, stored in the metadata group's log (docs/decisions/0014): when the leader writes
+//! one, how a replica restores one, and how much of the log can then be trimmed.
 
 use super::Coordinator;
 use super::apply::{apply, place_partition};
@@ -19,27 +19,27 @@ use raftline_proto::limits::{METADATA_RECORDS_MAX, TEXT_BYTES_MAX};
 use raftline_proto::metadata::{MetadataRecord, PartitionRecord, Schema};
 use raftline_proto::snapshot::SnapshotPart;
 
-/// The snapshots in the log, as far as it is committed.
+/// The positions of the committed snapshots in the log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Snapshots {
-    /// The first entry of the last whole one,
+    /// The first entry of the latest complete snapshot.
     last: Option<Index>,
-    /// and of the one before: from there on the log stays.
+    /// The first entry of the snapshot before the latest. The log is kept from this entry on.
     kept: Option<Index>,
-    /// The entries so far of one that is not whole yet: the first, and what each says.
+    /// The first entry id and the parts so far of an incomplete snapshot.
     reading: Option<(EntryId, Vec<SnapshotPart>)>,
-    /// What has changed since the last whole one, as [`weight`] counts.
+    /// The total [`weight`] of the changes since the latest complete snapshot.
     changes: usize,
 }
 
 impl Snapshots {
-    /// Takes the next entry of a snapshot. Gives all that it says, once it is whole.
+    /// Adds the next part of a snapshot. Returns all parts once the snapshot is complete.
     fn read(&mut self, id: EntryId, part: &SnapshotPart) -> Option<Vec<SnapshotPart>> {
         let (first, mut parts) = match self.reading.take() {
             Some((first, parts)) if part.part > 0 => (first, parts),
             _ => (id, Vec::new()),
         };
-        // Another leader begins with a snapshot of its own.
+        // Parts from different terms never combine: a new leader starts its own snapshot.
         let follows = first.term == id.term && id.index.since(first.index) == parts.len() as u64;
         if !follows || part.part as usize != parts.len() {
             return None;
@@ -55,8 +55,8 @@ impl Snapshots {
     }
 }
 
-/// Takes the next entry of the log into an image, and says what of it cannot apply. An image that lacks what was before waits for
-/// a snapshot.
+/// Applies the next log entry to `image`, and calls `ignored` for each invalid record. An image that lacks earlier
+/// entries waits for a snapshot.
 pub(super) fn fold(
     image: &mut MetadataImage,
     snapshots: &mut Snapshots,
@@ -77,7 +77,7 @@ pub(super) fn fold(
                     debug_assert_eq!(
                         restored(image, &parts).as_ref(),
                         Ok(&*image),
-                        "a snapshot says what the log says"
+                        "a snapshot must match the log before it"
                     );
                 } else {
                     match restored(image, &parts) {
@@ -97,7 +97,7 @@ pub(super) fn fold(
 }
 
 impl Coordinator {
-    /// Writes the image into the log if so much has changed that a start would take long without.
+    /// Writes a snapshot if so many changes have accumulated that replaying them would slow down startup.
     pub fn snapshot_if_due<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(image) = self.planned() else { return };
         let is_due = self.snapshots.changes >= context.config().snapshot_after.max(image_weight(image));
@@ -106,7 +106,8 @@ impl Coordinator {
         }
     }
 
-    /// Proposes the image, all in one turn so that no change comes between. Gives its last entry; `None` if that cannot be done now.
+    /// Proposes all parts of a snapshot in one turn, so that no change comes between them. Returns the last entry, or
+    /// `None` if a snapshot is not possible now.
     pub(super) fn snapshot<P>(&mut self, context: &mut Context<'_, '_, P>) -> Option<EntryId> {
         let admission = context.admission();
         let is_snapshot = |entry: &TailEntry| matches!(entry.body, TailBody::Snapshot(_));
@@ -120,7 +121,8 @@ impl Coordinator {
         for part in parts(self.planned()?) {
             last = context.propose(EntryBody::Snapshot(part), None).ok();
             if last.is_none() {
-                // Too much waits to be committed, or somebody else is to lead. What was written of it counts for nothing.
+                // Too many entries are uncommitted, or leadership is being transferred. The parts written so far are
+                // ignored.
                 self.snapshots.changes = 0;
                 break;
             }
@@ -128,7 +130,7 @@ impl Coordinator {
         last
     }
 
-    /// Lets go of the log below the last snapshot but one.
+    /// Trims the log below the second most recent snapshot.
     pub fn trim_log<P>(&self, context: &mut Context<'_, '_, P>) {
         let start = context.tail().start().previous.index;
         if let Some(up_to) = self.snapshots.kept.filter(|kept| *kept > start.next())
@@ -140,7 +142,7 @@ impl Coordinator {
     }
 }
 
-/// What a record adds to the time of a start.
+/// Estimates the cost of replaying a record at startup.
 fn weight(record: &MetadataRecord) -> usize {
     match record {
         MetadataRecord::TopicCreated { partitions, .. }
@@ -167,17 +169,17 @@ fn weight(record: &MetadataRecord) -> usize {
     }
 }
 
-/// Reading so much of a schema takes as long as a change, about.
+/// Replaying this many bytes of a schema costs about as much as one ordinary change.
 const SCHEMA_BYTES_PER_WEIGHT: usize = 4096;
 
-/// What a snapshot adds to it.
+/// Estimates the cost of restoring a snapshot of `image`, in the same unit as `weight`.
 fn image_weight(image: &MetadataImage) -> usize {
     let schema_bytes = usize::try_from(image.schemas.bytes()).unwrap_or(usize::MAX);
     let schemas = 2 * image.schemas.len() + schema_bytes / SCHEMA_BYTES_PER_WEIGHT;
     image.topics.len() + image.topics.partition_count() + schemas + image.access.count()
 }
 
-/// What there is, as the entries of a snapshot. None before the cluster has an id.
+/// Serialises the image into snapshot parts, one per entry. Returns no parts until the cluster has an id.
 #[must_use]
 pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     let Some((id, name)) = image.cluster.clone() else { return Vec::new() };
@@ -222,7 +224,7 @@ pub fn parts(image: &MetadataImage) -> Vec<SnapshotPart> {
     parts
 }
 
-/// A topic as it would be made, and then what came of its replicas.
+/// Returns the records that create a topic, followed by those that restore its reassignments and pins.
 fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '_ {
     let made = |partition: &PartitionRecord| PartitionRecord {
         group: partition.group,
@@ -250,7 +252,7 @@ fn topic_records(topic: &TopicImage) -> impl Iterator<Item = MetadataRecord> + '
     core::iter::once(created).chain(placed).chain(pinned)
 }
 
-/// What there is of schemas, each before the versions that are of it.
+/// Returns the records that restore the schema registry. Each schema precedes the versions that use it.
 fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '_ {
     let ids = schemas.contexts().map(|context| MetadataRecord::SchemaIds {
         context: context.to_string(),
@@ -280,7 +282,7 @@ fn schema_records(schemas: &Schemas) -> impl Iterator<Item = MetadataRecord> + '
     ids.chain(texts).chain(subjects)
 }
 
-/// How long a record is, about. Those that are neither many nor long count as nothing.
+/// Estimates a record's encoded size. Record types that are both rare and small count as zero.
 fn record_bytes(record: &MetadataRecord) -> usize {
     if let MetadataRecord::Schema { context, schema, .. } = record {
         let references = schema.references.iter().map(|one| 8 + one.name.len() + one.subject.len());
@@ -296,7 +298,7 @@ fn record_bytes(record: &MetadataRecord) -> usize {
         return 16 + subject.len() + configs.sum::<usize>();
     }
     if let MetadataRecord::Access(_) = record {
-        // At most two long names, and what is short.
+        // An access record has at most two long names and some short fields.
         return 3 * TEXT_BYTES_MAX;
     }
     if let MetadataRecord::LeadersPinned { partitions, .. } = record {
@@ -308,10 +310,10 @@ fn record_bytes(record: &MetadataRecord) -> usize {
     32 + name.len() + replicas + configs
 }
 
-/// The image that a snapshot tells, as a later one of `before`: what did not change is shared with it.
+/// Builds the image that a snapshot describes, as a successor of `before`. Unchanged topics are shared with `before`.
 ///
 /// # Errors
-/// It is of a newer version, or no whole snapshot.
+/// Fails if the snapshot is from a newer version or is malformed.
 pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<MetadataImage, &'static str> {
     let mut image = MetadataImage { topics: before.topics.clone(), ..MetadataImage::default() };
     (image.applied, image.term) = (before.applied, before.term);
@@ -330,7 +332,7 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             MetadataRecord::Broker(broker) => {
                 Arc::make_mut(&mut image.brokers).insert(broker.node, broker.clone());
             }
-            // There are no topics yet that it would change.
+            // These precede the topics, so applying them changes no partition.
             MetadataRecord::BrokerRemoved { .. }
             | MetadataRecord::BrokerConfigured { .. }
             | MetadataRecord::CoordinatorRecovered { .. }
@@ -341,20 +343,26 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
                 topics.push(Arc::new(TopicImage::new(*id, name.clone(), partitions.clone(), configs.clone())))
             }
             MetadataRecord::PartitionPlaced { id, index, partition } => {
-                // It follows its topic.
+                // This record directly follows its topic's record.
                 let topic = topics.last_mut().filter(|topic| topic.id == *id);
-                place_partition(Arc::make_mut(topic.ok_or("a partition has no topic")?), *index, partition)?;
+                place_partition(
+                    Arc::make_mut(topic.ok_or("a snapshot reassigns a partition of an unknown topic")?),
+                    *index,
+                    partition,
+                )?;
             }
             MetadataRecord::LeadersPinned { id, partitions, is_pinned } => {
                 let topic = topics.last_mut().filter(|topic| topic.id == *id && *is_pinned);
-                Arc::make_mut(topic.ok_or("a partition has no topic")?).pinned.extend(partitions);
+                Arc::make_mut(topic.ok_or("a snapshot pins a partition of an unknown topic")?)
+                    .pinned
+                    .extend(partitions);
             }
             MetadataRecord::Groups { next, deleted } => {
                 image.next_group = *next;
                 image.deleted_groups = GroupRanges::from_ranges(deleted.iter().copied());
             }
             MetadataRecord::ProducerIds { next } => image.next_producer = *next,
-            // They are told as they are changed.
+            // A snapshot stores these in the same form as ordinary changes.
             MetadataRecord::Schema { .. }
             | MetadataRecord::SubjectVersion { .. }
             | MetadataRecord::Access(_)
@@ -364,7 +372,9 @@ pub fn restored(before: &MetadataImage, parts: &[SnapshotPart]) -> Result<Metada
             | MetadataRecord::TopicDeleted { .. }
             | MetadataRecord::TopicConfigured { .. }
             | MetadataRecord::PartitionsAdded { .. }
-            | MetadataRecord::FeatureLevel { .. } => return Err("a snapshot has a change in it"),
+            | MetadataRecord::FeatureLevel { .. } => {
+                return Err("a snapshot contains a record that is only valid as a change");
+            }
         }
     }
     image.topics.replace(topics);
@@ -397,7 +407,7 @@ mod tests {
         }
     }
 
-    /// A log with some of everything.
+    /// Returns a metadata history that uses many record types.
     fn history(topics: u64) -> Vec<MetadataRecord> {
         let broker = |node| {
             let (node, incarnation) = (NodeId(node), Incarnation(7));
@@ -458,7 +468,7 @@ mod tests {
         TailEntry { id: EntryId::new(Term(term), Index(index)), base_offset: Offset::ZERO, body }
     }
 
-    /// Folds entries from `index` on; nothing may be ignored.
+    /// Applies `entries`, and panics if a record is ignored.
     fn folded(image: &mut MetadataImage, snapshots: &mut Snapshots, entries: &[TailEntry]) {
         for entry in entries {
             fold(image, snapshots, entry, |reason| panic!("{reason}"));
@@ -466,7 +476,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_begins_with_a_snapshot_knows_what_the_others_know() {
+    fn restoring_a_snapshot_gives_the_same_image_as_replaying_the_log() {
         for topics in [4, 40_000] {
             let (mut image, mut snapshots) = (MetadataImage::default(), Snapshots::default());
             folded(&mut image, &mut snapshots, &[entry(1, 1, TailBody::Metadata(history(topics)))]);
@@ -489,7 +499,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_in_pieces_is_no_snapshot() {
+    fn an_incomplete_snapshot_is_ignored() {
         let mut image = MetadataImage::default();
         folded(&mut image, &mut Snapshots::default(), &[entry(1, 1, TailBody::Metadata(history(5)))]);
         let record = |record: &MetadataRecord| [record.clone()].into();
@@ -523,6 +533,6 @@ mod tests {
         assert!(read(&two_leaders).is_none());
         let mut again = all[..3].to_vec();
         again.extend(all.iter().map(|&(_, index, nth)| (2, index + 3, nth)));
-        assert!(read(&again).is_some(), "the second one is whole");
+        assert!(read(&again).is_some(), "the second snapshot is complete");
     }
 }

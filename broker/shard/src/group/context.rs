@@ -1,4 +1,4 @@
-//! What the kind of a group has at hand while it is told something, or asked.
+//! The interface through which a partition or the controller accesses its group while it handles an event.
 
 use super::status::RaftStatus;
 use super::tail::Tail;
@@ -12,8 +12,8 @@ use raftline_proto::ids::{EntryId, GroupId, Membership, NodeId, Offset, Term};
 use raftline_proto::time::Now;
 use raftline_raft::types::{AckWanted, ProposeError, Round};
 
-/// A group for those who decide what is in its log: they look at it, propose, and have effects carried out. What the engine
-/// says to that reaches them when they are done.
+/// A handle for inspecting a group, proposing entries and emitting effects. Raft's resulting outputs are processed
+/// after the caller returns.
 pub(crate) struct Context<'a, 't, P> {
     group: &'a mut Group,
     turn: &'a mut Turn<'t, P>,
@@ -44,12 +44,12 @@ impl<'a, 't, P> Context<'a, 't, P> {
         self.turn.peers
     }
 
-    /// Whether this node takes writes.
+    /// Returns the broker state that determines whether writes are accepted.
     pub fn admission(&self) -> WriteAdmission {
         self.turn.admission
     }
 
-    /// The group, for those who look at it beside a turn, too.
+    /// Returns the group, for code that is also called outside a turn.
     pub fn group(&self) -> &Group {
         self.group
     }
@@ -58,32 +58,32 @@ impl<'a, 't, P> Context<'a, 't, P> {
         &self.group.tail
     }
 
-    /// Whether the log is open and this replica takes part.
+    /// Returns whether the log is open and this replica takes part in Raft.
     pub fn is_open(&self) -> bool {
         matches!(self.group.stage, Stage::Open(_))
     }
 
-    /// Whether this replica leads.
     pub fn leads(&self) -> bool {
         self.group.leading.is_some()
     }
 
-    /// This replica's term; zero while it is not open.
+    /// Returns this replica's term, or zero while it is not open.
     pub fn term(&self) -> Term {
         self.status().map_or(Term::ZERO, |status| status.term())
     }
 
-    /// Who leads, if known.
+    /// Returns the current leader, if known.
     pub fn leader(&self) -> Option<NodeId> {
         self.status().and_then(|status| status.leader())
     }
 
-    /// How the group stands, if it is open.
+    /// Returns the Raft status, or `None` unless the group is open.
     pub fn status(&self) -> Option<RaftStatus<'_>> {
         self.group.status()
     }
 
-    /// All that answers go by, and where they go; or why this replica can tell nothing.
+    /// Returns the status, tail and effect list needed to answer a read. Fails if this replica is a witness or is not
+    /// open.
     pub fn served(&mut self) -> Result<(RaftStatus<'_>, &Tail, &mut Vec<Effect<P>>), FetchError> {
         match &self.group.stage {
             Stage::Open(raft) if self.group.is_witness(self.group.node) => {
@@ -98,54 +98,54 @@ impl<'a, 't, P> Context<'a, 't, P> {
         }
     }
 
-    /// Has something done.
+    /// Emits an effect for the executor.
     pub fn effect(&mut self, effect: Effect<P>) {
         self.turn.effects.push(effect);
     }
 
-    /// Where effects go, for those who push many.
+    /// Returns the effect list, for callers that emit several effects.
     pub fn effects(&mut self) -> &mut Vec<Effect<P>> {
         self.turn.effects
     }
 
-    /// Tells the operator of something that cannot happen.
+    /// Reports a broken invariant to the operator.
     pub fn alarm(&mut self, alarm: ShardAlarm) {
         let group = self.group.id;
         self.effect(Effect::Alarm { group, alarm });
     }
 
-    /// Proposes an entry. One that is refused here has been written nowhere.
+    /// Proposes an entry. If this fails, the entry was not written anywhere.
     pub fn propose(&mut self, body: EntryBody, payload: Option<P>) -> Result<EntryId, ProposeError> {
         self.group.propose(body, payload, self.turn)
     }
 
-    /// Asks whether this replica still leads: the round that a majority will have followed it in. `None` if it does not lead
-    /// as far as it knows itself.
+    /// Starts a leadership check, and returns the round that a majority must confirm. Returns `None` if this replica
+    /// does not consider itself the leader.
     pub fn confirm(&mut self) -> Option<Round> {
         let Stage::Open(raft) = &mut self.group.stage else { return None };
         raft.confirm(self.turn.outputs).ok()
     }
 
-    /// Whether this replica may answer as the leader without [`Context::confirm`].
+    /// Returns whether this replica holds a leader lease, and so may answer without [`Context::confirm`].
     pub fn has_lease(&self) -> bool {
         self.group.has_lease(self.turn)
     }
 
-    /// See [`raftline_raft::Raft::recover`].
+    /// Starts an unsafe recovery: see [`raftline_raft::Raft::recover`].
     pub fn recover(&mut self, term: Term, membership: Membership) {
         if let Stage::Open(raft) = &mut self.group.stage {
             raft.recover(self.turn.now.monotonic, term, membership, self.turn.outputs);
         }
     }
 
-    /// When followers are to answer: before their sync as well, or after it alone.
+    /// Sets whether followers acknowledge entries before their fsync as well as after it.
     pub fn want_acks(&mut self, wanted: AckWanted) {
         if let Stage::Open(raft) = &mut self.group.stage {
             raft.set_ack_wanted(wanted);
         }
     }
 
-    /// Records below `offset` are deleted, by a committed command.
+    /// Hides the records below `offset`, which a committed command has deleted.
     pub fn trim_to(&mut self, offset: Offset) {
         self.group.tail.trim_to(offset);
     }

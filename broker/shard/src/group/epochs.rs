@@ -1,5 +1,6 @@
-//! A partition's replica and the epochs of its recoveries (docs/decisions/0026). Logs of two epochs may differ in what is committed, so replicas of
-//! two epochs never act on each other's word: the later one refuses the earlier one's terms, and the earlier one does not hear the later one.
+//! Fences replicas across unsafe recoveries (docs/decisions/0026). Each recovery starts a new epoch, and logs of
+//! different epochs may disagree on committed entries. So a replica of the later epoch rejects the earlier epoch's
+//! terms, and a replica of the earlier epoch ignores messages from the later one.
 
 use super::{Group, Stage, Turn};
 use crate::limits::RECOVERY_TERMS;
@@ -7,19 +8,19 @@ use raftline_proto::ids::{GroupId, NodeId, Term};
 use raftline_proto::metadata::UnsafeRecovery;
 
 impl Group {
-    /// The survivor begins the new epoch. Nobody else leads meanwhile.
+    /// Starts the new epoch if this replica is the survivor of a pending recovery. Any other replica resigns.
     pub fn follow_recovery<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Some(UnsafeRecovery { term, survivor: Some(survivor), .. }) = self.recovery else { return };
         let (Stage::Open(raft), Some(wanted)) = (&mut self.stage, self.wanted.as_deref()) else { return };
         if survivor != self.node {
             raft.resign(turn.now.monotonic, turn.outputs);
         } else if raft.last().term < term || raft.hard_state().joining {
-            // A power cut may keep the entry of a recovery, and lose that this replica votes again.
+            // A power loss can keep the recovery's entry but lose the hard state that lets this replica vote again.
             raft.recover(turn.now.monotonic, term, wanted.clone(), turn.outputs);
         }
     }
 
-    /// Whether this replica has missed a recovery, and is to make way for a new one.
+    /// Returns whether this replica missed a recovery, and must be replaced by an empty one.
     pub fn is_of_old_epoch(&self) -> bool {
         let (Some(UnsafeRecovery { term, survivor: None, .. }), Stage::Open(raft)) =
             (self.recovery, &self.stage)
@@ -29,15 +30,16 @@ impl Group {
         raft.term() < term
     }
 
-    /// Whether a message of this term is from after a recovery that this replica has missed. The metadata may not have told of that yet.
+    /// Returns whether `term` follows a recovery that this replica missed. The metadata may not show that recovery yet.
     pub fn is_from_later_epoch(&self, term: Term) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
-        // The coordinator's fence is another: who had no part in its recovery is struck off.
+        // The metadata group is fenced differently: brokers that took no part in its recovery are removed.
         self.id != GroupId::COORDINATOR && term.0 >= raft.term().0 + RECOVERY_TERMS / 2
     }
 
-    /// Whether this replica has taken the coordinator group over without that node. The old majority may be back before its disks are struck
-    /// off, and may have learnt the new term from a refusal. A replica that copies the log anew only passes by such members.
+    /// Returns whether this replica recovered the metadata group without `node`. The old majority may return before its
+    /// disks are removed, and may have learnt the new term from a rejection. A joining replica is exempt: it only
+    /// passes through such a membership while it copies the log.
     pub fn has_given_up(&self, node: NodeId) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         let members = raft.membership();

@@ -1,9 +1,12 @@
-//! What a damaged replica does about it (docs/decisions/0024). It is closed meanwhile: it neither votes nor leads nor serves clients.
+//! Repairs a corrupt replica (docs/decisions/0024). The replica is closed meanwhile, so it does not vote, lead or serve
+//! clients.
 //!
-//! It asks the others for the range that it lacks, one after the other. That needs no majority. If nobody helps, a partition has it
-//! rebuilt as a whole (`Group::take_damage`), and goes on asking, less and less often: a rebuild does need one.
+//! It requests the damaged range from the other replicas in turn, which needs no majority. If none can help, a
+//! partition's replica asks to be rebuilt (`Group::take_damage`). A rebuild needs a majority, so the replica also keeps
+//! requesting the range, with backoff.
 //!
-//! The coordinator's replica discards its log instead, which is small, once a leader has shown that the group has a majority without it.
+//! A metadata replica discards its log instead, which is small, once a leader has shown that the group has a majority
+//! without it.
 
 use super::{Group, Stage, Turn};
 use crate::limits::RECOVERY_LEVEL;
@@ -12,30 +15,30 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{EntryRange, GroupId, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// How far a damaged replica is.
+/// The progress of a corrupt replica's repair.
 #[derive(Debug)]
 pub(super) struct Healing {
-    /// What the others are asked for.
+    /// The damaged range that is requested from the other replicas.
     range: Option<EntryRange>,
-    /// With which a leader is asked for a ReadIndex.
+    /// The ticket for this repair's ReadIndex requests.
     ticket: u64,
-    /// How often that was asked.
+    /// The number of times that the range has been requested.
     asked: u32,
-    /// A leader has answered while the executor was at work.
+    /// True if a leader answered the ReadIndex while the executor was busy.
     has_majority: bool,
-    /// When to ask again; `None` while the executor is at work, or there is nothing to ask.
+    /// When to send the next request. `None` while the executor is busy, or if there is nothing to request.
     pub(super) due: Option<Monotonic>,
 }
 
 impl Healing {
     pub(super) fn begin<P>(group: GroupId, turn: &mut Turn<'_, P>) -> Self {
         turn.effects.push(Effect::Repair { group, order: RepairOrder::Locate });
-        // Those of reads count up from the same number.
+        // The tickets of reads count up from the boot id, so count down to avoid them.
         let ticket = turn.config.boot.0.wrapping_sub(turn.now.monotonic.0);
         Self { range: None, ticket, asked: 0, has_majority: false, due: None }
     }
 
-    /// Whether it is time for a rebuild.
+    /// Returns whether the range requests have failed often enough to call for a rebuild.
     pub(super) const fn is_in_vain(&self) -> bool {
         self.asked > ASKED_MAX
     }
@@ -46,7 +49,7 @@ impl Group {
         self.stage.closed_mut()?.healing.as_deref_mut()
     }
 
-    /// The executor has gone a step, and the log is not whole yet.
+    /// Handles the result of a repair step that left the log incomplete.
     pub fn repair_went(&mut self, outcome: RepairOutcome, now: Monotonic, wait: core::time::Duration) {
         let may_discard = self.id == GroupId::COORDINATOR;
         let Some(healing) = self.healing() else { return };
@@ -66,7 +69,7 @@ impl Group {
         }
     }
 
-    /// Another replica has answered a request for entries.
+    /// Handles another replica's response to a range request.
     pub fn told_range<P>(&mut self, range: EntryRange, entries: Option<P>, turn: &mut Turn<'_, P>) {
         if self.awaits(|healing| healing.range == Some(range)) {
             match entries {
@@ -82,7 +85,8 @@ impl Group {
         }
     }
 
-    /// A leader has answered a ReadIndex. If this replica asked that while it was closed, the others are a majority.
+    /// Handles a ReadIndex response. If this closed metadata replica sent the request, the others form a majority, and
+    /// its log can be discarded.
     pub fn told_of_majority<P>(&mut self, ticket: u64, turn: &mut Turn<'_, P>) {
         let group = self.id;
         let Some(healing) = self.healing().filter(|it| group == GroupId::COORDINATOR && it.ticket == ticket)
@@ -95,12 +99,12 @@ impl Group {
         }
     }
 
-    /// Whether such an answer was waited for. It is not any more.
+    /// Returns whether the repair was waiting for this response, and ends the wait if so.
     fn awaits(&mut self, has_asked: impl Fn(&Healing) -> bool) -> bool {
         self.healing().is_some_and(|healing| has_asked(healing) && healing.due.take().is_some())
     }
 
-    /// Asks for help, or tells that the replica is open again, if it is time.
+    /// Sends the repair requests that are due, or announces that the replica has reopened.
     pub fn tick_healing<P>(&mut self, turn: &mut Turn<'_, P>) {
         let (now, wait) = (turn.now.monotonic, turn.config.timings.election_max);
         if let Stage::Open(raft) = &self.stage
@@ -134,7 +138,7 @@ impl Group {
         healing.due = Some(now + wait * healing.asked.saturating_sub(ASKED_MAX).clamp(1, WAITS_MAX));
     }
 
-    /// The other nodes with a replica that answer.
+    /// Returns the other live brokers that have a replica of this group.
     fn others_up<P>(&self, turn: &Turn<'_, P>) -> Vec<NodeId> {
         let has_replica = |node: &NodeId| self.id == GroupId::COORDINATOR || self.replicas.contains(node);
         turn.peers.alive().iter().copied().filter(|node| *node != self.node && has_replica(node)).collect()
@@ -146,7 +150,7 @@ fn send<P>(group: GroupId, nodes: &[NodeId], message: SideMessage, turn: &mut Tu
     turn.effects.extend(understand.map(|to| Effect::SendSide { group, to: *to, message }));
 }
 
-/// So often a range is asked for before the replica is rebuilt: twice of each of two others.
+/// The number of range requests before a rebuild: two to each of two other replicas.
 const ASKED_MAX: u32 = 4;
 /// The longest pause between two requests, in election timeouts.
 const WAITS_MAX: u32 = 10;

@@ -1,5 +1,5 @@
-//! Feeds a group's engine and carries out what it says, as effects for the executor. What of it concerns the group's kind
-//! comes back as [`OutputNews`].
+//! Feeds a group's Raft instance and turns its outputs into effects for the executor. Outputs that concern the group's
+//! kind are returned as [`OutputNews`].
 
 use super::tail::{TailEntry, TailError};
 use super::{Group, Stage, Turn};
@@ -13,49 +13,49 @@ use raftline_raft::types::{
     Alarm, Entry, Input, LogStart, Message, Output, ProposeError, Role, Round, Urgency,
 };
 
-/// A leader's entries, and their bytes.
+/// The entries received from a leader, and their encoded bytes.
 pub(crate) struct Received<P> {
     pub entries: Vec<EntryInfo>,
     pub payload: P,
 }
 
-/// What an output of the engine means to the group's kind.
+/// The meaning of a Raft output for the group's kind.
 pub(crate) enum OutputNews {
-    /// Nothing.
+    /// The output does not concern the kind.
     None,
-    /// These were cut off the log again, the last first.
+    /// These entries were truncated, listed last first.
     Dropped(Vec<TailEntry>),
-    /// The leader wants the log to be thrown away and begun anew, with this membership in force.
+    /// The leader orders the log to be discarded and restarted, with this membership in force.
     Reset(LogStart, Option<Box<Membership>>),
-    /// Entries through here are committed.
+    /// The entries through this index are committed.
     Committed(Index),
-    /// A majority holds entries through here in memory.
+    /// A majority holds the entries through this index in memory.
     Received(Index),
-    /// A majority followed this leader after this round had begun.
+    /// A majority confirmed this leader in this round.
     Confirmed(Round),
-    /// The leader is another one, or this replica leads in another term.
+    /// This replica gained or lost leadership, or leads in a new term.
     Leadership { leader: Option<NodeId>, leads: Option<Term> },
-    /// Something that cannot happen did: the group is to be closed.
+    /// An invariant was broken, and the group must be closed.
     Failed(ShardAlarm),
 }
 
 impl Group {
-    /// Feeds the engine. Says whether there is one: what it says is in the turn's outputs.
+    /// Feeds an input to Raft, whose outputs go to the turn's buffer. Returns false if the group is not open.
     pub fn step<P>(&mut self, input: Input<'_>, turn: &mut Turn<'_, P>) -> bool {
         let Stage::Open(raft) = &mut self.stage else { return false };
         raft.step(turn.now.monotonic, input, turn.outputs);
         true
     }
 
-    /// Gives leadership up, to nobody in particular.
+    /// Steps down as the leader, without choosing a successor.
     pub fn resign<P>(&mut self, turn: &mut Turn<'_, P>) {
         if let Stage::Open(raft) = &mut self.stage {
             raft.resign(turn.now.monotonic, turn.outputs);
         }
     }
 
-    /// Goes on towards where the replicas are wanted, if this one leads. Gives who votes, and in which term, once they are there and somebody waits to
-    /// hear it; and by which wish.
+    /// On the leader, takes the next step towards the target membership. Once that is reached and the controller awaits
+    /// a report, returns the voters, term and assignment epoch, once per term.
     pub fn pursue<P>(&mut self, turn: &mut Turn<'_, P>) -> Option<(Vec<NodeId>, Term, u64)> {
         let (Some(wanted), Stage::Open(raft), Some(term)) = (&self.wanted, &mut self.stage, self.leading)
         else {
@@ -69,7 +69,7 @@ impl Group {
         (self.reported.replace(term) != Some(term)).then(|| (wanted.voters.clone(), term, wish))
     }
 
-    /// The members are others: the engine is to know of each whether it answers.
+    /// Tells Raft which members of a new membership are up.
     fn meet_members<P>(&mut self, membership: &Membership, turn: &mut Turn<'_, P>) {
         let group = self.id;
         for node in membership.all().filter(|node| *node != self.node).collect::<Vec<_>>() {
@@ -82,14 +82,14 @@ impl Group {
         }
     }
 
-    /// Lets the engine send what the turn brought.
+    /// Makes Raft send the messages that accumulated during this turn.
     pub fn flush<P>(&mut self, turn: &mut Turn<'_, P>) {
         if let Stage::Open(raft) = &mut self.stage {
             raft.flush(turn.now.monotonic, turn.outputs);
         }
     }
 
-    /// Proposes an entry. If it cannot follow the log as it is known here, the group will be closed.
+    /// Proposes an entry. If the entry does not follow the tail, the group will be closed.
     pub fn propose<P>(
         &mut self,
         body: EntryBody,
@@ -103,7 +103,7 @@ impl Group {
         }
         let entry_bytes = raftline_proto::entry::HEADER_BYTES as u64 + u64::from(body.payload_bytes());
         let id = raft.propose(turn.now.monotonic, entry_bytes, None, turn.outputs)?;
-        // All that the engine says to an entry without a membership is that it is to be appended.
+        // Raft's only output for an entry without a membership is the order to append it.
         let said = turn.outputs.pop();
         debug_assert!(matches!(said, Some(Output::Append(_))), "{said:?}");
         let entry = EntryInfo::new(self.id, id, self.tail.end_offset(), body);
@@ -115,18 +115,18 @@ impl Group {
         Ok(id)
     }
 
-    /// What stopped a proposal and closes the group.
+    /// Takes the error of a failed proposal, for which the group must be closed.
     pub fn take_failure(&mut self) -> Option<ShardAlarm> {
         self.failure.take().map(|alarm| *alarm)
     }
 
-    /// What no honest leader sends, found before the engine takes it in.
+    /// Rejects entries that no correct leader would send, before Raft sees them.
     pub fn check_entries(&self, entries: &[EntryInfo], has_payload: bool) -> Result<(), ShardAlarm> {
         if !entries.is_empty() && !has_payload {
-            return Err(ShardAlarm::Unexpected("entries came without their bytes"));
+            return Err(ShardAlarm::Unexpected("a peer sent entries without their payload"));
         }
         if entries.iter().any(|entry| entry.header.group != self.id) {
-            return Err(ShardAlarm::Unexpected("an entry of another group"));
+            return Err(ShardAlarm::Unexpected("a peer sent an entry of another group"));
         }
         for pair in entries.windows(2) {
             let (expected, found) = (pair[0].header.next_offset(), pair[1].header.base_offset);
@@ -137,7 +137,7 @@ impl Group {
         Ok(())
     }
 
-    /// Takes a leader's message in, with what came beside it.
+    /// Feeds a peer's message and its entries to Raft. Returns false if the group is not open.
     pub fn message<P>(
         &mut self,
         from: NodeId,
@@ -149,7 +149,7 @@ impl Group {
         self.step(Input::Message { from, message, entries: &entries }, turn)
     }
 
-    /// Carries out one output of the engine. `received` is what came with the message that it answers.
+    /// Carries out one Raft output. `received` holds the entries of the message that caused it.
     pub fn carry_out<P>(
         &mut self,
         output: Output,
@@ -206,11 +206,11 @@ impl Group {
             }
             Output::MembershipChanged(membership) => self.meet_members(&membership, turn),
             Output::Alarm(alarm) => match alarm {
-                // This replica's own state cannot be trusted any more.
+                // This replica's own state can no longer be trusted.
                 Alarm::TwoLeaders { .. } | Alarm::TruncateCommitted { .. } | Alarm::Lost { .. } => {
                     return OutputNews::Failed(ShardAlarm::Raft(alarm));
                 }
-                // The peer's word is not taken, or it mends what was lost; nothing here is wrong.
+                // This replica is intact: Raft ignores the peer's message, or repairs the loss itself.
                 Alarm::Torn { .. }
                 | Alarm::MatchPastEnd { .. }
                 | Alarm::MalformedAppend { .. }
@@ -222,7 +222,7 @@ impl Group {
         OutputNews::None
     }
 
-    /// Appends what the engine itself wants in the log: a no-op, or a membership.
+    /// Appends an entry that Raft itself created: a no-op or a membership change.
     fn append_own<P>(&mut self, entry: Entry, turn: &mut Turn<'_, P>) -> OutputNews {
         let body = entry.membership.map_or(EntryBody::NoOp, EntryBody::Membership);
         let entry = EntryInfo::new(self.id, entry.id, self.tail.end_offset(), body);
@@ -241,7 +241,7 @@ impl Group {
     ) -> OutputNews {
         let Some(Received { entries, payload }) = received else {
             return OutputNews::Failed(ShardAlarm::Unexpected(
-                "the engine accepts entries that did not come",
+                "Raft accepted entries that were not received",
             ));
         };
         let (skipped, taken) = entries.split_at(skip.min(entries.len()));
@@ -271,7 +271,7 @@ impl Group {
                 .is_some_and(|leader| turn.peers.has_room(leader))
     }
 
-    /// The disk kept nothing after `last`: what was to follow was never durable and never sent.
+    /// Drops the entries after `last`, which the disk rejected. They were never durable and never sent.
     pub fn roll_back(&mut self, last: EntryId, next_offset: Offset) -> Vec<TailEntry> {
         match &self.stage {
             Stage::Open(_) => self.tail.roll_back(last, next_offset),
@@ -279,7 +279,7 @@ impl Group {
         }
     }
 
-    /// Throws the log away, and begins at `start`. Gives what was not applied yet, the last first.
+    /// Discards the log and restarts it at `start`. Returns the unapplied entries, last first.
     pub fn reset<P>(
         &mut self,
         start: LogStart,
@@ -298,7 +298,7 @@ impl From<TailError> for ShardAlarm {
     fn from(error: TailError) -> Self {
         match error {
             TailError::Offset { entry, expected, found } => Self::OffsetGap { entry, expected, found },
-            TailError::Index { .. } => Self::Unexpected("an entry's index does not follow"),
+            TailError::Index { .. } => Self::Unexpected("an entry's index does not follow the previous one"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Requests that wait for an entry: by entry, and by deadline.
+//! Holds requests that wait for a log entry, indexed by entry and by deadline.
 
 use crate::types::RequestId;
 use alloc::boxed::Box;
@@ -7,20 +7,20 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index};
 use raftline_proto::time::Monotonic;
 
-/// Requests of one kind that wait for entries of one group.
+/// Requests of one type that wait for entries of one group.
 ///
-/// Most groups are idle, and have none: that takes one word.
+/// Most groups are idle, so an empty set takes only one word of memory.
 #[derive(Debug)]
 pub(crate) struct Parking<T>(Option<Box<ParkedRequests<T>>>);
 
-/// Invariant: `deadlines` holds exactly one item for each of `waiting`, and there is one at least.
+/// Invariant: `deadlines` has exactly one item for each item of `waiting`, and neither is empty.
 #[derive(Debug)]
 struct ParkedRequests<T> {
     waiting: BTreeMap<(Index, RequestId), Parked<T>>,
     deadlines: BTreeSet<(Monotonic, Index, RequestId)>,
 }
 
-/// One request.
+/// A request that waits for an entry.
 #[derive(Debug)]
 pub(crate) struct Parked<T> {
     pub request: RequestId,
@@ -36,7 +36,7 @@ impl<T> Default for Parking<T> {
 }
 
 impl<T> Parking<T> {
-    /// Lets `request` wait for `entry`.
+    /// Parks `request` until `entry` is reached or `deadline` passes.
     pub fn park(&mut self, request: RequestId, entry: EntryId, deadline: Monotonic, what: T) {
         let all = self.0.get_or_insert_with(|| {
             Box::new(ParkedRequests { waiting: BTreeMap::new(), deadlines: BTreeSet::new() })
@@ -49,7 +49,7 @@ impl<T> Parking<T> {
         self.0.as_ref().map_or(0, |all| all.waiting.len())
     }
 
-    /// What it takes in all its collections: what would grow if something were forgotten.
+    /// Returns the total size of the internal collections, for leak checks.
     pub fn places(&self) -> usize {
         self.0.as_ref().map_or(0, |all| all.waiting.len() + all.deadlines.len())
     }
@@ -62,7 +62,7 @@ impl<T> Parking<T> {
         self.0.as_ref()?.deadlines.first().map(|(deadline, _, _)| *deadline)
     }
 
-    /// Takes one that waits for an entry at or below `through`, the lowest first.
+    /// Takes the request with the lowest entry index, if that is at or below `through`.
     pub fn take_through(&mut self, through: Index) -> Option<Parked<T>> {
         let (key, _) =
             self.0.as_ref()?.waiting.first_key_value().filter(|((index, _), _)| *index <= through)?;
@@ -70,7 +70,7 @@ impl<T> Parking<T> {
         self.take(key)
     }
 
-    /// Takes all that wait for an entry at `from` or later.
+    /// Takes all requests that wait for an entry at `from` or later.
     pub fn take_from(&mut self, from: Index) -> Vec<Parked<T>> {
         let keys: Vec<_> = self
             .0
@@ -81,7 +81,7 @@ impl<T> Parking<T> {
         keys.into_iter().filter_map(|key| self.take(key)).collect()
     }
 
-    /// Takes one whose deadline has passed.
+    /// Takes one request whose deadline has passed.
     pub fn take_overdue(&mut self, now: Monotonic) -> Option<Parked<T>> {
         let (deadline, index, request) = *self.0.as_ref()?.deadlines.first()?;
         if deadline > now {

@@ -1,8 +1,9 @@
-//! Linearizable reads at any replica: ReadIndex (section 6.4 of Ongaro's thesis; docs/decisions/0023).
+//! Linearizable reads on any replica, using ReadIndex (section 6.4 of Ongaro's thesis; docs/decisions/0023).
 //!
-//! 1. A follower or learner asks its leader, once for all reads of a turn.
-//! 2. The leader has a majority confirm it, once for all that ask in a turn, and answers with its commit index.
-//! 3. The read goes on when the replica has applied that much.
+//! 1. A follower or learner sends its leader one request for all reads of a turn.
+//! 2. The leader confirms its leadership with a majority, once for all requests of a turn, and returns its commit
+//!    index.
+//! 3. The read proceeds when the replica has applied that index.
 
 use super::{Group, Stage, Turn};
 use crate::limits::{PARKED_QUESTIONS_MAX, RECOVERY_LEVEL};
@@ -12,7 +13,7 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::Raft;
 use raftline_raft::types::Round;
 
-/// A read that waits.
+/// A read that waits until the replica is known to be up to date.
 #[derive(Debug)]
 pub(super) struct Barrier {
     reader: Reader,
@@ -28,17 +29,17 @@ enum Reader {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Awaited {
-    /// Somebody to ask.
+    /// The read waits for a leader to ask.
     Leader,
-    /// The answer of that term's leader.
+    /// The read waits for this term's leader to answer this ticket.
     Answer(Term, u64),
-    /// A majority, for this replica as that term's leader.
+    /// The read waits for a majority to confirm this replica as the term's leader.
     Majority(Term, Round),
     Applied(Index),
 }
 
 impl Group {
-    /// Whether this replica may answer as the leader without asking anybody.
+    /// Returns whether this replica holds a leader lease, and so may answer without contacting a majority.
     pub fn has_lease<P>(&self, turn: &Turn<'_, P>) -> bool {
         let (Stage::Open(raft), Some(drift)) = (&self.stage, turn.config.timings.clock_drift_percent) else {
             return false;
@@ -47,7 +48,7 @@ impl Group {
             && raft.peers().all(|peer| turn.peers.knows(peer.node, RECOVERY_LEVEL))
     }
 
-    /// A client is about to read.
+    /// Replies to `request` once this replica has applied every entry that is committed now.
     pub fn barrier<P>(&mut self, request: RequestId, assurance: Assurance, turn: &mut Turn<'_, P>) {
         let outcome = match &self.stage {
             Stage::Opening(_) => Err(FetchError::NotLeader { leader: None, term: Term::ZERO }),
@@ -59,14 +60,14 @@ impl Group {
         turn.effects.push(Effect::Reply { request, reply: Reply::Assured(outcome) });
     }
 
-    /// Another replica asks how much is committed.
+    /// Handles another replica's ReadIndex request.
     pub fn asked_read_index<P>(&mut self, node: NodeId, ticket: u64, turn: &Turn<'_, P>) {
         if self.leading.is_some() && self.barriers.len() < PARKED_QUESTIONS_MAX {
             self.wait(Reader::Replica { node, ticket }, turn);
         }
     }
 
-    /// A leader has answered.
+    /// Handles the leader's ReadIndex response.
     pub fn told_read_index(&mut self, ticket: u64, commit: Index) {
         for barrier in &mut self.barriers {
             if matches!(barrier.awaits, Awaited::Answer(_, asked) if asked == ticket) {
@@ -80,7 +81,7 @@ impl Group {
         self.barriers.push(Barrier { reader, awaits: Awaited::Leader, deadline });
     }
 
-    /// Asks for the reads that have come in this turn, or whose leader is gone. Before the engine is flushed.
+    /// Starts confirmation for the reads that are new or whose term has ended. Must run before Raft is flushed.
     pub fn ask_for_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Stage::Open(raft) = &mut self.stage else { return };
         let term = raft.term();
@@ -91,7 +92,7 @@ impl Group {
             } else if let (Some(leader), Reader::Client(request)) = (raft.leader(), barrier.reader)
                 && turn.peers.knows(leader, RECOVERY_LEVEL)
             {
-                // A request is asked for once in a term.
+                // The ticket is unique, because each request is sent at most once per term.
                 let fresh = turn.config.boot.0.wrapping_add(request.0).wrapping_add(term.0.rotate_left(44));
                 barrier.awaits = Awaited::Answer(term, asked.get_or_insert((leader, fresh)).1);
             }
@@ -105,7 +106,7 @@ impl Group {
         }
     }
 
-    /// Answers the reads that may go on, and those that have waited too long.
+    /// Answers the reads that may proceed, and fails those that timed out.
     pub fn answer_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         let Stage::Open(raft) = &self.stage else { return };
         let (group, applied) = (self.id, self.tail.applied());
@@ -128,7 +129,7 @@ impl Group {
         });
     }
 
-    /// The replica is closed or deleted.
+    /// Fails all waiting reads, because the replica is being closed or deleted.
     pub fn refuse_reads<P>(&mut self, turn: &mut Turn<'_, P>) {
         for barrier in self.barriers.drain(..) {
             if let Reader::Client(request) = barrier.reader {

@@ -1,10 +1,12 @@
-//! A follower that holds nothing of the leader's log gets its sealed segments as files (Raft §7; docs/decisions/0028).
+//! Ships sealed segments as files to a follower that holds none of the leader's log (Raft §7; docs/decisions/0028).
 //!
-//! 1. The leader holds entries for it back, and sends chunks of several segments at once. Each answer says where to go on.
-//! 2. When all are stored, the follower closes its log, puts them in its place, and opens as after a restart.
-//! 3. Entries bring the rest. They bring everything if a shipment fails.
+//! 1. The leader pauses normal replication to the follower, and sends chunks of several segments at once. Each response
+//!    says where to continue.
+//! 2. When all chunks are stored, the follower replaces its log with the segments, and reopens as after a restart.
+//! 3. Normal replication sends the remaining entries, or all entries if the shipment fails.
 //!
-//! Raft knows nothing of it: committed entries replace a log that ends before them, and count once the follower has acknowledged them.
+//! Raft is unaware of shipping: committed entries replace a log that ends before them, and count once the follower
+//! acknowledges them.
 
 use super::{Group, Replayed, Stage, Turn};
 use crate::limits::{RECOVERY_LEVEL, SHIPPED_AT_ONCE, SHIPPING_FAILURES_MAX};
@@ -15,22 +17,23 @@ use core::time::Duration;
 use raftline_proto::ids::{EntryRange, GroupId, Index, NodeId, SealedSegment, Term};
 use raftline_proto::time::Monotonic;
 
-/// What a leader ships to one follower. Forgotten when the follower holds an entry or is down, and when the term changes.
+/// The state of shipping segments to one follower. It is dropped when the follower holds an entry or goes down, or the
+/// term changes.
 #[derive(Debug)]
 pub(super) struct Shipment {
     to: NodeId,
     term: Term,
     previous: Index,
     phase: ShipmentPhase,
-    /// As they were listed last, ascending.
+    /// The segments from the latest listing, in log order.
     segments: Vec<SegmentProgress>,
-    /// Chunks that were refused, and segments that have changed.
+    /// The number of rejected chunks and changed segments.
     failures: u32,
-    /// Waits in a row that brought no answer.
+    /// The number of consecutive timeouts.
     timeouts: u32,
-    /// When what is unanswered is sent again.
+    /// When to resend the unanswered messages.
     resend_at: Option<Monotonic>,
-    /// When the pacer is asked again.
+    /// When to ask the pacer again.
     paced_until: Option<Monotonic>,
 }
 
@@ -39,7 +42,7 @@ enum ShipmentPhase {
     Unlisted,
     Listing,
     Sending(EntryRange),
-    /// Entries travel instead.
+    /// Shipping was abandoned in favour of normal replication.
     GivenUp,
 }
 
@@ -55,7 +58,7 @@ impl Shipment {
         self.resend_at.into_iter().chain(self.paced_until).min()
     }
 
-    /// Sends what is due; says how many bytes.
+    /// Sends the messages that are due, and returns the number of chunk bytes sent.
     fn advance<P>(
         &mut self,
         (group, committed): (GroupId, Index),
@@ -119,7 +122,8 @@ impl Shipment {
 
 /// The leader's side.
 impl Group {
-    /// Whether a follower gets segments in place of the entries from `from` on.
+    /// Returns whether the follower gets segments instead of the entries from `from` on. Starts a shipment if it
+    /// qualifies.
     pub fn ships<P>(&mut self, to: NodeId, from: Index, turn: &Turn<'_, P>) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         let (term, previous) = (raft.term(), raft.start().previous.index);
@@ -147,12 +151,13 @@ impl Group {
         true
     }
 
-    /// The followers that there are shipments for.
+    /// Returns the followers that have a shipment.
     pub fn consignees(&self) -> impl Iterator<Item = NodeId> + '_ {
         self.shipments.iter().map(|shipment| shipment.to)
     }
 
-    /// Goes on with all shipments, for the `paced` followers as far as the pacer allows. Says how many bytes leave for whom.
+    /// Advances all shipments, limiting those to `paced` followers by the pacer. Returns the bytes sent to each
+    /// follower.
     pub fn ship<P>(&mut self, paced: &[NodeId], turn: &mut Turn<'_, P>) -> Vec<(NodeId, u64)> {
         let Stage::Open(raft) = &self.stage else { return Vec::new() };
         let previous = raft.start().previous.index;
@@ -160,7 +165,7 @@ impl Group {
             if core::mem::replace(&mut shipment.previous, previous) != previous
                 && !matches!(shipment.phase, ShipmentPhase::GivenUp)
             {
-                // Retention has taken the first ones. What has arrived of the others counts on.
+                // Retention deleted the first segments, so list again. Progress on the remaining ones is kept.
                 shipment.phase = ShipmentPhase::Unlisted;
             }
             shipment.term == raft.term()
@@ -176,7 +181,7 @@ impl Group {
         sent.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
-    /// The executor has listed the segments, or has found that they are others by now.
+    /// Handles the executor's list of segments, or its report that they have changed.
     pub fn told_sealed(&mut self, to: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)>) {
         let Some(shipment) = self.shipment(to) else { return };
         shipment.resend_at = None;
@@ -201,7 +206,7 @@ impl Group {
         };
     }
 
-    /// A follower has answered a chunk.
+    /// Handles a follower's response to a chunk.
     pub fn told_stored(&mut self, from: NodeId, chunk: SegmentChunk, bytes: u64) {
         let Some(shipment) = self.shipment(from).filter(|shipment| shipment.previous == chunk.previous)
         else {
@@ -218,7 +223,7 @@ impl Group {
         (shipment.timeouts, shipment.resend_at) = (0, None);
     }
 
-    /// How much a follower has of what is being shipped to it.
+    /// Returns how many bytes of its shipment a follower has stored.
     pub(super) fn bytes_shipped(&self, to: NodeId) -> u64 {
         let under_way =
             self.shipments.iter().filter(|it| it.to == to && !matches!(it.phase, ShipmentPhase::GivenUp));
@@ -232,7 +237,7 @@ impl Group {
 
 /// The follower's side.
 impl Group {
-    /// A chunk has come.
+    /// Stores a received chunk, or rejects it if the log is not empty or disk space is low.
     pub fn told_chunk<P>(&self, from: NodeId, chunk: SegmentChunk, bytes: Option<P>, turn: &mut Turn<'_, P>) {
         let (group, Stage::Open(raft)) = (self.id, &self.stage) else { return };
         let is_wanted = raft.last().index <= chunk.previous && turn.admission.disk == DiskSpace::Enough;
@@ -242,13 +247,14 @@ impl Group {
         });
     }
 
-    /// Whether these entries may replace the log. An order that comes late or twice must not take away what has been acknowledged since.
+    /// Returns whether shipped segments may replace the log. A late or duplicate order must not remove entries
+    /// acknowledged since.
     pub fn may_install(&self, from: NodeId, term: Term, range: EntryRange) -> bool {
         let Stage::Open(raft) = &self.stage else { return false };
         (raft.leader(), raft.term()) == (Some(from), term) && raft.last().index <= range.previous.index
     }
 
-    /// The replica takes no part until it is opened again.
+    /// Replaces the log with the shipped segments. The replica is inactive until it reopens.
     pub fn install<P>(&mut self, range: EntryRange, manifest: P, turn: &mut Turn<'_, P>) {
         self.refuse_reads(turn);
         self.stage = Stage::Opening(Replayed::default());

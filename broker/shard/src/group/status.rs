@@ -1,19 +1,19 @@
-//! How a group stands in Raft's terms, for those who decide about requests.
+//! A read-only view of a group's Raft state, for the code that handles requests.
 
 use crate::types::{FetchError, FollowerDescription, ProduceError};
 use alloc::vec::Vec;
 use raftline_proto::ids::{Index, Membership, NodeId, Term};
 use raftline_raft::Raft;
 
-/// An open group, as this replica knows it.
+/// The Raft state of an open group, as this replica knows it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RaftStatus<'a> {
     raft: &'a Raft,
     node: NodeId,
     leading: Option<Term>,
-    /// Committed through here.
+    /// The last committed entry.
     pub commit: Index,
-    /// On this replica's stable storage through here.
+    /// The last entry that this replica has fsynced.
     pub durable: Index,
 }
 
@@ -22,27 +22,27 @@ impl<'a> RaftStatus<'a> {
         Self { raft, node, leading, commit: raft.commit(), durable: raft.durable() }
     }
 
-    /// Whether this replica leads.
     pub fn leads(&self) -> bool {
         self.leading.is_some()
     }
 
-    /// Who leads, if known, and not this replica itself (which may lead and not yet have said so, or the reverse).
+    /// Returns Raft's current leader, if known. It can briefly disagree with `leads`, until Raft's outputs are
+    /// processed.
     pub fn leader(&self) -> Option<NodeId> {
         self.raft.leader()
     }
 
-    /// This replica's term.
     pub fn term(&self) -> Term {
         self.raft.term()
     }
 
-    /// Whether this replica leads and an entry of its own term is committed: before that it does not know how much is.
+    /// Returns whether this replica leads and has committed an entry of its own term. Until then its commit index may
+    /// be too low.
     pub fn knows_commit(&self) -> bool {
         self.raft.knows_commit()
     }
 
-    /// Whether this replica leads and a majority is up, as far as it knows.
+    /// Returns whether this replica leads and considers a majority to be up.
     pub fn has_quorum(&self) -> bool {
         self.raft.has_quorum()
     }
@@ -55,7 +55,7 @@ impl<'a> RaftStatus<'a> {
         ProduceError::NotLeader { leader: self.leader(), term: self.term() }
     }
 
-    /// The replicas known to have `index` on stable storage. Exact on the leader only.
+    /// Returns the replicas known to have fsynced `index`. Exact only on the leader.
     pub fn durable_on(&self, index: Index) -> Vec<NodeId> {
         let own = (self.durable >= index).then_some(self.node);
         let peers = self.raft.peers().filter(|peer| peer.matched >= index).map(|peer| peer.node);
@@ -64,14 +64,13 @@ impl<'a> RaftStatus<'a> {
         nodes
     }
 
-    /// The last entry that this replica and each of the others is known to have on stable storage. Exact on the leader
-    /// only.
+    /// Returns the last entry that every replica is known to have fsynced. Exact only on the leader.
     pub fn held_by_all(&self) -> Index {
         let held = self.raft.peers().map(|peer| peer.matched);
         held.fold(self.durable, Index::min)
     }
 
-    /// What the leader knows of its followers, in the order of their numbers.
+    /// Returns the leader's view of its followers, sorted by node id.
     pub fn followers(&self) -> Vec<FollowerDescription> {
         self.raft
             .peers()
@@ -90,43 +89,43 @@ impl<'a> RaftStatus<'a> {
             .collect()
     }
 
-    /// The same, of those that vote.
+    /// Returns the leader's view of the followers that vote.
     pub fn voting_followers(&self) -> Vec<FollowerDescription> {
         let votes = |follower: &FollowerDescription| self.raft.membership().is_voter(follower.node);
         self.followers().into_iter().filter(votes).collect()
     }
 
-    /// Whether the replica on `node` votes, by the membership in force.
+    /// Returns whether `node` is a voter in the current membership.
     pub fn is_voter(&self, node: NodeId) -> bool {
         self.raft.membership().is_voter(node)
     }
 
-    /// Whether this replica adds nothing to a majority yet, whatever the members say.
+    /// Returns whether this replica does not count towards a majority yet, regardless of the membership.
     pub fn is_joining(&self) -> bool {
         self.raft.hard_state().joining
     }
 
-    /// Whether those that satisfy `holds` can commit by themselves.
+    /// Returns whether the voters that satisfy `holds` form a majority.
     pub fn is_majority(&self, holds: impl Fn(NodeId) -> bool) -> bool {
         self.raft.membership().is_majority(holds)
     }
 
-    /// Who votes, ascending, and whether all the others answer.
+    /// Returns the sorted voters, and whether all other members are up.
     pub fn voters(&self) -> (&[NodeId], bool) {
         (&self.raft.membership().voters, self.raft.peers().all(|peer| peer.alive))
     }
 
-    /// The members in force, committed or not.
+    /// Returns the current membership, which may be uncommitted.
     pub fn members(&self) -> &'a Membership {
         self.raft.membership()
     }
 
-    /// The group's members, if this replica leads, they are committed, and nothing changes them.
+    /// Returns the membership if this replica leads, the membership is committed, and no change is in progress.
     pub fn settled_members(&self) -> Option<&'a Membership> {
         self.raft.settled_membership()
     }
 
-    /// The last entry of this replica's log.
+    /// Returns the index of this replica's last entry.
     pub fn last(&self) -> Index {
         self.raft.last().index
     }

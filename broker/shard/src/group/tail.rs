@@ -1,5 +1,4 @@
-//! The end of a group's log as the shard sees it: the entries that are appended and not yet committed, and the
-//! offsets that go with them.
+//! The shard's view of the end of a group's log: the uncommitted entries and their offsets.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -12,22 +11,23 @@ use raftline_raft::types::LogStart;
 
 /// The entries after the last applied one.
 ///
-/// Invariant: `pending` holds exactly the entries of the log with an index above `applied`, in order, without gaps,
-/// each beginning at the offset where the one before ends, the last ending at `end_offset`.
+/// Invariant: `pending` holds exactly the log's entries above `applied`, in order and without gaps. Each starts at the
+/// offset where the previous one ends, and the last ends at `end_offset`.
 #[derive(Debug, Default)]
 pub(crate) struct Tail {
     start: LogStart,
-    /// Records below were deleted by request. What of them is in the log still is not shown to readers.
+    /// Records below this offset were deleted by a command. They are hidden from readers even if they are still on
+    /// disk.
     trimmed_to: Offset,
     last: EntryId,
     applied: Index,
     end_offset: Offset,
     pending: VecDeque<TailEntry>,
-    /// How many of the last pending ones the group's kind has not been told of.
+    /// The number of entries at the end of `pending` that the group's kind has not seen yet.
     untold: usize,
 }
 
-/// One entry, as far as it still matters.
+/// The parts of an entry that are needed to apply it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TailEntry {
     pub id: EntryId,
@@ -35,10 +35,10 @@ pub(crate) struct TailEntry {
     pub body: TailBody,
 }
 
-/// What an entry will do once it is committed.
+/// The content that is applied when an entry commits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TailBody {
-    /// A no-op or a membership: nothing that concerns the shard.
+    /// A no-op, membership or gap entry, which needs no action from the shard.
     Plain,
     Data(BatchInfo),
     Metadata(Vec<MetadataRecord>),
@@ -46,17 +46,17 @@ pub(crate) enum TailBody {
     Snapshot(SnapshotPart),
 }
 
-/// Why an entry cannot follow the tail.
+/// The reason why an entry cannot be appended to the tail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TailError {
-    /// Its index does not follow.
+    /// The entry's index is not the next one.
     Index { expected: Index, found: Index },
-    /// Its base offset does not follow.
+    /// The entry's base offset is not the tail's end offset.
     Offset { entry: EntryId, expected: Offset, found: Offset },
 }
 
 impl Tail {
-    /// The first entry after `start`, before any is known. Used when a log's replay begins.
+    /// Initialises an empty tail at `start`, when a log's replay begins.
     pub fn begin(&mut self, start: LogStart) {
         *self = Self {
             start,
@@ -69,14 +69,15 @@ impl Tail {
         };
     }
 
-    /// Throws everything away and begins at `start`, which the leader vouches to be committed. What was applied stays so.
+    /// Discards all entries and restarts at `start`, which the leader guarantees to be committed. The applied index
+    /// never decreases.
     pub fn reset(&mut self, start: LogStart) {
         let (applied, trimmed_to) = (self.applied.max(start.previous.index), self.trimmed_to);
         self.begin(start);
         (self.applied, self.trimmed_to) = (applied, trimmed_to);
     }
 
-    /// A replay has left out what is before this entry: that is committed, and changes nothing that is remembered.
+    /// Skips the entries before `header` that a replay omitted. They are committed and affect no remembered state.
     pub fn skip_to(&mut self, header: &EntryHeader) {
         if self.pending.is_empty() && header.id.index > self.last.index.next() {
             self.applied = Index(header.id.index.get() - 1);
@@ -84,7 +85,7 @@ impl Tail {
         }
     }
 
-    /// Takes the next entry of the log.
+    /// Appends the next entry of the log.
     pub fn push(&mut self, entry: &EntryInfo) -> Result<(), TailError> {
         let header = &entry.header;
         let expected = self.last.index.next();
@@ -101,7 +102,7 @@ impl Tail {
         self.last = header.id;
         self.end_offset = header.next_offset();
         if header.id.index <= self.applied {
-            // It comes again after a disk had refused it: it has been applied before.
+            // The entry was applied, then rejected by the disk, and is now arriving again.
             return Ok(());
         }
         let body = match &entry.body {
@@ -116,21 +117,21 @@ impl Tail {
         Ok(())
     }
 
-    /// Whether [`Tail::take_untold`] has any.
+    /// Returns whether [`Tail::take_untold`] would return any entries.
     pub fn has_untold(&self) -> bool {
         self.untold > 0
     }
 
-    /// The entries still to be applied that were taken since this was asked last.
+    /// Returns the pending entries that were appended since the last call.
     pub fn take_untold(&mut self) -> impl Iterator<Item = &TailEntry> {
         let told = self.pending.len().saturating_sub(core::mem::take(&mut self.untold));
         self.pending.range(told..)
     }
 
-    /// Takes the first entry away if it is committed `through` here.
+    /// Removes and returns the first pending entry, if its index is at or below `through`.
     pub fn pop_committed(&mut self, through: Index) -> Option<TailEntry> {
         let Some(front) = self.pending.front() else {
-            // Most groups are idle from here on.
+            // Free the buffer, since most groups stay idle after this.
             self.pending.shrink_to_fit();
             return None;
         };
@@ -141,7 +142,7 @@ impl Tail {
         self.pending.pop_front()
     }
 
-    /// Forgets `from` and all after it; `previous` is the entry before `from`.
+    /// Removes the entries at `from` and later, and returns them last first.
     pub fn truncate(&mut self, from: Index) -> Vec<TailEntry> {
         let mut dropped = Vec::new();
         while self.pending.back().is_some_and(|entry| entry.id.index >= from) {
@@ -152,14 +153,14 @@ impl Tail {
         }
         self.last = match (self.pending.back(), from.previous()) {
             (Some(entry), _) => entry.id,
-            // Only index matters below; the term of an applied entry is not kept here.
+            // Only the index is used. The tail does not keep the terms of applied entries.
             (None, Some(index)) => EntryId::new(self.last.term, index.min(self.last.index)),
             (None, None) => EntryId::ZERO,
         };
         dropped
     }
 
-    /// The disk kept nothing after `last`, where offsets end at `next_offset`.
+    /// Removes the entries after `last`, which the disk rejected. The log now ends at `next_offset`.
     pub fn roll_back(&mut self, last: EntryId, next_offset: Offset) -> Vec<TailEntry> {
         let dropped = self.truncate(last.index.next());
         self.last = last;
@@ -167,49 +168,50 @@ impl Tail {
         dropped
     }
 
-    /// The log's prefix is gone. News of an earlier trim than is known comes late: the log was reset meanwhile.
+    /// Records that the log now begins at `start`. An earlier start is a late report from before a reset, and is
+    /// ignored.
     pub fn trimmed(&mut self, start: LogStart) {
         if start.previous.index >= self.start.previous.index {
             self.start = start;
         }
     }
 
-    /// Records below `offset` are deleted, by a committed command.
+    /// Hides the records below `offset`, which a committed command has deleted.
     pub fn trim_to(&mut self, offset: Offset) {
         self.trimmed_to = self.trimmed_to.max(offset);
     }
 
-    /// Where the log starts, on the disk.
+    /// Returns where the log starts on disk.
     pub fn start(&self) -> LogStart {
         self.start
     }
 
-    /// The first offset that readers are given.
+    /// Returns the first offset that readers can see.
     pub fn start_offset(&self) -> Offset {
         self.start.offset.max(self.trimmed_to)
     }
 
-    /// The last entry. Its term is only right while it is pending.
+    /// Returns the index of the last appended entry.
     pub fn last_index(&self) -> Index {
         self.last.index
     }
 
-    /// The last entry that was applied.
+    /// Returns the index of the last applied entry.
     pub fn applied(&self) -> Index {
         self.applied
     }
 
-    /// One past the last appended record.
+    /// Returns the offset after the last appended record.
     pub fn end_offset(&self) -> Offset {
         self.end_offset
     }
 
-    /// One past the last committed record.
+    /// Returns the offset after the last committed record.
     pub fn high_watermark(&self) -> Offset {
         self.pending.front().map_or(self.end_offset, |entry| entry.base_offset)
     }
 
-    /// The entries that are not committed yet.
+    /// Returns the uncommitted entries, in order.
     pub fn pending(&self) -> impl DoubleEndedIterator<Item = &TailEntry> + ExactSizeIterator {
         self.pending.iter()
     }
@@ -252,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn the_watermark_follows_the_commit() {
+    fn the_high_watermark_follows_the_commit_index() {
         let mut tail = three();
         assert_eq!((tail.high_watermark(), tail.end_offset()), (Offset(0), Offset(5)));
         assert_eq!(tail.pop_committed(Index(2)).map(|entry| entry.id.index), Some(Index(1)));
@@ -264,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_follow_is_refused() {
+    fn an_entry_with_the_wrong_index_or_offset_is_rejected() {
         let mut tail = three();
         let found = EntryHeader { base_offset: Offset(6), ..data(1, 4, 5, 1).header };
         let gap = EntryInfo { header: found, ..data(1, 4, 5, 1) };
@@ -274,11 +276,11 @@ mod tests {
         );
         let skipped = TailError::Index { expected: Index(4), found: Index(5) };
         assert_eq!(tail.push(&data(1, 5, 5, 1)), Err(skipped));
-        assert_eq!(tail.end_offset(), Offset(5), "a refusal changes nothing");
+        assert_eq!(tail.end_offset(), Offset(5), "a rejected entry changes nothing");
     }
 
     #[test]
-    fn a_cut_takes_offsets_back() {
+    fn truncation_rewinds_the_end_offset() {
         let mut tail = three();
         tail.pop_committed(Index(1));
         let dropped: Vec<Index> = tail.truncate(Index(2)).iter().map(|entry| entry.id.index).collect();
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_disk_refused_after_it_was_applied_is_not_applied_twice() {
+    fn an_applied_entry_that_the_disk_rejected_is_not_applied_twice() {
         let mut tail = three();
         while tail.pop_committed(Index(3)).is_some() {}
         let last = EntryId::new(Term(1), Index(2));
@@ -303,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reset_begins_anew() {
+    fn a_reset_restarts_the_tail_and_ignores_earlier_trims() {
         let mut tail = three();
         let start = LogStart { previous: EntryId::new(Term(3), Index(90)), offset: Offset(700) };
         tail.reset(start);
@@ -313,11 +315,11 @@ mod tests {
         );
         tail.push(&data(3, 91, 700, 1)).expect("follows");
         tail.trimmed(LogStart::default());
-        assert_eq!(tail.start(), start, "late news of an earlier trim");
+        assert_eq!(tail.start(), start, "a late report of an earlier trim is ignored");
     }
 
     #[test]
-    fn what_was_deleted_stays_so_until_the_log_begins_behind_it() {
+    fn the_start_offset_never_decreases() {
         let mut tail = three();
         tail.trim_to(Offset(3));
         tail.trim_to(Offset(2));

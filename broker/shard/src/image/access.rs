@@ -1,4 +1,4 @@
-//! The cluster's users, ACLs and quotas, and what the ACLs say about a request.
+//! The cluster's users, ACLs and quotas, and the evaluation of ACLs for a request.
 
 mod pattern_acls;
 
@@ -13,16 +13,16 @@ use raftline_proto::access::{
 };
 use rpds::RedBlackTreeMapSync;
 
-/// Copies share what they have in common.
+/// All ACLs, SCRAM credentials and quotas. Clones share their common structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {
-    /// Another pointer whenever an ACL has changed: what was decided by this one holds until then.
+    /// The pointer changes whenever an ACL changes, so a cached decision is valid while the pointer is the same.
     pub acls: Arc<Acls>,
     pub credentials: RedBlackTreeMapSync<(Arc<str>, ScramMechanism), ScramCredential>,
     pub quotas: RedBlackTreeMapSync<(QuotaEntity, QuotaKind), QuotaRate>,
 }
 
-/// By their patterns. Invariant: no pattern is without an ACL.
+/// All ACLs, indexed by resource pattern. Invariant: every stored pattern has at least one ACL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Acls {
     by_pattern: RedBlackTreeMapSync<ResourcePattern, PatternAcls>,
@@ -31,14 +31,14 @@ pub struct Acls {
     host_specific: usize,
 }
 
-/// What the ACLs say about one operation.
+/// The result of evaluating the ACLs for one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ruling<'a> {
-    /// This one decides, by its permission.
+    /// This ACL decides: its permission allows or denies the operation.
     By(&'a Acl),
-    /// Some cover the resource, and none of them applies.
+    /// Some ACLs cover the resource, but none applies to this client and operation.
     NoneApplies,
-    /// None covers the resource.
+    /// No ACL covers the resource.
     NoAcl,
 }
 
@@ -58,7 +58,7 @@ impl Access {
         }
     }
 
-    /// Those that make all of this out of nothing.
+    /// Returns the records that rebuild this state from an empty one.
     pub fn records(&self) -> impl Iterator<Item = AccessRecord> {
         let credentials =
             self.credentials.iter().map(|((user, mechanism), credential)| AccessRecord::Credential {
@@ -74,7 +74,7 @@ impl Access {
         self.acls.iter().cloned().map(AccessRecord::AclCreated).chain(credentials).chain(quotas)
     }
 
-    /// ACLs, credentials and quotas together.
+    /// Returns the total number of ACLs, credentials and quotas.
     #[must_use]
     pub fn count(&self) -> usize {
         self.acls.count + self.credentials.size() + self.quotas.size()
@@ -89,7 +89,7 @@ fn put<K: Ord, V>(map: &mut RedBlackTreeMapSync<K, V>, key: K, value: Option<V>)
 }
 
 impl Acls {
-    /// Ascending, so those of one pattern stand together.
+    /// Returns the ACLs in ascending order, which groups them by pattern.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.by_pattern.values().flat_map(PatternAcls::iter)
     }
@@ -100,7 +100,8 @@ impl Acls {
         self.host_specific > 0
     }
 
-    /// Any denial that applies comes first, however exact an allowance is. Looks only at ACLs that cover the resource and name the client.
+    /// Evaluates the ACLs for an operation. An applicable denial wins over any allowance, however specific. Only the
+    /// ACLs that cover the resource and name the client are examined.
     #[must_use]
     pub fn rule(
         &self,
@@ -121,7 +122,7 @@ impl Acls {
         }
     }
 
-    /// Whether an ACL allows the operation on some resource of the type, and no denial takes that back (KIP-679).
+    /// Returns whether an ACL allows the operation on some resource of the type, and no denial overrides it (KIP-679).
     #[must_use]
     pub fn allow_some(
         &self,
@@ -135,7 +136,7 @@ impl Acls {
         self.iter().filter(|acl| acl.pattern.resource_type == resource_type && allows(acl)).any(|acl| {
             let mut name = acl.pattern.name.clone();
             if acl.pattern.pattern_type == PatternType::Prefixed {
-                // Stands for the longer names, which a literal denial leaves allowed.
+                // This name represents the longer names under the prefix, which a literal denial does not affect.
                 name.push('\0');
             }
             let ruling = self.rule(principal, address, operation, Resource { resource_type, name: &name });
@@ -148,7 +149,8 @@ impl Acls {
             |pattern_type, name: &str| ResourcePattern { resource_type, pattern_type, name: name.into() };
         let literal = |name| self.by_pattern.get(&pattern(PatternType::Literal, name));
         let mut found: Vec<_> = [name, WILDCARD].into_iter().filter_map(literal).collect();
-        // The prefixes of a name sort below it. From a pattern that is none, go on at what the two have in common.
+        // A name's prefixes sort before it. After a pattern that is not a prefix, continue at the prefix that the two
+        // share.
         let mut below = Included(pattern(PatternType::Prefixed, name));
         while let Some((next, acls)) = self.by_pattern.range((Unbounded, below)).next_back()
             && (next.resource_type, next.pattern_type) == (resource_type, PatternType::Prefixed)

@@ -1,5 +1,5 @@
-//! The cluster's schemas: which there are, which versions of which subjects they are, and what is set for those. A copy and a change
-//! cost about the same however many there are.
+//! The schema registry's state: schemas, subject versions and subject settings. The cost of a clone or a change hardly
+//! depends on the registry's size.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -9,12 +9,12 @@ use raftline_proto::ids::SchemaId;
 use raftline_proto::metadata::Schema;
 use rpds::{RedBlackTreeMapSync, RedBlackTreeSetSync};
 
-/// All subjects and schemas. Copies share what they have in common.
+/// All subjects and schemas. Clones share their common structure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schemas {
     subjects: RedBlackTreeMapSync<Arc<str>, Arc<SubjectImage>>,
     contexts: RedBlackTreeMapSync<Arc<str>, ContextImage>,
-    /// Which versions of subjects are named by which schemas, each by its context and id.
+    /// The schema references, as (referenced subject, referenced version, referrer's context, referrer's id).
     referrers: RedBlackTreeSetSync<(Arc<str>, u32, Arc<str>, SchemaId)>,
     schema_count: usize,
     /// Estimated memory of the schemas, versions and subjects.
@@ -43,42 +43,42 @@ pub(crate) fn subject_bytes(name: &str, configs: &BTreeMap<String, String>) -> u
     3 * ENTRY_BYTES + name.len() as u64 + configs.sum::<u64>()
 }
 
-/// A subject, or what is set for all of a context.
+/// A subject's versions and settings, or the settings of a whole context.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SubjectImage {
-    /// By their numbers, those that are marked as deleted among them.
+    /// The versions by number, including soft-deleted ones.
     pub versions: BTreeMap<u32, SubjectVersion>,
-    /// Only what is set for the subject itself.
+    /// The subject's own settings, without inherited ones.
     pub configs: BTreeMap<String, String>,
 }
 
-/// Which schema a version of a subject is.
+/// The schema that a subject version uses, and whether the version is soft-deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SubjectVersion {
     pub id: SchemaId,
     pub is_deleted: bool,
 }
 
-/// The schemas whose ids count together.
+/// A schema context: a set of schemas that share one id sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct ContextImage {
     schemas: RedBlackTreeMapSync<SchemaId, Arc<Schema>>,
-    /// By digest. Whoever copies schemas from another registry may give one of them several ids.
+    /// The schema ids by digest. An import from another registry can give one schema several ids.
     ids: RedBlackTreeSetSync<([u8; 32], SchemaId)>,
-    /// Which versions of which subjects each schema is. Invariant: of each schema that is there, one at least.
+    /// The subject versions that use each schema. Invariant: every stored schema has at least one.
     versions: RedBlackTreeSetSync<(SchemaId, Arc<str>, u32)>,
-    /// Invariant: above every id ever used.
+    /// The next id to allocate. Invariant: above every id ever used.
     next: SchemaId,
 }
 
-/// The context that a subject belongs to: what its name begins with (`:.context:`), or nothing, for the default one.
+/// Returns the context prefix of a subject name (`:.context:`), or an empty string for the default context.
 #[must_use]
 pub fn context_of(subject: &str) -> &str {
     let end = subject.starts_with(CONTEXT_START).then(|| subject[1..].find(':')).flatten();
     end.map_or("", |end| &subject[..end + 2])
 }
 
-/// The name of a subject that a schema of this context names.
+/// Resolves a subject name that a schema in `context` references to its full name.
 #[must_use]
 pub fn qualified(context: &str, subject: &str) -> String {
     match subject.strip_prefix(DEFAULT_CONTEXT) {
@@ -88,20 +88,20 @@ pub fn qualified(context: &str, subject: &str) -> String {
     }
 }
 
-/// How the name of a subject begins that says its context,
+/// The start of a subject name that includes a context.
 const CONTEXT_START: &str = ":.";
 
-/// and how one begins that says the default one.
+/// The prefix that explicitly selects the default context.
 pub const DEFAULT_CONTEXT: &str = ":.:";
 
 impl Schemas {
-    /// How many schemas there are.
+    /// Returns the number of schemas.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.schema_count
     }
 
-    /// Whether there is none.
+    /// Returns true if there are no schemas.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.schema_count == 0
@@ -131,13 +131,15 @@ impl Schemas {
         self.contexts.contains_key(context)
     }
 
-    /// The subject of this name. For a context it is what its subjects' names begin with, for all of them the empty name.
+    /// Looks up a subject. A context's settings are stored under its prefix, and the global settings under the empty
+    /// name.
     #[must_use]
     pub fn subject(&self, name: &str) -> Option<&Arc<SubjectImage>> {
         self.subjects.get(name)
     }
 
-    /// All subjects whose names begin so, in the order of their names, with what is set for contexts among them.
+    /// Returns the subjects whose names start with `prefix`, sorted by name. Entries that hold a context's settings are
+    /// included.
     pub fn subjects<'a>(
         &'a self,
         prefix: &'a str,
@@ -146,31 +148,31 @@ impl Schemas {
         self.subjects.range::<str, _>(from).take_while(move |(name, _)| name.starts_with(prefix))
     }
 
-    /// The contexts that there ever were, in the order of their names.
+    /// Returns every context that ever existed, sorted by name.
     pub fn contexts(&self) -> impl Iterator<Item = &Arc<str>> {
         self.contexts.keys()
     }
 
-    /// The schema of this id.
+    /// Looks up a schema by context and id.
     #[must_use]
     pub fn schema(&self, context: &str, id: SchemaId) -> Option<&Arc<Schema>> {
         self.contexts.get(context)?.schemas.get(&id)
     }
 
-    /// All schemas of a context, by their ids.
+    /// Returns a context's schemas, sorted by id.
     pub fn schemas(&self, context: &str) -> impl DoubleEndedIterator<Item = (SchemaId, &Arc<Schema>)> {
         let context = self.contexts.get(context);
         context.into_iter().flat_map(|context| context.schemas.iter().map(|(id, schema)| (*id, schema)))
     }
 
-    /// The lowest id of the schema with this digest.
+    /// Returns the lowest id of the schema with this digest.
     #[must_use]
     pub fn id_of(&self, context: &str, digest: &[u8; 32]) -> Option<SchemaId> {
         let (found, id) = self.contexts.get(context)?.ids.range((*digest, SchemaId(0))..).next()?;
         (found == digest).then_some(*id)
     }
 
-    /// The schemas of all contexts whose digests begin so, each by its context and id.
+    /// Returns the context and id of every schema whose digest begins with `start`.
     pub fn with_digest(&self, start: [u8; 16]) -> impl Iterator<Item = (&Arc<str>, SchemaId)> {
         let mut from = [0; 32];
         from[..start.len()].copy_from_slice(&start);
@@ -181,13 +183,13 @@ impl Schemas {
         })
     }
 
-    /// The id that the next new schema of a context gets.
+    /// Returns the id that the context's next new schema will get.
     #[must_use]
     pub fn next_id(&self, context: &str) -> SchemaId {
         self.contexts.get(context).map_or(SchemaId(1), |context| context.next)
     }
 
-    /// Which versions of which subjects a schema is.
+    /// Returns the subject and number of every version that uses a schema.
     pub fn versions_of(&self, context: &str, id: SchemaId) -> impl Iterator<Item = (&Arc<str>, u32)> {
         let from = (id, Arc::from(""), 0);
         let context = self.contexts.get(context);
@@ -195,7 +197,7 @@ impl Schemas {
         versions.take_while(move |(of, ..)| *of == id).map(|(_, subject, version)| (subject, *version))
     }
 
-    /// The schemas that name a version of a subject, each by its context and id.
+    /// Returns the context and id of every schema that references a subject version.
     pub fn referrers(&self, subject: &str, version: u32) -> impl Iterator<Item = (&Arc<str>, SchemaId)> {
         let subject: Arc<str> = Arc::from(subject);
         let from = (Arc::clone(&subject), version, Arc::from(""), SchemaId(0));
@@ -204,10 +206,10 @@ impl Schemas {
         found.map(|(_, _, context, id)| (context, *id))
     }
 
-    /// A schema is there, until no version is of it any more.
+    /// Adds a schema, which stays until the last version that uses it is removed.
     ///
     /// # Errors
-    /// Another one has its id.
+    /// Fails if the id is in use.
     pub(crate) fn add(
         &mut self,
         context: &str,
@@ -216,7 +218,7 @@ impl Schemas {
     ) -> Result<(), &'static str> {
         let (name, mut changed) = self.context(context);
         if changed.schemas.contains_key(&id) {
-            return Err("the id of the schema is in use");
+            return Err("the schema id is already in use");
         }
         for reference in &schema.references {
             let subject = Arc::from(qualified(context, &reference.subject));
@@ -231,10 +233,10 @@ impl Schemas {
         Ok(())
     }
 
-    /// A version of a subject is there, or is marked as deleted, or is not any more.
+    /// Adds a subject version, or changes its soft-deleted flag.
     ///
     /// # Errors
-    /// There is no such schema, or the version is of another one.
+    /// Fails if the schema does not exist, or if the version already uses another schema.
     pub(crate) fn set_version(
         &mut self,
         subject: &str,
@@ -243,11 +245,11 @@ impl Schemas {
     ) -> Result<(), &'static str> {
         let (context, mut changed) = self.context(context_of(subject));
         if !changed.schemas.contains_key(&version.id) {
-            return Err("there is no schema of the id that a version is of");
+            return Err("a subject version refers to an unknown schema id");
         }
         let (name, mut image) = self.named(subject);
         if image.versions.get(&number).is_some_and(|known| known.id != version.id) {
-            return Err("a version of a subject would be another schema");
+            return Err("a subject version would change its schema");
         }
         Arc::make_mut(&mut image).versions.insert(number, version);
         changed.versions.insert_mut((version.id, Arc::clone(&name), number));
@@ -256,10 +258,10 @@ impl Schemas {
         Ok(())
     }
 
-    /// A version of a subject is gone, and with it its schema, if no other version is of it.
+    /// Removes a subject version permanently, and also its schema if no other version uses it.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if the version does not exist.
     pub(crate) fn remove_version(&mut self, subject: &str, number: u32) -> Result<(), &'static str> {
         let (name, mut image) = self.named(subject);
         let version = Arc::make_mut(&mut image).versions.remove(&number);
@@ -274,21 +276,21 @@ impl Schemas {
         Ok(())
     }
 
-    /// Sets what is set for a subject.
+    /// Replaces a subject's settings.
     pub(crate) fn configure(&mut self, subject: &str, configs: &BTreeMap<String, String>) {
         let (name, mut image) = self.named(subject);
         Arc::make_mut(&mut image).configs.clone_from(configs);
         self.put(name, image);
     }
 
-    /// Ids below this one have been given out.
+    /// Marks the context's ids below `next` as allocated.
     ///
     /// # Errors
-    /// They would be given out twice.
+    /// Fails if the next id would decrease, which would reuse ids.
     pub(crate) fn set_next_id(&mut self, context: &str, next: SchemaId) -> Result<(), &'static str> {
         let (name, mut changed) = self.context(context);
         if next < changed.next {
-            return Err("ids of schemas would be given out twice");
+            return Err("schema ids would be allocated twice");
         }
         changed.next = next;
         self.contexts.insert_mut(name, changed);
@@ -309,21 +311,21 @@ impl Schemas {
         self.contexts.insert_mut(name, changed);
     }
 
-    /// A context to be changed and put back.
+    /// Returns a copy of a context, or a new one, for the caller to modify and store.
     fn context(&self, name: &str) -> (Arc<str>, ContextImage) {
         let known = self.contexts.get_key_value(name);
         let known = known.map(|(name, context)| (Arc::clone(name), context.clone()));
         known.unwrap_or_else(|| (name.into(), ContextImage { next: SchemaId(1), ..ContextImage::default() }))
     }
 
-    /// The same of a subject.
+    /// Returns a copy of a subject, or a new one, for the caller to modify and store.
     fn named(&self, name: &str) -> (Arc<str>, Arc<SubjectImage>) {
         let known = self.subjects.get_key_value(name);
         let known = known.map(|(name, subject)| (Arc::clone(name), Arc::clone(subject)));
         known.unwrap_or_else(|| (name.into(), Arc::default()))
     }
 
-    /// Puts a subject back. One of which nothing is known is none.
+    /// Stores a subject, or removes it if it has no versions and no settings.
     fn put(&mut self, name: Arc<str>, image: Arc<SubjectImage>) {
         let bytes = |image: &SubjectImage| {
             subject_bytes(&name, &image.configs) + VERSION_BYTES * image.versions.len() as u64

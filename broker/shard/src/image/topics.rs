@@ -1,5 +1,5 @@
-//! The cluster's topics, so that a copy and a change cost the same however many there are, and two images are compared by
-//! what changed between them.
+//! The cluster's topics, in persistent maps. The cost of a clone or a change hardly depends on the number of topics,
+//! and comparing two images costs as much as changed between them.
 
 use super::TopicImage;
 use alloc::collections::BTreeSet;
@@ -9,63 +9,63 @@ use core::fmt;
 use raftline_proto::ids::{NodeId, TopicId};
 use rpds::RedBlackTreeMapSync;
 
-/// Every topic, by id and by name. Copies share what they have in common.
+/// All topics, indexed by id and by name. Clones share their common structure.
 #[derive(Clone, Default)]
 pub struct Topics {
     by_id: RedBlackTreeMapSync<TopicId, Arc<TopicImage>>,
     ids: RedBlackTreeMapSync<String, TopicId>,
     partitions: usize,
-    /// How many replicas each broker has.
+    /// The number of replicas on each broker.
     replicas: RedBlackTreeMapSync<NodeId, u64>,
-    /// How often a topic came, changed or went.
+    /// The number of topic creations, changes and deletions so far.
     change_count: u64,
-    /// Whose the last of these changes were, by their number.
+    /// The topic that each recent change affected, by change number.
     changes: RedBlackTreeMapSync<u64, TopicId>,
 }
 
 impl Topics {
-    /// How many there are.
+    /// Returns the number of topics.
     #[must_use]
     pub fn len(&self) -> usize {
         self.by_id.size()
     }
 
-    /// Whether there is none.
+    /// Returns true if there are no topics.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.by_id.is_empty()
     }
 
-    /// The topic of this id.
+    /// Looks up a topic by id.
     #[must_use]
     pub fn get(&self, id: TopicId) -> Option<&Arc<TopicImage>> {
         self.by_id.get(&id)
     }
 
-    /// The topic of this name.
+    /// Looks up a topic by name.
     #[must_use]
     pub fn named(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.ids.get(name).and_then(|id| self.by_id.get(id))
     }
 
-    /// All of them, by their ids.
+    /// Returns all topics, sorted by id.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
         self.by_id.values()
     }
 
-    /// How many partitions they have together.
+    /// Returns the total number of partitions.
     #[must_use]
     pub fn partition_count(&self) -> usize {
         self.partitions
     }
 
-    /// How many replicas of their partitions are on this broker.
+    /// Returns the number of replicas on a broker.
     #[must_use]
     pub fn replicas_on(&self, node: NodeId) -> u64 {
         self.replicas.get(&node).copied().unwrap_or_default()
     }
 
-    /// Puts a topic in, in the place of that of the same id.
+    /// Inserts a topic, replacing any topic with the same id.
     pub fn insert(&mut self, topic: Arc<TopicImage>) {
         self.take(topic.id);
         self.count(&topic, |count, by| count + by);
@@ -74,14 +74,14 @@ impl Topics {
         self.by_id.insert_mut(topic.id, topic);
     }
 
-    /// Takes a topic out; `None` if there is none of this id.
+    /// Removes and returns a topic, if it exists.
     pub fn remove(&mut self, id: TopicId) -> Option<Arc<TopicImage>> {
         let topic = self.take(id)?;
         self.note_change(id);
         Some(topic)
     }
 
-    /// Makes these the topics: as if each that differs had been changed.
+    /// Replaces all topics, and records a change for each one that differs.
     pub fn replace(&mut self, topics: impl IntoIterator<Item = Arc<TopicImage>>) {
         let mut gone: BTreeSet<TopicId> = self.by_id.keys().copied().collect();
         for topic in topics {
@@ -95,8 +95,9 @@ impl Topics {
         }
     }
 
-    /// The topics that came, changed or went since `before`, which these topics once were; perhaps others, too. Costs as much as
-    /// changed, if that is not more than a thousand changes.
+    /// Returns a superset of the topics that were created, changed or deleted since `before`, an earlier state of this
+    /// collection. The cost is proportional to the number of changes, up to about a thousand. Beyond that, all topics
+    /// are returned.
     #[must_use]
     pub fn changed_since(&self, before: &Self) -> BTreeSet<TopicId> {
         let from = before.change_count + 1;
@@ -108,7 +109,7 @@ impl Topics {
         } else {
             self.by_id.keys().chain(before.by_id.keys()).copied().collect()
         };
-        debug_assert!(self.differs_only_in(before, &changed), "the topics are not later ones of the same");
+        debug_assert!(self.differs_only_in(before, &changed), "the topics must be a later state of `before`");
         changed
     }
 
@@ -120,7 +121,7 @@ impl Topics {
     fn take(&mut self, id: TopicId) -> Option<Arc<TopicImage>> {
         let topic = self.by_id.get(&id).cloned()?;
         self.by_id.remove_mut(&id);
-        // Another one may have the name by now.
+        // Another topic may have taken the name by now.
         if self.ids.get(&topic.name) == Some(&id) {
             self.ids.remove_mut(&topic.name);
         }
@@ -153,7 +154,7 @@ impl FromIterator<Arc<TopicImage>> for Topics {
     }
 }
 
-/// Equal if there are the same topics, whatever they were before.
+/// Compares the current topics only, ignoring the change history.
 impl PartialEq for Topics {
     fn eq(&self, other: &Self) -> bool {
         self.by_id == other.by_id && self.ids == other.ids
@@ -168,7 +169,7 @@ impl fmt::Debug for Topics {
     }
 }
 
-/// So many changes are remembered: those who look at each image, or nearly so, need a few.
+/// The number of changes that are remembered. Readers that see nearly every image need only a few.
 const CHANGES_KEPT: u64 = 1024;
 
 #[cfg(test)]
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_stays_as_it_is_and_tells_what_has_changed_since() {
+    fn a_clone_is_unaffected_by_changes_and_they_are_listed() {
         let mut topics: Topics = (1..=5).map(|id| topic(id, &[&[1]])).collect();
         let before = topics.clone();
         assert_eq!(topics.changed_since(&before), ids(&[]));
@@ -211,14 +212,14 @@ mod tests {
     }
 
     #[test]
-    fn whoever_was_away_for_long_is_told_of_all() {
+    fn all_topics_are_listed_once_the_change_history_is_exceeded() {
         let first: Topics = [topic(1, &[&[1]]), topic(2, &[&[1]])].into_iter().collect();
         let mut topics = first.clone();
         let change = |topics: &mut Topics, nth: u64| {
             topics.insert(topic(1, [&[&[1][..]][..], &[&[2]]][(nth % 2) as usize]))
         };
         (0..CHANGES_KEPT).for_each(|nth| change(&mut topics, nth));
-        assert_eq!(topics.changed_since(&first), ids(&[1]), "all of it is remembered");
+        assert_eq!(topics.changed_since(&first), ids(&[1]), "the history covers every change");
         change(&mut topics, 0);
         assert_eq!(topics.changed_since(&first), ids(&[1, 2]));
         assert_eq!(topics.changes.size() as u64, CHANGES_KEPT);
@@ -240,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_that_somebody_else_tells_are_changes_where_they_differ() {
+    fn replace_records_changes_only_for_topics_that_differ() {
         let mut topics: Topics = (1..=3).map(|id| topic(id, &[&[1]])).collect();
         let before = topics.clone();
         topics.replace([topic(2, &[&[1]]), topic(3, &[&[2]]), topic(4, &[&[1]])]);
@@ -249,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_was_made_anew_has_its_name() {
+    fn a_recreated_topic_is_found_by_name() {
         let made = |id: u128| {
             Arc::new(TopicImage { name: String::from("again"), ..TopicImage::clone(&topic(id, &[&[1]])) })
         };

@@ -1,4 +1,5 @@
-//! Followers that are not in sync and that no commit waits for: what a leader sends them is paced, and its rate is told.
+//! Decides which followers are paced, and measures their catch-up rate. A follower is paced if it is out of sync and
+//! commits do not depend on it.
 
 use super::Partition;
 use crate::group::status::RaftStatus;
@@ -8,12 +9,12 @@ use core::time::Duration;
 use raftline_proto::ids::{Index, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// What a leader measures, in one term.
+/// The measurements that a leader takes during one term.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
-    /// An entry that is not committed yet, and when it was appended.
+    /// An uncommitted entry whose commit latency is being measured, and the time of its append.
     timed: Option<(Index, Monotonic)>,
-    /// [`Partition::committed_bytes`] at the end of the last turn.
+    /// The value of [`Partition::committed_bytes`] at the end of the last turn.
     committed_bytes: Option<u64>,
     copies: BTreeMap<NodeId, CopyRate>,
 }
@@ -22,12 +23,12 @@ pub(crate) struct CatchUp {
 struct CopyRate {
     since: Monotonic,
     bytes: u64,
-    /// Of the span before `since`.
+    /// The rate during the period that ended at `since`.
     bytes_per_second: u64,
 }
 
 impl CatchUp {
-    /// So much has left for a follower that catches up.
+    /// Records the bytes sent to a follower that is catching up.
     pub fn sent(&mut self, node: NodeId, bytes: u64, now: Monotonic) {
         let copy = self.copies.entry(node).or_insert(CopyRate { since: now, bytes: 0, bytes_per_second: 0 });
         copy.bytes += bytes;
@@ -40,19 +41,19 @@ impl CatchUp {
         }
     }
 
-    /// How fast a follower caught up lately; zero if that is not known.
+    /// Returns a follower's recent catch-up rate, or zero if it is unknown.
     pub fn bytes_per_second(&self, node: NodeId) -> u64 {
         self.copies.get(&node).map_or(0, |copy| copy.bytes_per_second)
     }
 }
 
 impl Partition {
-    /// Whether the group can wait for this follower.
+    /// Returns whether this follower is out of sync, and the in-sync replicas form a majority without it.
     pub fn is_paced(&self, node: NodeId, status: &RaftStatus<'_>) -> bool {
         !self.in_sync.has(node) && status.is_majority(|voter| self.in_sync.has(voter))
     }
 
-    /// A leader's turn is over: tells the pacer what was committed, and how soon.
+    /// Reports the committed bytes and the commit latency to the pacer, at the end of a leader's turn.
     pub fn inform(&mut self, pacer: &mut Pacer, status: &RaftStatus<'_>, now: Monotonic) {
         let CatchUp { timed, committed_bytes, copies } = &mut self.catch_up;
         if let Some((_, since)) = timed.take_if(|(index, _)| *index <= status.commit) {
@@ -63,7 +64,7 @@ impl Partition {
         }
         copies.retain(|node, copy| !self.in_sync.has(*node) && now < copy.since + RATE_SPAN * 5);
         if copies.is_empty() {
-            // An empty tree keeps its root, and most groups are idle.
+            // Free the root node that an empty `BTreeMap` keeps, since most groups are idle.
             copies.clear();
         }
         if let Some(before) = committed_bytes.replace(self.committed_bytes) {
@@ -72,5 +73,5 @@ impl Partition {
     }
 }
 
-/// A rate is that of about so long.
+/// The approximate period over which a rate is measured.
 const RATE_SPAN: Duration = Duration::from_secs(1);

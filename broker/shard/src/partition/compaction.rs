@@ -1,8 +1,8 @@
-//! Log compaction (docs/decisions/0007): the leader decides when and up to where, by a command in the log; every
-//! replica carries out the last command that is committed, as soon as its own log is durable that far.
+//! Schedules log compaction (docs/decisions/0007). The leader decides when and how far to compact, and writes that as a
+//! command in the log. Every replica executes the last committed command once its own log is durable that far.
 //!
-//! The leader looks by the shard's slow timer, and only after growth or when something becomes old enough. An idle
-//! partition costs nothing.
+//! The leader checks on the shard's retention timer, and only after the log has grown or records have become old
+//! enough. An idle partition costs nothing.
 
 use super::Partition;
 use super::marks::{Mark, Marks};
@@ -19,26 +19,26 @@ use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{EntryId, Index, Offset};
 use raftline_proto::time::{Monotonic, Now};
 
-/// What a partition knows of its compaction.
+/// A partition's compaction state.
 #[derive(Debug, Default)]
 pub(crate) struct Compaction {
-    /// The last command committed here.
+    /// The last compaction command that this replica has seen committed.
     ordered: Option<Ordered>,
-    /// What this replica's log is compacted by; `None` if that is not known.
+    /// The rule by which this replica's log was last compacted, or `None` if that is unknown.
     done: Option<CompactionRule>,
     work: Work,
-    /// How long was waited after the last failure in a row; none since a success.
+    /// The backoff after the latest consecutive failure. A success resets it to `None`.
     waited: Option<Duration>,
-    /// Compaction points, with the time when each was committed here: what is older than `delete.retention.ms` may
-    /// lose its tombstones. A restart finds them with the time of the restart, which delays that and nothing else.
+    /// The compaction points and when each committed here. Tombstones below a point older than `delete.retention.ms`
+    /// may be removed. A restart resets these times, which only delays the removal.
     points: Marks,
-    /// Commit indexes with the time when each was seen, while leading: for `min.compaction.lag.ms`.
+    /// Samples of when the leader saw each commit index, used for `min.compaction.lag.ms`.
     ages: Marks,
-    /// The partition's `committed_bytes` when the leader looked last.
+    /// The partition's `committed_bytes` at the leader's last check.
     bytes_seen: Option<u64>,
-    /// When the leader may look again after growth,
+    /// The earliest time for the next check, if the log has grown.
     due: Monotonic,
-    /// and when it will without.
+    /// The time of the next check even if the log has not grown.
     again: Option<Monotonic>,
 }
 
@@ -48,20 +48,20 @@ struct Ordered {
     end_offset: Offset,
 }
 
-/// What this replica is doing about its orders.
+/// The state of this replica's compaction job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Work {
     #[default]
     Idle,
     Running,
-    /// The last job came to nothing. Tried again then.
+    /// The last job failed, and will be retried at `again`.
     Waiting {
         again: Monotonic,
     },
 }
 
 impl Compaction {
-    /// A command was committed.
+    /// Records a committed compaction command.
     fn ordered(&mut self, ordered: Ordered, now: Monotonic, tombstones_age: Duration) {
         let Ordered { mut rule, end_offset } = ordered;
         if let Some(before) = self.ordered {
@@ -73,7 +73,7 @@ impl Compaction {
         self.points.forget(|point| point.end_offset <= rule.tombstones_before);
     }
 
-    /// What is to be done now, by a replica whose log is durable through `durable`.
+    /// Returns the compaction to run now, if any, given that the log is durable through `durable`.
     fn next_job(&mut self, now: Monotonic, durable: Index) -> Option<CompactionRule> {
         let rule = self.outstanding().filter(|rule| rule.through <= durable)?;
         match self.work {
@@ -83,12 +83,12 @@ impl Compaction {
         }
     }
 
-    /// What the last command that is committed here says.
+    /// Returns the rule of the last committed compaction command.
     pub fn rule(&self) -> CompactionRule {
         self.ordered.unwrap_or_default().rule
     }
 
-    /// Whether this replica's log is known to be rid of the tombstones that the last command lets go.
+    /// Returns whether this replica is known to have removed the tombstones that the last command allows it to.
     pub fn has_dropped_tombstones(&self) -> bool {
         self.done.map_or(Offset::ZERO, |done| done.tombstones_before) >= self.rule().tombstones_before
     }
@@ -97,7 +97,8 @@ impl Compaction {
         self.ordered.map(|ordered| ordered.rule).filter(|rule| self.done != Some(*rule))
     }
 
-    /// When a failed job is tried again. Not if it has to wait for the disk then: a sync that is done is an event.
+    /// Returns when to retry a failed job. Returns `None` if the job waits for an fsync, whose completion is an event
+    /// anyway.
     pub fn deadline(&self, durable: Index) -> Option<Monotonic> {
         match self.work {
             Work::Waiting { again } => {
@@ -107,19 +108,19 @@ impl Compaction {
         }
     }
 
-    /// The log was thrown away: what it was compacted by went with it.
+    /// Forgets the completed compaction, because the log was discarded.
     pub fn reset(&mut self) {
         self.done = None;
     }
 
-    /// Leadership begins, or the topic's configs are others: look soon.
+    /// Schedules an early check, after an election or a config change.
     pub fn look_anew(&mut self) {
         (self.bytes_seen, self.due) = (None, Monotonic::ZERO);
     }
 }
 
 impl Partition {
-    /// Carries out a committed command.
+    /// Applies a committed partition command: a compaction, a trim or a snapshot.
     pub fn obey<P>(
         &mut self,
         (id, base_offset): (EntryId, Offset),
@@ -157,7 +158,7 @@ impl Partition {
         }
     }
 
-    /// Orders the compaction that the log asks for, if this replica can do it now.
+    /// Starts the compaction job that the log calls for, if this replica can run it now.
     pub fn compact_if_ready<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Some(status) = context.status() else { return };
         let durable = status.durable;
@@ -175,13 +176,13 @@ impl Partition {
         }
     }
 
-    /// A job is done.
+    /// Records a completed compaction job.
     pub fn compacted(&mut self, rule: CompactionRule) {
         let compaction = &mut self.compaction;
         (compaction.work, compaction.waited, compaction.done) = (Work::Idle, None, Some(rule));
     }
 
-    /// A job came to nothing. The log is as it was.
+    /// Schedules a retry, with backoff, of a failed job. The log is unchanged.
     pub fn compaction_failed<P>(&mut self, context: &Context<'_, '_, P>) {
         let shortest = context.config().timings.retention_interval;
         let compaction = &mut self.compaction;
@@ -190,7 +191,7 @@ impl Partition {
         compaction.work = Work::Waiting { again: context.now().monotonic + wait };
     }
 
-    /// When the leader wants to look whether to compact; `None` if nothing can come of it.
+    /// Returns when the leader should next check whether to compact, or `None` if no check is needed.
     pub fn compaction_due(&self, group: &Group) -> Option<Monotonic> {
         if !group.status()?.leads() || !self.settings.cleanup.compacts() {
             return None;
@@ -199,7 +200,7 @@ impl Partition {
         grown.then_some(self.compaction.due).into_iter().chain(self.compaction.again).min()
     }
 
-    /// Asks how much of the log is compacted: the answer comes to [`Partition::surveyed`].
+    /// Asks the executor how much of the log is compacted. [`Partition::surveyed`] handles the answer.
     pub fn survey<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let due = context.now().monotonic + context.config().timings.retention_interval;
         self.compaction.bytes_seen = Some(self.committed_bytes);
@@ -208,7 +209,7 @@ impl Partition {
         context.effect(Effect::Survey { group });
     }
 
-    /// Decides whether to compact, and up to where.
+    /// Decides whether and how far to compact, and proposes the command.
     pub fn surveyed<P>(&mut self, facts: &CompactionFacts, context: &mut Context<'_, '_, P>) {
         let Some(status) = context.status().filter(|status| status.leads()) else { return };
         if context.admission().draining || !self.settings.cleanup.compacts() {
@@ -224,7 +225,7 @@ impl Partition {
             return;
         }
         let here = Mark { index: tail.applied(), end_offset: tail.high_watermark(), at: now.monotonic };
-        // A replica that has left the group may be wanted again, with all that it holds.
+        // Keep tombstones during a reassignment: a replica that left may be added back with its old log.
         let held = if context.group().is_moving() { Index::ZERO } else { status.held_by_all() };
         let Some((through, command)) = next_compaction(self, facts, (here, held), tail.start_offset(), now)
         else {
@@ -232,17 +233,18 @@ impl Partition {
             return;
         };
         self.compaction.again = Some(soon);
-        // Refused as busy, or in the middle of a hand-over: the next look will see to it.
+        // If the proposal fails as busy or during a leadership transfer, the next check retries it.
         let Ok(()) = self.producer_snapshot_above(through, context) else { return };
         let _ = context.propose(EntryBody::Command(command), None);
     }
 }
 
 fn ignored_command<P>(context: &mut Context<'_, '_, P>) {
-    context.alarm(ShardAlarm::Unexpected("a committed command that speaks of what comes after it"));
+    context.alarm(ShardAlarm::Unexpected("a committed command refers to a later part of the log"));
 }
 
-/// The command to propose, with its point, if one is called for. `held` is what every replica is known to have.
+/// Returns the compaction point and the command to propose, if one is needed. `held` is the last entry that every
+/// replica is known to have.
 fn next_compaction(
     partition: &mut Partition,
     facts: &CompactionFacts,
@@ -261,13 +263,13 @@ fn next_compaction(
         && facts.dirty_bytes >= settings.segment_bytes.min(DIRTY_BYTES_MIN);
     let age_ms = facts.dirty_since.map(|since| now.wall.get().saturating_sub(since.get()));
     let overdue = settings.compaction_lag_ms_max.is_some_and(|max| age_ms >= Some(max));
-    // Without a record above the last point there is nothing to compact: what is there are commands and snapshots.
+    // Without a new record above the last point, the log has gained only commands and snapshots.
     let grown = |mark: &Mark| mark.index > last.rule.through && mark.end_offset > last.end_offset;
     let forward = ripe.filter(|mark| grown(mark) && (dirty || overdue));
     let age = millis(settings.delete_retention_ms);
     let old = compaction.points.older(age, now.monotonic, held);
     let tombstones_before = old.map_or(Offset::ZERO, |mark| mark.end_offset).max(last.rule.tombstones_before);
-    // The last that is old enough is better than all before it.
+    // The latest mark that is old enough supersedes all earlier ones.
     compaction.points.forget(|point| old.is_some_and(|old| point.index < old.index));
     compaction.ages.forget(|mark| ripe.is_some_and(|ripe| mark.index < ripe.index));
     if forward.is_none() && tombstones_before == last.rule.tombstones_before {
@@ -278,7 +280,7 @@ fn next_compaction(
     Some((through, Command::Compact { through, end_offset, tombstones_before, start_offset }))
 }
 
-/// When something that is not due now will be, without anything being written.
+/// Returns when a compaction can next become due without any new writes.
 fn next_look(partition: &Partition, facts: &CompactionFacts, here: Index, now: Now) -> Option<Monotonic> {
     let Partition { settings, compaction, .. } = partition;
     let through = compaction.rule().through;
@@ -288,11 +290,11 @@ fn next_look(partition: &Partition, facts: &CompactionFacts, here: Index, now: N
         now.monotonic + millis(since.get().saturating_add(max).saturating_sub(now.wall.get()))
     });
     let age = millis(settings.delete_retention_ms);
-    // One that is old enough and could not be used waits for a replica.
+    // A point that is old enough but still unused is waiting for a lagging replica.
     let patience = now.monotonic + LAGGING_REPLICA_WAIT;
     let tombstones = compaction.points.next(age, Index::ZERO);
     let tombstones = tombstones.map(|at| if at <= now.monotonic { patience } else { at });
-    // What is ripe already waits for more of it.
+    // Records that are already old enough are waiting for the dirty ratio, not for a time.
     let ripens = ripens.filter(|at| *at > now.monotonic);
     ripens.into_iter().chain(overdue).chain(tombstones).min()
 }
@@ -308,12 +310,12 @@ fn millis(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// A log is not compacted for less than this, or than one segment if that is smaller, unless `max.compaction.lag.ms`
-/// says so: each time costs a segment of its own.
+/// The minimum number of dirty bytes for a compaction, or one segment if that is smaller, because each compaction adds
+/// a segment. `max.compaction.lag.ms` overrides this minimum.
 const DIRTY_BYTES_MIN: u64 = 1 << 20;
 
-/// A job that fails is tried again after this many of the slow timer's intervals at the latest.
+/// The longest backoff after a failed job, in retention intervals.
 const FAILED_WAITS_MAX: u32 = 16;
 
-/// How often the leader looks whether a replica that holds up the removal of tombstones has caught up.
+/// How often the leader checks whether a replica that delays tombstone removal has caught up.
 const LAGGING_REPLICA_WAIT: Duration = Duration::from_secs(600);

@@ -1,5 +1,5 @@
-//! Deletion of records by request (Kafka's DeleteRecords): a command in the log moves the first offset that readers
-//! are given, on every replica; whole segments below it go from the disk.
+//! Deletes records on request (Kafka's DeleteRecords). A command in the log advances the start offset on every replica,
+//! and whole segments below that offset are removed from disk.
 
 use super::Partition;
 use crate::group::context::Context;
@@ -15,7 +15,7 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
 
 impl Partition {
-    /// A client wants the records below an offset gone.
+    /// Handles a client's request to delete the records below an offset.
     pub fn delete_records<P>(
         &mut self,
         request: RequestId,
@@ -25,7 +25,7 @@ impl Partition {
     ) {
         let start_offset = context.tail().start_offset();
         let offset = match self.judge_deletion(up_to, context) {
-            // Gone already, by a command that is committed or by retention.
+            // A committed command or retention has already deleted these records.
             Ok(offset) if offset <= start_offset => {
                 context.effect(answer(request, Ok(start_offset)));
                 return;
@@ -51,7 +51,7 @@ impl Partition {
         }
     }
 
-    /// The offset up to which records are to go.
+    /// Validates a deletion, and returns the offset below which to delete.
     fn judge_deletion<P>(
         &self,
         up_to: DeleteUpTo,
@@ -86,7 +86,7 @@ impl Partition {
         Ok(offset)
     }
 
-    /// Records below `offset` are deleted, by the command at `index`.
+    /// Applies the committed command at `index`, which deletes the records below `offset`.
     pub fn trim<P>(
         &mut self,
         (offset, reason): (Offset, TrimReason),
@@ -101,7 +101,8 @@ impl Partition {
         }
     }
 
-    /// Has segments removed that hold nothing but what was deleted, and no entry at or above `up_to`, which is committed.
+    /// Asks the executor to remove the segments that hold only deleted records and lie below the committed index
+    /// `up_to`.
     pub fn trim_files<P>(&self, up_to: Index, context: &mut Context<'_, '_, P>) {
         if let Some(below) = deleted_below(context.tail()) {
             let (group, reason) = (context.id(), Some(self.retention.reason));
@@ -110,12 +111,12 @@ impl Partition {
         }
     }
 
-    /// The same, of all that is applied.
+    /// Asks the executor to remove all applied segments that hold only deleted records.
     pub fn trim_applied<P>(&self, context: &mut Context<'_, '_, P>) {
         self.trim_files(context.tail().applied().next(), context);
     }
 
-    /// Answers those that wait for `entry`, which is committed and carried out.
+    /// Answers the deletions that waited for `entry`, which has been applied.
     pub fn acknowledge_deletions<P>(
         &mut self,
         entry: EntryId,
@@ -125,20 +126,20 @@ impl Partition {
         while let Some(Parked { request, entry: awaited, .. }) = self.deletions.take_through(entry.index) {
             effects.push(match awaited == entry {
                 true => answer(request, Ok(start_offset)),
-                // Another entry took the place of the one that was waited for.
+                // A different entry was committed at the awaited index.
                 false => answer(request, Err(DeleteError::LeadershipLost { leader })),
             });
         }
     }
 
-    /// Answers those whose entry is at `from` or later.
+    /// Fails the deletions whose entry is at `from` or later.
     pub fn refuse_deletions_from<P>(&mut self, from: Index, why: &DeleteError, effects: &mut Vec<Effect<P>>) {
         for parked in self.deletions.take_from(from) {
             effects.push(answer(parked.request, Err(why.clone())));
         }
     }
 
-    /// Answers those that waited too long.
+    /// Fails the deletions whose deadline has passed.
     pub fn time_out_deletions<P>(&mut self, now: Monotonic, effects: &mut Vec<Effect<P>>) {
         while let Some(parked) = self.deletions.take_overdue(now) {
             effects.push(answer(parked.request, Err(DeleteError::TimedOut)));
@@ -146,13 +147,13 @@ impl Partition {
     }
 }
 
-/// Where the log should begin, if it begins earlier on the disk.
+/// Returns the start offset, if the log on disk still holds deleted records below it.
 pub(crate) fn deleted_below(tail: &Tail) -> Option<Offset> {
     let start_offset = tail.start_offset();
     (start_offset > tail.start().offset).then_some(start_offset)
 }
 
-/// The answer to a deletion.
+/// Returns the effect that replies to a deletion.
 pub(crate) fn answer<P>(request: RequestId, outcome: Result<Offset, DeleteError>) -> Effect<P> {
     Effect::Reply { request, reply: Reply::RecordsDeleted(outcome) }
 }

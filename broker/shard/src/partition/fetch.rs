@@ -1,7 +1,7 @@
-//! Fetch: serve what is below the high watermark, or wait for the next commit or the deadline.
+//! Handles fetches: serves the records below the high watermark, or waits for the next commit or the deadline.
 //!
-//! The shard decides which range is readable; how many bytes that is, only the executor knows. A read that found too
-//! little comes back as [`Event::ReadShort`](crate::types::Event::ReadShort) and waits here for the missing bytes.
+//! The shard decides which range is readable, but only the executor knows its size in bytes. A read that finds too few
+//! bytes returns as [`Event::ReadShort`](crate::types::Event::ReadShort), and waits here for the rest.
 
 use super::Partition;
 use super::questions::{Question, is_question};
@@ -15,13 +15,13 @@ use alloc::vec::Vec;
 use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
 
-/// Fetches that wait for records of one partition.
+/// The fetches that wait for records of one partition.
 ///
-/// Invariant: `by_bytes` and `by_deadline` hold exactly one item for each of `waiting`.
+/// Invariant: `by_bytes` and `by_deadline` have exactly one item for each item of `waiting`.
 #[derive(Debug, Default)]
 pub(crate) struct ParkedFetches {
     waiting: BTreeMap<RequestId, (FetchRequest, u64)>,
-    /// By [`Partition::committed_bytes`] at which there is enough.
+    /// The requests, ordered by the value of [`Partition::committed_bytes`] that satisfies them.
     by_bytes: BTreeSet<(u64, RequestId)>,
     by_deadline: BTreeSet<(Monotonic, RequestId)>,
 }
@@ -29,9 +29,9 @@ pub(crate) struct ParkedFetches {
 /// Whether a fetch may still wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WaitPolicy {
-    /// It may be parked.
+    /// The fetch may be parked.
     Wait,
-    /// It is to be answered with what there is: its deadline passed, or the node is stopping.
+    /// The fetch must return the available records, because its deadline has passed or the broker is stopping.
     Answer,
 }
 
@@ -40,7 +40,7 @@ impl ParkedFetches {
         self.waiting.len()
     }
 
-    /// What it takes in all its collections: what would grow if something were forgotten.
+    /// Returns the total size of the internal collections, for leak checks.
     pub fn places(&self) -> usize {
         self.waiting.len() + self.by_bytes.len() + self.by_deadline.len()
     }
@@ -60,7 +60,7 @@ impl ParkedFetches {
         self.by_bytes.remove(&(wake_at, request));
         self.by_deadline.remove(&(want.deadline, request));
         if self.waiting.is_empty() {
-            // An empty tree keeps its root, and most groups are idle.
+            // Free the root nodes that empty B-trees keep, since most groups are idle.
             *self = Self::default();
         }
         Some(want)
@@ -89,7 +89,7 @@ impl ParkedFetches {
 }
 
 impl WaitPolicy {
-    /// By deadline; whoever is stopping answers all.
+    /// Returns a function that gives the policy for a deadline. No fetch waits while the broker is stopping.
     pub fn now<P>(context: &Context<'_, '_, P>) -> impl Fn(Monotonic) -> Self + use<P> {
         let (now, draining) = (context.now().monotonic, context.admission().draining);
         move |deadline| if deadline <= now || draining { Self::Answer } else { Self::Wait }
@@ -97,7 +97,7 @@ impl WaitPolicy {
 }
 
 impl Partition {
-    /// A client wants records.
+    /// Handles a client's fetch request.
     pub fn fetch<P>(&mut self, want: FetchRequest, context: &mut Context<'_, '_, P>) {
         if is_question(&want, context) {
             self.ask(Question::Fetch(want), context);
@@ -110,11 +110,11 @@ impl Partition {
         }
     }
 
-    /// A read found only `bytes`: waits for the rest, unless more was committed meanwhile.
+    /// Handles a read that found only `bytes`. The fetch waits for the rest, unless more was committed meanwhile.
     pub fn read_short<P>(&mut self, read: &LogRead, bytes: u64, context: &mut Context<'_, '_, P>) {
         let LogRead { fetch: want, up_to, .. } = *read;
         if is_question(&want, context) {
-            // It has been elected anew since.
+            // This replica may have been re-elected since the read started.
             self.ask(Question::Fetch(want), context);
             return;
         }
@@ -136,7 +136,7 @@ impl Partition {
         }
     }
 
-    /// Serves, parks or refuses a fetch.
+    /// Serves, parks or rejects a fetch.
     pub fn serve<P>(
         &mut self,
         want: FetchRequest,
@@ -152,8 +152,8 @@ impl Partition {
         }
         let start_offset = tail.start_offset();
         let high_watermark = tail.high_watermark();
-        // Between the high watermark and the log's end is a place where a new leader, which does not know yet how
-        // much is committed, may find a consumer that was served by its predecessor: it waits.
+        // An offset between the high watermark and the log's end waits instead of failing. The previous leader may have
+        // served the consumer that far, and a new leader's high watermark can lag.
         if want.from < start_offset || want.from > tail.end_offset() {
             let asked = want.from;
             effects.push(reply(Err(FetchError::OffsetOutOfRange { asked, start_offset, high_watermark })));
@@ -183,7 +183,7 @@ impl Partition {
         self.fetches.park(want, self.committed_bytes.saturating_add(bytes_missing));
     }
 
-    /// Serves those for which enough was committed.
+    /// Serves the parked fetches for which enough bytes have been committed.
     pub fn wake_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let Ok((status, tail, effects)) = context.served() else { return };
         while let Some(want) = self.fetches.take_enough(self.committed_bytes) {
@@ -191,7 +191,7 @@ impl Partition {
         }
     }
 
-    /// Answers those whose time is over with what there is.
+    /// Answers the expired fetches with the available records.
     pub fn time_out_fetches<P>(
         &mut self,
         now: Monotonic,
@@ -204,7 +204,7 @@ impl Partition {
         }
     }
 
-    /// A client waits no longer: its fetch is answered with what there is. It may have been answered already.
+    /// Ends a fetch's wait early and answers it with the available records, unless it was already answered.
     pub fn complete_fetch<P>(&mut self, request: RequestId, context: &mut Context<'_, '_, P>) {
         if let Ok((status, tail, effects)) = context.served() {
             if let Some(want) = self.fetches.take(request) {
@@ -214,7 +214,7 @@ impl Partition {
         }
     }
 
-    /// Answers all with what there is.
+    /// Answers all parked fetches with the available records.
     pub fn answer_fetches<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if let Ok((status, tail, effects)) = context.served() {
             while let Some(want) = self.fetches.take_any() {
@@ -223,7 +223,7 @@ impl Partition {
         }
     }
 
-    /// Answers all with `why`: leadership went, or the group did.
+    /// Fails all parked fetches with `why`, after the loss of leadership or of the group.
     pub fn refuse_fetches<P>(&mut self, why: &FetchError, effects: &mut Vec<Effect<P>>) {
         while let Some(want) = self.fetches.take_any() {
             let reply = Reply::Fetched(Err(why.clone()));
@@ -232,14 +232,15 @@ impl Partition {
     }
 }
 
-/// A follower never calls an offset out of range: it may lack what the leader has, and the consumer would lose its place.
+/// Returns whether this replica may answer the fetch. A follower never reports an offset as out of range: it may lag
+/// behind the leader, and the consumer would lose its position.
 fn may_serve(want: &FetchRequest, status: &RaftStatus<'_>, tail: &Tail) -> bool {
     if want.known_term.is_some_and(|known| known < status.term()) {
         return false;
     }
     let is_within = (tail.start_offset()..=tail.end_offset()).contains(&want.from);
     if status.leads() {
-        // One that has waited here since before the election was not put to the leader's questions.
+        // A follower fetch that was parked before the election has not passed the leadership check.
         return want.served_by == ServedBy::Leader || status.knows_commit();
     }
     want.served_by == ServedBy::AnyReplica && status.leader().is_some() && is_within

@@ -1,9 +1,10 @@
-//! Which replicas of a partition are in sync, as its leader sees it: what Kafka calls the ISR. It is told and decides
-//! nothing: what is committed is Raft's.
+//! Tracks a partition's in-sync replicas (Kafka's ISR) on its leader. The set does not affect commits, which Raft alone
+//! decides.
 //!
-//! A follower is in sync while its node answers and it held, at some moment of the last [`IN_SYNC_LAG_MAX`], all that its
-//! leader's log held then (Kafka's `replica.lag.time.max.ms`), since its node came back. A new leader knows of none until they acknowledge; what it
-//! has by the end of [`IN_SYNC_LOOK_INTERVAL`] is told.
+//! A follower is in sync while its broker is up and it was fully caught up at some moment in the last
+//! [`IN_SYNC_LAG_MAX`] (Kafka's `replica.lag.time.max.ms`). Moments before its broker last went down do not count. A
+//! new leader knows no in-sync followers until they acknowledge, and reports the set after at most
+//! [`IN_SYNC_LOOK_INTERVAL`].
 
 use super::Partition;
 use crate::group::Group;
@@ -15,39 +16,39 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 
-/// What a leader remembers of its followers. Empty on every other replica.
+/// The leader's record of its followers' progress. Empty on other replicas.
 #[derive(Debug, Default)]
 pub(crate) struct InSync {
-    /// The term that all of this is about, and when it was first looked at.
+    /// The term that this state belongs to, and the time of that term's first check.
     since: Option<(Term, Monotonic)>,
     followers: Vec<(NodeId, Follower)>,
-    /// What was told last in this term.
+    /// The in-sync set last reported in this term.
     told: Option<Vec<NodeId>>,
-    /// How much each follower lacks that lacks anything, as was told last.
+    /// The last reported lag of each lagging follower, in entries.
     behind: Option<Vec<(NodeId, u64)>>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Follower {
-    /// Where the leader's log ended at some moment since its node answers, and that moment. Once the follower holds it, it was
-    /// caught up then.
+    /// A time since the follower's broker came up, and the leader's last index at that time. Once the follower reaches
+    /// that index, it counts as caught up at that time.
     mark: Option<(Monotonic, Index)>,
     caught_up: Option<Monotonic>,
 }
 
-/// What a look found.
+/// The result of an in-sync check.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct InSyncLook {
-    /// The replicas in sync, in the order of their numbers, if that is news.
+    /// The sorted in-sync replicas, if they changed.
     pub news: Option<Vec<NodeId>>,
-    /// How many entries each of the followers lacks that lack any, if that is news.
+    /// The number of entries that each lagging follower lacks, if that changed.
     pub behind: Option<Vec<(NodeId, u64)>>,
-    /// Whether nothing changes any more unless something happens to the group.
+    /// True if the result cannot change until the group has another event.
     pub settled: bool,
 }
 
 impl InSync {
-    /// Looks at the followers of the leader `own`, whose log ends at `last`.
+    /// Checks the followers of the leader `own`, whose log ends at `last`.
     pub fn look(
         &mut self,
         now: Monotonic,
@@ -74,7 +75,7 @@ impl InSync {
         for (seen, (_, follower)) in followers.iter().zip(&mut self.followers) {
             settled &= seen.matched >= last;
             if !seen.alive {
-                // What it held before counts no more: records may come while it is away.
+                // Forget the follower's progress, because records may be appended while it is down.
                 *follower = Follower { mark: None, caught_up: None };
                 continue;
             }
@@ -89,8 +90,8 @@ impl InSync {
             }
         }
         let complete = in_sync.len() > followers.len();
-        // Those that hold everything say so within a moment of an election: until then the cluster goes by what was told
-        // in the term before.
+        // Up-to-date followers acknowledge shortly after an election. Until then, the cluster keeps the previous term's
+        // set.
         let may_tell = complete || self.told.is_some() || now.since(since) >= IN_SYNC_LOOK_INTERVAL;
         let in_sync: Vec<NodeId> = in_sync.into_iter().collect();
         let news = (may_tell && self.told.as_ref() != Some(&in_sync)).then_some(in_sync);
@@ -100,24 +101,25 @@ impl InSync {
         InSyncLook { news, behind, settled: settled && self.told.is_some() }
     }
 
-    /// Whether all of the `voters` were told to be in sync in this term.
+    /// Returns whether all `voters` were reported as in sync in this term.
     fn all_told(&self, term: Term, voters: &[NodeId]) -> bool {
         self.since.is_some_and(|(known, _)| known == term) && self.told.as_deref() == Some(voters)
     }
 
-    /// Whether that replica was in sync when it was told last.
+    /// Returns whether the replica is in the last reported in-sync set.
     pub fn has(&self, node: NodeId) -> bool {
         self.told.as_ref().is_some_and(|told| told.contains(&node))
     }
 
-    /// This replica leads no more.
+    /// Clears the state when this replica stops leading.
     pub fn forget(&mut self) {
         *self = Self::default();
     }
 }
 
 impl Partition {
-    /// Whether a look can wait until the next one is due: all is as well as it can be. For each turn of a busy group.
+    /// Returns whether the check can wait until it is due, because all voters are in sync and up. Called on every turn
+    /// of a busy group.
     pub fn is_in_sync_known(&self, group: &Group, is_due_later: bool) -> bool {
         let Some(status) = group.status() else { return true };
         let Some(term) = group.leading else { return self.in_sync.since.is_none() };
@@ -125,7 +127,7 @@ impl Partition {
         self.in_sync.all_told(term, voters) && (voters.len() == 1 || (is_due_later && all_answer))
     }
 
-    /// The leader looks at its followers. Returns whether it has to look again soon.
+    /// Checks the leader's followers and reports any changes. Returns whether another check is needed soon.
     pub fn look_in_sync<P>(&mut self, context: &mut Context<'_, '_, P>) -> bool {
         let Some(status) = context.status() else { return false };
         let Some(term) = context.group().leading else {
@@ -154,8 +156,8 @@ mod tests {
         Monotonic::ZERO + Duration::from_millis(ms)
     }
 
-    /// Looks as node 1, which leads `term`; of each of nodes 2 and 3 what it holds, and whether it answers. Returns who is
-    /// told, and whether the look was the last.
+    /// Runs a check as node 1, the leader of `term`. `followers` has the match index and liveness of nodes 2 and 3.
+    /// Returns the reported set, and whether the result is settled.
     fn look(
         state: &mut InSync,
         ms: u64,
@@ -181,18 +183,22 @@ mod tests {
     }
 
     #[test]
-    fn who_holds_all_is_in_sync_and_is_told_once() {
+    fn caught_up_followers_are_in_sync_and_each_change_is_reported_once() {
         let mut state = InSync::default();
         assert_eq!(
             look(&mut state, 0, 1, 9, [(0, true), (0, true)]),
             (None, false),
-            "none has said anything"
+            "no follower has acknowledged yet"
         );
-        assert_eq!(look(&mut state, 5, 1, 9, [(9, true), (0, true)]), (None, false), "one may yet");
+        assert_eq!(
+            look(&mut state, 5, 1, 9, [(9, true), (0, true)]),
+            (None, false),
+            "the other follower may still acknowledge"
+        );
         assert_eq!(
             look(&mut state, 6, 1, 9, [(9, true), (9, true)]),
             (Some(alloc::vec![1, 2, 3]), true),
-            "at once when all do"
+            "reported as soon as all are in sync"
         );
         assert_eq!(look(&mut state, 7, 1, 9, [(9, true), (9, true)]), (None, true));
         assert_eq!(
@@ -204,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_far_behind_a_new_leader_is_never_told() {
+    fn a_follower_far_behind_a_new_leader_is_not_in_sync_until_it_catches_up() {
         let mut state = InSync::default();
         assert_eq!(look(&mut state, 0, 2, 1000, [(3, true), (1000, true)]).0, None);
         assert_eq!(look(&mut state, 1000, 2, 1000, [(400, true), (1000, true)]).0, Some(alloc::vec![1, 3]));
@@ -216,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_that_keeps_up_behind_a_busy_leader_stays_and_one_that_stops_goes_within_the_bound() {
+    fn a_steadily_lagging_follower_stays_in_sync_and_a_stalled_one_drops_out() {
         let mut state = InSync::default();
         look(&mut state, 0, 1, 0, [(0, true), (0, true)]);
         // Both are always three seconds behind.
@@ -226,7 +232,7 @@ mod tests {
                 look(&mut state, second * 1000, 1, second * 100, [(behind, true), (behind, true)]);
             assert_eq!((news, settled), (None, false), "second {second}");
         }
-        // Node 2 takes nothing any more.
+        // Node 2 stops making progress.
         let mut gone = None;
         for second in 60..90 {
             let behind = (second - 3) * 100;
@@ -237,12 +243,12 @@ mod tests {
                 gone = Some(second);
             }
         }
-        let gone = gone.expect("it goes");
+        let gone = gone.expect("the follower drops out");
         assert!(gone - 56 <= 2 + IN_SYNC_LAG_MAX.as_secs(), "in second {gone}");
     }
 
     #[test]
-    fn a_follower_that_was_away_for_a_moment_has_to_catch_up() {
+    fn a_follower_that_was_briefly_down_must_catch_up_again() {
         let mut state = InSync::default();
         look(&mut state, 0, 1, 9, [(9, true), (9, true)]);
         assert_eq!(look(&mut state, 100, 1, 9, [(9, true), (9, false)]).0, Some(alloc::vec![1, 2]));
@@ -253,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_term_knows_nothing_of_the_one_before() {
+    fn a_new_term_starts_without_in_sync_followers() {
         let mut state = InSync::default();
         look(&mut state, 0, 1, 9, [(9, true), (9, true)]);
         assert_eq!(look(&mut state, 100, 3, 9, [(0, true), (0, true)]), (None, false));

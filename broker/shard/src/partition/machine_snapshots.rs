@@ -1,5 +1,5 @@
-//! Snapshots of the state machine that rides on a partition, if one does. The shard keeps where the parts of the last whole one
-//! stand, and does not look into them. They only save time: the log below says the same.
+//! Tracks the snapshots of a partition's state machine, if it has one. The shard remembers where the parts of the last
+//! complete snapshot are, and does not parse them. Snapshots only save time: the log before them gives the same state.
 
 use super::Partition;
 use super::produce::{Receipt, not_proposed, refuse};
@@ -12,19 +12,19 @@ use raftline_proto::entry::EntryBody;
 use raftline_proto::ids::{EntryId, Index};
 use raftline_proto::time::Timestamp;
 
-/// Where snapshots stand, as far as they are committed.
+/// The positions of the committed snapshot parts.
 #[derive(Debug, Default)]
 pub(crate) struct MachineSnapshots {
-    /// The parts of the last whole one.
+    /// The parts of the last complete snapshot.
     last: Vec<Index>,
-    /// The parts so far of one that is not whole yet.
+    /// The parts so far of an incomplete snapshot.
     reading: Vec<EntryId>,
 }
 
 impl MachineSnapshots {
-    /// A part is committed.
+    /// Records a committed snapshot part.
     pub fn committed(&mut self, id: EntryId, part: u32, is_last: bool) {
-        // Another leader begins with a snapshot of its own.
+        // Parts from different terms never combine: a new leader starts its own snapshot.
         if part == 0 || self.reading.last().is_some_and(|before| before.term != id.term) {
             self.reading.clear();
         }
@@ -36,7 +36,7 @@ impl MachineSnapshots {
         }
     }
 
-    /// All commands through here go.
+    /// Forgets the snapshots that start at or below `through`, because compaction removes those commands.
     pub fn compacted(&mut self, through: Index) {
         let goes = |first: Option<Index>| first.is_some_and(|first| first <= through);
         if goes(self.last.first().copied()) {
@@ -47,19 +47,19 @@ impl MachineSnapshots {
         }
     }
 
-    /// The log was thrown away.
+    /// Forgets all snapshots, because the log was discarded.
     pub fn reset(&mut self) {
         *self = Self::default();
     }
 
-    /// How much it remembers.
+    /// Returns the number of remembered parts, for leak checks.
     pub fn places(&self) -> usize {
         self.last.len() + self.reading.len()
     }
 }
 
 impl Partition {
-    /// The machine's leader writes a part of a snapshot. Answered as a produce.
+    /// Appends a snapshot part for the state machine's leader. The reply is the same as for a produce.
     pub fn write_snapshot<P>(
         &mut self,
         write: SnapshotWrite,
@@ -70,7 +70,7 @@ impl Partition {
         let admission = context.admission();
         let refused = match context.status() {
             Some(status) if status.leads() && status.term() == in_term => {
-                // What of the reserve is kept for commits is not for these.
+                // Snapshots may not use the part of the disk reserve that is kept for offset commits.
                 match admission.disk {
                     _ if admission.draining => Some(ProduceError::Stopping),
                     DiskSpace::Low { free_bytes, reserve_bytes } => {
@@ -98,7 +98,7 @@ impl Partition {
         }
     }
 
-    /// A new leader of the machine wants a part of the last whole snapshot.
+    /// Reads a part of the last complete snapshot, for the state machine's new leader.
     pub fn read_snapshot<P>(&self, request: RequestId, part: u32, context: &mut Context<'_, '_, P>) {
         let start = context.tail().start().previous.index;
         let parts = &self.machine_snapshots.last;
@@ -116,7 +116,7 @@ mod tests {
     use raftline_proto::ids::Term;
 
     #[test]
-    fn a_snapshot_counts_once_it_is_whole_and_until_the_log_is_compacted() {
+    fn a_snapshot_is_available_from_its_last_part_until_it_is_compacted() {
         let mut snapshots = MachineSnapshots::default();
         let mut commit = |parts: &[(u64, u64, u32, bool)]| {
             for &(term, index, part, is_last) in parts {
@@ -132,6 +132,6 @@ mod tests {
         snapshots.compacted(Index(29));
         assert_eq!(snapshots.places(), 2);
         snapshots.compacted(Index(30));
-        assert_eq!(snapshots.places(), 0, "a part of it goes");
+        assert_eq!(snapshots.places(), 0, "compaction removes the first part");
     }
 }

@@ -1,11 +1,11 @@
-//! A few places of the log with the time when each was reached: what is older than so and so long is found by them.
+//! Samples of log positions and the times when they were reached, for finding the entries older than a given age.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::time::Monotonic;
 
-/// The log through an entry, at a time.
+/// A log position and the time when it was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Mark {
     pub index: Index,
@@ -14,17 +14,17 @@ pub(crate) struct Mark {
     pub at: Monotonic,
 }
 
-/// Marks, in order.
+/// A bounded list of marks.
 ///
-/// Invariant: ascending in index and time, at most [`MARKS_MAX`].
+/// Invariant: the marks ascend in index and time, and there are at most [`MARKS_MAX`].
 #[derive(Debug, Default)]
 pub(crate) struct Marks {
     marks: VecDeque<Mark>,
 }
 
 impl Marks {
-    /// Notes a place. One that comes less than an eighth of `age` after the last but one takes the last one's place: so
-    /// there are few, and none older than `age` is ever moved.
+    /// Adds a mark. If it is less than `age / 8` after the second to last mark, it replaces the last one. This keeps
+    /// the list short, and never replaces a mark older than `age`.
     pub fn note(&mut self, mark: Mark, age: Duration) {
         let count = self.marks.len();
         if self.marks.back().is_some_and(|last| last.index >= mark.index) {
@@ -38,24 +38,24 @@ impl Marks {
         self.marks.push_back(mark);
     }
 
-    /// The last place at or below `through` that is at least `age` old.
+    /// Returns the last mark at or below `through` that is at least `age` old.
     pub fn older(&self, age: Duration, now: Monotonic, through: Index) -> Option<Mark> {
         let fits = |mark: &&Mark| mark.at + age <= now && mark.index <= through;
         self.marks.iter().rev().find(fits).copied()
     }
 
-    /// When the first place above `index` will be `age` old.
+    /// Returns when the first mark above `index` will be `age` old.
     pub fn next(&self, age: Duration, index: Index) -> Option<Monotonic> {
         self.marks.iter().find(|mark| mark.index > index).map(|mark| mark.at + age)
     }
 
-    /// Forgets what nobody needs any more.
+    /// Removes the marks that satisfy `gone`.
     pub fn forget(&mut self, gone: impl Fn(&Mark) -> bool) {
         self.marks.retain(|mark| !gone(mark));
     }
 }
 
-/// At most so many are kept: more than twice as many as fit into one age.
+/// The maximum number of marks, which is more than twice the number that fit into one `age`.
 const MARKS_MAX: usize = 20;
 
 #[cfg(test)]
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_place_is_found_however_many_are_noted() {
+    fn a_mark_of_the_right_age_is_found_however_many_are_added() {
         let age = Duration::from_micros(800);
         let mut marks = Marks::default();
         for at in 1..5000 {
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_list_moves_its_last_place_only() {
+    fn a_full_list_replaces_only_its_last_mark() {
         let mut marks = Marks::default();
         for index in 1..100 {
             marks.note(mark(index, index * 1000), Duration::from_micros(1));

@@ -1,11 +1,13 @@
-//! Replicas that come to a compacted partition (docs/decisions/0007). A tombstone goes once every member holds it, and a newcomer was no member then:
+//! Protects replicas that are added to a compacted partition (docs/decisions/0007). A tombstone is removed once every
+//! member has it, but an adding replica was not a member then:
 //!
-//! 1. it holds a value, of an earlier time in the group or from a leader that had yet to compact;
-//! 2. the value and its tombstone go from the leader's log;
-//! 3. the newcomer is sent the rest, and keeps the value for ever.
+//! 1. The replica holds a value, from an earlier membership or from a leader that had not compacted yet.
+//! 2. The value and its tombstone are removed from the leader's log.
+//! 3. The replica receives the rest of the log, and keeps the value forever.
 //!
-//! So no more tombstones are let go while replicas move. A leader sends a newcomer nothing before those that were let go are gone from its own
-//! log. And one that brings an old log along is replaced by an empty one: its broker has missed that it was to go.
+//! So no further tombstones expire during a reassignment, and the leader sends an adding replica nothing until the
+//! expired ones are gone from its own log. A replica that arrives with an old log, because its broker missed its
+//! removal, is replaced by an empty one.
 
 use super::Partition;
 use crate::group::context::Context;
@@ -17,20 +19,21 @@ use raftline_proto::command::Command;
 use raftline_proto::ids::{Index, NodeId, Offset};
 use raftline_proto::metadata::PartitionRecord;
 
-/// A replica that comes, by the metadata.
+/// A replica that the metadata lists as being added.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Newcomer {
     node: NodeId,
-    /// Whether its broker has had a replica before.
+    /// Whether its broker has had a replica of this partition before.
     is_former: bool,
-    /// Below which offset tombstones were gone here when it was sent the log's first entry; `None` if it was not from here.
+    /// The offset below which tombstones were removed when this leader sent the replica the log's first entry. `None`
+    /// if this leader did not send it.
     begun_with: Option<Offset>,
-    /// The wish for the replicas under which it is to be reported, should it be outdated; `None` once that is done.
+    /// The assignment epoch under which to report the replica if it is outdated. `None` once it has been reported.
     wish: Option<u64>,
 }
 
 impl Partition {
-    /// Takes in which replicas come.
+    /// Updates the list of adding replicas from the metadata.
     pub fn place(&mut self, partition: &PartitionRecord, feature_level: u32) {
         let changes = partition.changes.as_deref().filter(|_| feature_level >= NEWCOMERS_LEVEL);
         let Some(changes) = changes else { return };
@@ -43,11 +46,12 @@ impl Partition {
             wish: Some(changes.wish),
         };
         self.newcomers = with_records.map(newcomer).collect();
-        // Tombstones may have waited for the end of a move.
+        // Tombstone removal may have been waiting for a reassignment to end.
         self.compaction.look_anew();
     }
 
-    /// Whether this leader may send entries from `from` on to that replica now. Has one replaced that never may get them.
+    /// Returns whether the leader may now send `to` the entries from `from` on. Reports the replica for a rebuild if
+    /// that will never be safe.
     pub fn may_send<P>(&mut self, to: NodeId, from: Index, context: &mut Context<'_, '_, P>) -> bool {
         let Some(newcomer) = self.newcomers.iter_mut().find(|newcomer| newcomer.node == to) else {
             return true;

@@ -1,8 +1,8 @@
-//! Produce: judge the batch, append it, and answer when its durability is reached.
+//! Handles produces: validates the batch, appends it, and replies when the requested durability is reached.
 //!
-//! An answer is fenced by the entry's name: a parked produce is acknowledged only by the entry with its term *and*
-//! index. While this replica leads, nothing of its log is cut; when it stops leading, all that is parked is answered
-//! "leadership lost", whatever becomes of the entries.
+//! A parked produce is acknowledged only by the entry with its term *and* index. A leader's log is never truncated.
+//! When the replica steps down, every parked produce fails with "leadership lost", whether or not its entry commits
+//! later.
 
 use super::Partition;
 use super::producers::{Batch, Verdict};
@@ -18,7 +18,7 @@ use raftline_proto::ids::{EntryId, Index, NodeId, Offset, Term};
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::{AckWanted, ProposeError};
 
-/// What a parked produce will be told.
+/// The details that a parked produce's acknowledgement will carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Receipt {
     pub base_offset: Offset,
@@ -27,19 +27,20 @@ pub(crate) struct Receipt {
     pub duplicate: bool,
 }
 
-/// What comes of a produce before anything is appended.
+/// The decision about a produce, made before anything is appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// It is to be proposed.
+    /// The batch should be proposed.
     Append,
-    /// It waits for, or is answered by, an entry that is there already.
+    /// The batch is a duplicate, and its acknowledgement depends on the existing entry.
     Known(Batch),
-    /// It is refused.
+    /// The batch is rejected with this error.
     Refused(ProduceError),
 }
 
 impl WriteAdmission {
-    /// As whoever sends the request has it.
+    /// Adjusts the admission for the request's sender. State machines, which set `in_term`, may use part of the disk
+    /// reserve.
     fn of(mut self, request: &ProduceRequest) -> Self {
         if request.in_term.is_some() {
             self.disk = self.disk.for_coordinators();
@@ -49,7 +50,7 @@ impl WriteAdmission {
 }
 
 impl Partition {
-    /// A client wants a batch appended.
+    /// Handles a client's request to append a batch.
     pub fn produce<P>(&mut self, request: ProduceRequest, payload: P, context: &mut Context<'_, '_, P>) {
         let (entry, receipt) = match self.admit(&request, context) {
             Admission::Refused(why) => {
@@ -75,11 +76,11 @@ impl Partition {
                 }
             }
         };
-        // It was open when the batch was admitted, and nothing closes a group before its kind is done.
+        // The group was open when the batch was admitted, and cannot close before this method returns.
         let Ok((status, _, effects)) = context.served() else { return };
         self.answer_or_park(&request, entry, receipt, &status, effects);
         if !self.memory.is_empty() {
-            // Followers answer before their sync too, as long as somebody waits for that.
+            // While a produce waits for memory durability, followers also acknowledge before their fsync.
             context.want_acks(AckWanted::Memory);
         }
     }
@@ -95,7 +96,7 @@ impl Partition {
         }
     }
 
-    /// Judges a produce on the leader.
+    /// Decides on the leader whether a batch is new, a duplicate, or rejected.
     fn judge(&self, batch: &BatchInfo, admission: WriteAdmission, pending_entries: usize) -> Admission {
         match self.producers.judge(batch) {
             Verdict::Append => {}
@@ -121,7 +122,7 @@ impl Partition {
         Admission::Append
     }
 
-    /// Whether a leader takes such a batch, whoever sends it and whatever is under way.
+    /// Checks the conditions that do not depend on the producer or the load: shutdown, batch size and disk space.
     fn takes(&self, batch: &BatchInfo, admission: WriteAdmission) -> Result<(), ProduceError> {
         if admission.draining {
             return Err(ProduceError::Stopping);
@@ -136,12 +137,12 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether the request would be refused at once on a leader.
+    /// Returns whether a leader would reject the request immediately.
     pub fn would_refuse(&self, request: &ProduceRequest, admission: WriteAdmission) -> bool {
         self.takes(&request.batch, admission.of(request)).is_err()
     }
 
-    /// Answers at once where the durability asked for is reached, and parks otherwise.
+    /// Acknowledges the produce if its durability is already reached, and parks it otherwise.
     fn answer_or_park<P>(
         &mut self,
         request: &ProduceRequest,
@@ -168,20 +169,21 @@ impl Partition {
         }
     }
 
-    /// Answers those that wait for `entry`, which is committed.
+    /// Answers the produces that wait for `entry`, which is committed.
     pub fn acknowledge<P>(&mut self, entry: EntryId, status: &RaftStatus<'_>, effects: &mut Vec<Effect<P>>) {
         for parking in [&mut self.quorum, &mut self.memory, &mut self.leader] {
             while let Some(Parked { request, entry: awaited, what, .. }) = parking.take_through(entry.index) {
                 effects.push(match awaited == entry {
                     true => acknowledge(request, entry, what, status),
-                    // Another entry took the place of the one that was waited for.
+                    // A different entry was committed at the awaited index.
                     false => refuse(request, ProduceError::LeadershipLost { leader: status.leader() }),
                 });
             }
         }
     }
 
-    /// Answers those that wait for less than a commit. Only a leader has any, whose log is never cut: the index says all.
+    /// Acknowledges the produces whose memory or leader durability is reached. Comparing indexes is enough, because
+    /// only a leader has such produces and its log is never truncated.
     pub fn acknowledge_held<P>(&mut self, context: &mut Context<'_, '_, P>) {
         if !(self.memory.is_empty() && self.leader.is_empty())
             && let Ok((status, _, effects)) = context.served()
@@ -199,12 +201,12 @@ impl Partition {
         }
     }
 
-    /// Answers all with what `why` says: leadership went, or the group did.
+    /// Fails all parked produces with `why`, after the loss of leadership or of the group.
     pub fn refuse_produces<P>(&mut self, why: &ProduceError, effects: &mut Vec<Effect<P>>) {
         self.refuse_produces_from(Index::ZERO, why, effects);
     }
 
-    /// Answers those whose entry is at `from` or later.
+    /// Fails the produces whose entry is at `from` or later.
     pub fn refuse_produces_from<P>(&mut self, from: Index, why: &ProduceError, effects: &mut Vec<Effect<P>>) {
         for parking in [&mut self.quorum, &mut self.memory, &mut self.leader] {
             for parked in parking.take_from(from) {
@@ -213,7 +215,7 @@ impl Partition {
         }
     }
 
-    /// Answers those that waited too long.
+    /// Fails the produces whose deadline has passed.
     pub fn time_out_produces<P>(&mut self, now: Monotonic, effects: &mut Vec<Effect<P>>) {
         for parking in [&mut self.quorum, &mut self.memory, &mut self.leader] {
             while let Some(parked) = parking.take_overdue(now) {
@@ -223,7 +225,7 @@ impl Partition {
     }
 }
 
-/// Why a leader in `term` has not appended something.
+/// Converts a failed proposal in `term` to a produce error.
 pub(crate) fn not_proposed(error: ProposeError, term: Term) -> ProduceError {
     match error {
         ProposeError::NotLeader { leader } => ProduceError::NotLeader { leader, term },
@@ -233,7 +235,7 @@ pub(crate) fn not_proposed(error: ProposeError, term: Term) -> ProduceError {
     }
 }
 
-/// The refusal of a produce.
+/// Returns the effect that rejects a produce.
 pub(crate) fn refuse<P>(request: RequestId, why: ProduceError) -> Effect<P> {
     Effect::Reply { request, reply: Reply::Produced(Err(why)) }
 }

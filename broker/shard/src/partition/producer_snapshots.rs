@@ -1,8 +1,9 @@
-//! Snapshots of the producers in the log (docs/decisions/0008): when the leader writes one, and what of the log stays for
-//! it. What a snapshot says, and how it is read, stands in `producers.rs`.
+//! Decides when the leader writes a producer snapshot, and how much of the log is kept for it (docs/decisions/0008).
+//! `producers.rs` builds and reads the snapshots.
 //!
-//! The leader writes one in front of each command that takes entries away. No replica lets go of what is at or above its
-//! last committed snapshot; the executor says when a segment was kept for that alone, and the leader writes another one.
+//! The leader writes a snapshot before each command that removes entries. No replica removes entries at or above its
+//! last committed snapshot. The executor reports a segment that was kept only for that reason, and the leader then
+//! writes a new snapshot.
 
 use super::Partition;
 use super::marks::Mark;
@@ -19,10 +20,10 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::types::ProposeError;
 
 impl Partition {
-    /// Makes sure that a snapshot will stand above an entry before a compaction through there is proposed.
+    /// Ensures that the log has a snapshot above `through`, before a compaction through that index is proposed.
     ///
-    /// It is written even if no producer is known any more, when one was: else a restart would find those that have
-    /// expired, by what is left of their batches, where they were then.
+    /// If an earlier snapshot exists, a new one is written even when no producer is left. Otherwise a restart would
+    /// revive expired producers from their remaining batches, with stale sequences.
     pub fn producer_snapshot_above<P>(
         &mut self,
         through: Index,
@@ -35,8 +36,8 @@ impl Partition {
         if wanted { self.propose_producer_snapshot(context) } else { Ok(()) }
     }
 
-    /// Makes sure that a snapshot will stand above the records below `offset` before their deletion is proposed. They
-    /// would be kept otherwise, until one does.
+    /// Ensures that the log has a snapshot at or above `offset`, before the deletion of the records below it is
+    /// proposed. Their segments are kept until such a snapshot exists.
     pub fn producer_snapshot_above_offset<P>(
         &mut self,
         offset: Offset,
@@ -47,26 +48,26 @@ impl Partition {
         if producers.is_empty() || stands { Ok(()) } else { self.propose_producer_snapshot(context) }
     }
 
-    /// The entries below `up_to` would have gone, but for the last committed snapshot.
+    /// Handles the executor's report that only the last committed snapshot prevented a trim below `up_to`.
     pub fn trim_held<P>(&mut self, up_to: Index, context: &mut Context<'_, '_, P>) {
         if !context.is_open() {
             return;
         }
         let producers = &self.producers;
         if producers.committed_snapshot().is_some_and(|place| place.index >= up_to) {
-            // One was committed while this was on its way.
+            // A newer snapshot was committed while the report was on its way.
             self.retain_at_last(context);
             return;
         }
         let under_way = producers.last_snapshot().is_some_and(|place| place.index >= up_to);
         self.retention.held = Overdue::ForSnapshot;
         if context.leads() && !context.admission().draining && !under_way {
-            // Refused as busy, or in the middle of a hand-over: the next look will see to it.
+            // If the proposal fails as busy or during a leadership transfer, the next check retries it.
             let _ = self.propose_producer_snapshot(context);
         }
     }
 
-    /// Retention that has waited for it goes on.
+    /// Applies a committed snapshot, and resumes any retention that waited for it.
     pub fn producer_snapshot_committed<P>(
         &mut self,
         place: SnapshotPlace,
@@ -79,14 +80,14 @@ impl Partition {
         }
     }
 
-    /// From where on the log has to stay for the producers' sake, if anything has to.
+    /// Returns the first entry that must be kept to preserve the producer state, if any.
     pub fn kept_from(&self, tail: &Tail) -> Option<Index> {
         let producers = &self.producers;
         let first = tail.start().previous.index.next();
         producers.has_committed().then(|| producers.committed_snapshot().map_or(first, |place| place.index))
     }
 
-    /// Remembers when the last applied entry was: its producer expires by that.
+    /// Records the time of the last applied entry, which determines when its producer expires.
     pub fn note_producer_age<P>(&mut self, context: &Context<'_, '_, P>) {
         let (tail, now) = (context.tail(), context.now().monotonic);
         let (index, end_offset) = (tail.applied(), tail.high_watermark());
@@ -100,7 +101,7 @@ impl Partition {
         context.propose(EntryBody::Command(Command::Producers { producers }), None).map(|_| ())
     }
 
-    /// A command was appended: it may be a snapshot.
+    /// Tracks an appended command, if it is a valid producer snapshot.
     pub fn producer_snapshot_appended(&mut self, entry: &TailEntry, command: &Command) {
         let place = SnapshotPlace { index: entry.id.index, offset: entry.base_offset };
         match command {
@@ -114,16 +115,17 @@ impl Partition {
         }
     }
 
-    /// The last entry known to be so old that a producer expires that has written nothing since.
+    /// Returns the last entry that is older than the producer expiration. Producers that have not written since then
+    /// expire.
     fn expired_through(&mut self, now: Monotonic) -> Option<Index> {
         let expired = self.producer_ages.older(EXPIRATION, now, Index(u64::MAX))?;
-        // The last that is old enough is better than all before it.
+        // The latest mark that is old enough supersedes all earlier ones.
         self.producer_ages.forget(|mark| mark.index < expired.index);
         Some(expired.index)
     }
 }
 
-/// Whether a snapshot at `index` speaks of nothing that comes after it.
+/// Returns whether a snapshot at `index` refers only to earlier entries.
 pub(crate) fn is_of_the_past(producers: &Arc<[ProducerState]>, index: Index) -> bool {
     producers.iter().all(|producer| producer.batches.last().is_some_and(|last| last.entry.index < index))
 }

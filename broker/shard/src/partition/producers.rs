@@ -1,25 +1,22 @@
-//! Idempotent producers (KIP-98, KIP-360): what each sent last, so that a retry is recognised and a gap refused.
+//! Tracks the last batches of idempotent producers (KIP-98, KIP-360), to recognise retries and reject sequence gaps.
 //!
-//! The state is a function of the log: committed batches are *folded* in log order on every replica, batches that
-//! are appended and not yet committed are kept aside and vanish with a truncation. A restart folds the log again.
+//! The state is a function of the log. Every replica *folds* committed batches in log order, and does so again after a
+//! restart. Uncommitted batches are kept separately, and are dropped by a truncation.
 //!
-//! Retention, deletion and compaction take batches out of the log. So that nobody forgets by that, the leader writes a
-//! *snapshot* into the log first, an entry that says what all of the log below it says of the producers
-//! ([`raftline_proto::command::Command::Producers`], docs/decisions/0008). A committed snapshot *replaces* the state:
-//! for a replica that has folded all of the log below, nothing changes; one whose log has lost some of it, and was
-//! restarted since, becomes right. Until it is committed here, batches are judged by it nevertheless, with what is
-//! appended after it: so a new leader judges rightly before it knows what is committed.
+//! Retention, deletion and compaction remove batches, so the leader first writes a *snapshot* of the producer state
+//! into the log ([`raftline_proto::command::Command::Producers`], docs/decisions/0008). A committed snapshot *replaces*
+//! the state. That changes nothing on a replica that folded the whole log, and corrects one that restarted with batches
+//! missing. An uncommitted snapshot is also used to check batches, together with the entries after it, so that a new
+//! leader decides correctly before it knows the commit index:
 //!
-//! 1. the log is compacted through entry 90, by a command at 101; the snapshot stands at 100, and the last batch of a
-//!    producer, with sequence 215, at 80: it is gone, the one with sequence 213 is not;
-//! 2. a replica restarts, knows entries through 95 as committed, and folds: the producer's next sequence is 214;
-//! 3. it is elected, and a batch with sequence 216 comes before its first entry is committed. By the snapshot it is the
-//!    next one.
+//! 1. A command at index 101 compacts the log through 90, with a snapshot at 100. This removes a producer's last batch
+//!    (sequence 215, index 80), but not its batch with sequence 213.
+//! 2. A replica restarts with commit index 95. Its folded state expects sequence 214.
+//! 3. It is elected, and receives sequence 216 before its first entry commits. The snapshot shows that 216 is next.
 //!
-//! The bound: a retry is recognised if it is one of its producer's last five batches, as long as fewer than
-//! [`PRODUCERS_MAX`] other producers have written since, and the producer has written within [`EXPIRATION`]: who has
-//! not is left out of the next snapshot, and so forgotten by every replica at the same entry. A producer that is not
-//! known may begin anywhere (KIP-360).
+//! A retry is recognised if it is one of its producer's last five batches, fewer than [`PRODUCERS_MAX`] other producers
+//! have written since, and the producer has written within [`EXPIRATION`]. An expired producer is omitted from the next
+//! snapshot, so every replica forgets it at the same entry. An unknown producer may start at any sequence (KIP-360).
 
 use crate::limits::{BATCHES_REMEMBERED, PRODUCERS_MAX};
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -34,17 +31,17 @@ use raftline_proto::time::Timestamp;
 /// All idempotent producers of one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
-    /// What committed entries say.
+    /// The state derived from committed entries.
     committed: Folded,
-    /// What appended, uncommitted batches say, oldest first. Invariant: no empty queues.
+    /// Each producer's uncommitted batches, oldest first. Invariant: no queue is empty.
     pending: BTreeMap<ProducerId, VecDeque<Batch>>,
-    /// The last committed snapshot.
+    /// The position of the last committed snapshot.
     snapshot: Option<SnapshotPlace>,
     /// Appended, uncommitted snapshots, oldest first.
     pending_snapshots: VecDeque<Snapshot>,
 }
 
-/// What a run of entries says of the producers.
+/// The producer state derived from a sequence of entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Folded {
     /// Invariant: at most [`PRODUCERS_MAX`]; each has 1 to [`BATCHES_REMEMBERED`] batches, all of the same, latest epoch.
@@ -52,7 +49,7 @@ struct Folded {
     producers: Vec<(ProducerId, VecDeque<Batch>)>,
 }
 
-/// One batch of an idempotent producer, where it is in the log.
+/// An idempotent producer's batch, and its position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Batch {
     pub entry: EntryId,
@@ -63,11 +60,11 @@ pub(crate) struct Batch {
     last_sequence: u32,
 }
 
-/// Where a snapshot is in the log.
+/// The position of a snapshot in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotPlace {
     pub index: Index,
-    /// The offset of the first record after it.
+    /// The offset of the first record after the snapshot.
     pub offset: Offset,
 }
 
@@ -77,25 +74,25 @@ struct Snapshot {
     producers: Arc<[ProducerState]>,
 }
 
-/// What is to be done with a batch.
+/// The result of checking a batch's producer epoch and sequence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is the next one, or the producer's first.
+    /// The batch has the next sequence, or is the producer's first.
     Append,
-    /// It is there already, or was; committed or not yet.
+    /// The batch is a retry of this earlier one, which may be uncommitted.
     Known(Batch),
-    /// There is a gap, or it is older than what is remembered.
+    /// The sequence leaves a gap, or is older than the remembered batches.
     OutOfOrder { expected: u32, found: u32 },
-    /// A later instance of the producer has written.
+    /// The producer has written with a higher epoch.
     Fenced { current: u16, found: u16 },
 }
 
 impl Producers {
-    /// Judges a batch that a client wants appended. Does not change anything.
+    /// Checks a batch's epoch and sequence, without changing any state.
     pub fn judge(&self, info: &BatchInfo) -> Verdict {
         let Some(stamp) = info.producer else { return Verdict::Append };
         let pending = self.pending.get(&stamp.id);
-        // KIP-360: a producer not known (any more) may begin anywhere.
+        // KIP-360: an unknown or forgotten producer may start at any sequence.
         let Some(latest) = self.latest(stamp.id) else { return Verdict::Append };
         if stamp.epoch < latest.epoch {
             return Verdict::Fenced { current: latest.epoch, found: stamp.epoch };
@@ -112,19 +109,19 @@ impl Producers {
         }
     }
 
-    /// A batch was appended, here or by the leader.
+    /// Tracks a batch that was appended, by this replica or by the leader.
     pub fn appended(&mut self, entry: EntryId, base_offset: Offset, info: &BatchInfo) {
         let Some(stamp) = info.producer else { return };
         let batch = Batch::new(entry, base_offset, &stamp, info);
         self.pending.entry(stamp.id).or_default().push_back(batch);
     }
 
-    /// A snapshot was appended.
+    /// Tracks an appended, uncommitted snapshot.
     pub fn producer_snapshot_appended(&mut self, place: SnapshotPlace, producers: &Arc<[ProducerState]>) {
         self.pending_snapshots.push_back(Snapshot { place, producers: Arc::clone(producers) });
     }
 
-    /// The last appended batch was cut off again.
+    /// Forgets a batch that was truncated from the log.
     pub fn dropped(&mut self, entry: EntryId, info: &BatchInfo) {
         let Some(stamp) = info.producer else { return };
         let Some(batches) = self.pending.get_mut(&stamp.id) else { return };
@@ -136,14 +133,14 @@ impl Producers {
         }
     }
 
-    /// A snapshot was cut off again.
+    /// Forgets the snapshots at `index` and later, which were truncated.
     pub fn producer_snapshot_dropped(&mut self, index: Index) {
         while self.pending_snapshots.back().is_some_and(|snapshot| snapshot.place.index >= index) {
             self.pending_snapshots.pop_back();
         }
     }
 
-    /// An appended batch was committed. Entries are folded in log order, each once.
+    /// Folds a committed batch into the state. Must be called once per entry, in log order.
     pub fn committed(&mut self, entry: EntryId, base_offset: Offset, info: &BatchInfo) {
         let Some(stamp) = info.producer else { return };
         if let Some(batches) = self.pending.get_mut(&stamp.id) {
@@ -155,13 +152,13 @@ impl Producers {
             }
         }
         if self.pending.is_empty() {
-            // An empty tree keeps its root, and most groups are idle.
+            // Free the root node that an empty `BTreeMap` keeps, since most groups are idle.
             self.pending.clear();
         }
         self.committed.fold(stamp.id, Batch::new(entry, base_offset, &stamp, info));
     }
 
-    /// An appended snapshot was committed: what it says is what all before it says.
+    /// Replaces the committed state with a committed snapshot.
     pub fn producer_snapshot_committed(&mut self, place: SnapshotPlace, producers: &[ProducerState]) {
         while self.pending_snapshots.front().is_some_and(|snapshot| snapshot.place.index <= place.index) {
             self.pending_snapshots.pop_front();
@@ -170,13 +167,13 @@ impl Producers {
         self.snapshot = Some(place);
     }
 
-    /// The log was thrown away, and begins anew after entries that were never folded here. What they say, a snapshot
-    /// says that comes with the rest.
+    /// Forgets all state, because the log restarts after entries that were never folded here. A snapshot in the new log
+    /// restores it.
     pub fn clear(&mut self) {
         *self = Self::default();
     }
 
-    /// What all of the log says, without those whose last batch is at or below `expired`: a snapshot to be appended now.
+    /// Builds a snapshot of the whole log's state, omitting producers whose last batch is at or below `expired`.
     pub fn to_snapshot(&self, expired: Option<Index>) -> Arc<[ProducerState]> {
         let mut folded = match self.pending_snapshots.back() {
             Some(snapshot) => Folded::of(&snapshot.producers),
@@ -199,29 +196,29 @@ impl Producers {
             .collect()
     }
 
-    /// Whether the log says nothing of any producer.
+    /// Returns true if the log has no producer state, committed or not.
     pub fn is_empty(&self) -> bool {
         self.committed.producers.is_empty()
             && self.pending.is_empty()
             && self.pending_snapshots.iter().all(|snapshot| snapshot.producers.is_empty())
     }
 
-    /// The last snapshot in the log, committed or not.
+    /// Returns the last snapshot in the log, committed or not.
     pub fn last_snapshot(&self) -> Option<SnapshotPlace> {
         self.pending_snapshots.back().map(|snapshot| snapshot.place).or(self.snapshot)
     }
 
-    /// The last committed snapshot.
+    /// Returns the position of the last committed snapshot.
     pub fn committed_snapshot(&self) -> Option<SnapshotPlace> {
         self.snapshot
     }
 
-    /// Whether committed entries say something of a producer: then the last committed snapshot has to stay in the log.
+    /// Returns whether there is committed producer state. If so, the last committed snapshot must stay in the log.
     pub fn has_committed(&self) -> bool {
         !self.committed.producers.is_empty()
     }
 
-    /// Of each producer, the stamp that its next batch is to have.
+    /// Returns the id, epoch and next expected sequence of each producer.
     pub fn next_stamps(&self) -> Vec<ProducerBatch> {
         let of_snapshots = self.pending_snapshots.iter().flat_map(|snapshot| snapshot.producers.iter());
         let mut ids: BTreeSet<ProducerId> = of_snapshots.map(|producer| producer.id).collect();
@@ -233,15 +230,15 @@ impl Producers {
         ids.into_iter().filter_map(next).collect()
     }
 
-    /// The last batch of a producer, committed or not.
+    /// Returns a producer's last batch, committed or not.
     fn latest(&self, id: ProducerId) -> Option<Batch> {
         let pending = self.pending.get(&id).and_then(VecDeque::back).copied();
         let latest = pending.filter(|batch| batch.entry.index > self.settled_through());
         latest.or_else(|| self.settled(id).last())
     }
 
-    /// The last batches of a producer, before those that are pending: by the last snapshot that is not committed yet, or
-    /// else by what is.
+    /// Returns a producer's batches from the last uncommitted snapshot, or from the committed state if there is no such
+    /// snapshot.
     fn settled(&self, id: ProducerId) -> impl Iterator<Item = Batch> + '_ {
         let snapshot = self.pending_snapshots.back();
         let committed = match snapshot {
@@ -252,7 +249,7 @@ impl Producers {
         of_snapshot.chain(committed.into_iter().flatten().copied())
     }
 
-    /// Through where `settled` speaks of pending entries, too.
+    /// Returns the index through which `settled` already covers the pending batches.
     fn settled_through(&self) -> Index {
         self.pending_snapshots.back().map_or(Index::ZERO, |snapshot| snapshot.place.index)
     }
@@ -290,7 +287,8 @@ impl Folded {
         batches.push_back(batch);
     }
 
-    /// Gives a new producer its place. If there are too many, the one that has not written for longest is forgotten.
+    /// Inserts a new producer and returns its position. At the limit, the producer that wrote least recently is
+    /// evicted.
     fn add(&mut self, id: ProducerId) -> usize {
         let last_written = |nth: &usize| self.producers[*nth].1.back().map(|batch| batch.entry.index);
         if self.producers.len() >= PRODUCERS_MAX
@@ -348,12 +346,12 @@ fn state_of(id: ProducerId, batches: &VecDeque<Batch>) -> Option<ProducerState> 
     Some(ProducerState { id, epoch, batches: batches.iter().map(remembered).collect() })
 }
 
-/// `sequence + count`, wrapping to 0 after `i32::MAX` as Kafka's clients do.
+/// Returns `sequence + count`, wrapping to 0 after `i32::MAX` as Kafka's clients do.
 fn sequence_after(sequence: u32, count: u32) -> u32 {
     sequence.wrapping_add(count) & SEQUENCE_MAX
 }
 
-/// A producer that has written nothing for so long is left out of the next snapshot: Kafka's default of
+/// A producer that has not written for this long is omitted from the next snapshot. This is Kafka's default for
 /// `producer.id.expiration.ms`.
 pub(crate) const EXPIRATION: Duration = Duration::from_secs(24 * 3600);
 
@@ -383,7 +381,7 @@ mod tests {
         EntryId::new(Term(1), Index(index))
     }
 
-    /// A log in which each entry takes ten offsets.
+    /// Checks and appends a batch, in a log where each entry takes ten offsets.
     fn append(producers: &mut Producers, index: u64, info: &BatchInfo) {
         assert_eq!(producers.judge(info), Verdict::Append, "entry {index}");
         producers.appended(entry(index), Offset(index * 10), info);
@@ -436,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_cut_off_is_forgotten() {
+    fn truncated_batches_are_forgotten() {
         let mut producers = Producers::default();
         append(&mut producers, 1, &batch(0, 0, 1));
         commit(&mut producers, 1, &batch(0, 0, 1));
@@ -447,11 +445,11 @@ mod tests {
         assert_eq!(producers.judge(&batch(0, 2, 1)), Verdict::Append);
         producers.dropped(entry(2), &batch(0, 1, 1));
         assert_eq!(producers.judge(&batch(0, 1, 1)), Verdict::Append);
-        assert!(producers.pending.is_empty(), "nothing stays behind");
+        assert!(producers.pending.is_empty(), "no pending batch remains");
     }
 
     #[test]
-    fn a_pending_epoch_fences_at_once() {
+    fn an_uncommitted_epoch_fences_older_epochs_immediately() {
         let mut producers = Producers::default();
         append(&mut producers, 1, &batch(3, 0, 1));
         assert_eq!(producers.judge(&batch(2, 1, 1)), Verdict::Fenced { current: 3, found: 2 });
@@ -464,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_in_the_log_makes_room() {
+    fn the_producer_that_wrote_least_recently_is_evicted() {
         let mut producers = Producers::default();
         let count = PRODUCERS_MAX as u64;
         for id in 0..count {
@@ -480,11 +478,11 @@ mod tests {
         assert_eq!(
             producers.judge(&batch_of(ProducerId(1), 0, 44, 1)),
             Verdict::Append,
-            "unknown begins anywhere"
+            "an unknown producer may start at any sequence"
         );
     }
 
-    /// What the log's entries from `first` on say.
+    /// Returns the state that results from the log's entries from `first` on.
     fn folded(log: &[BatchInfo], first: usize) -> Producers {
         let mut producers = Producers::default();
         fold_on(&mut producers, log, first);
@@ -502,7 +500,7 @@ mod tests {
         SnapshotPlace { index: Index(index), offset: Offset(index * 10) }
     }
 
-    /// Few that write often, and enough that write once to push others out.
+    /// Returns a log with a few frequent producers, and enough occasional ones to cause evictions.
     fn long_log() -> Vec<BatchInfo> {
         let info = |nth: u64| match nth.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 60 {
             busy @ 0..4 => batch_of(ProducerId(busy), u16::try_from(nth / 700).expect("small"), 0, 1),
@@ -512,11 +510,12 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_says_what_the_log_below_says() {
+    fn a_snapshot_equals_the_state_of_the_log_before_it() {
         let log = long_log();
         let all = folded(&log, 0);
         for through in [1, 2, 50, 1000, 3500, 3501, 5999, 6000] {
-            // Half of it is committed where the snapshot is made, and none of it where it is taken.
+            // The replica that builds the snapshot has committed half of the entries. The one that restores it lacks
+            // the first third.
             let mut made = folded(&log[..through / 2], 0);
             for (index, info) in (1..).zip(&log[..through]).skip(through / 2) {
                 made.appended(entry(index), Offset(index * 10), info);
@@ -531,8 +530,8 @@ mod tests {
     }
 
     #[test]
-    fn before_it_is_committed_a_snapshot_counts_for_what_is_below() {
-        // The log as a restart finds it: of sequences 0 to 3, only 1 is left.
+    fn an_uncommitted_snapshot_is_used_to_check_batches() {
+        // After a restart, the log has only sequence 1 of the committed sequences 0 to 2.
         let mut producers = folded(&[batch(0, 1, 1)], 0);
         let mut all = folded(&[batch(0, 0, 1), batch(0, 1, 1), batch(0, 2, 1)], 0);
         append(&mut all, 4, &batch(0, 3, 1));
@@ -549,11 +548,11 @@ mod tests {
         append(&mut producers, 6, &batch(0, 4, 1));
         assert_eq!(known(&producers, 4), Some(6));
         assert_eq!(producers.judge(&batch(0, 6, 1)), Verdict::OutOfOrder { expected: 5, found: 6 });
-        // What is made now says what is appended after the last one, too.
+        // A new snapshot also covers the batches appended after the previous one.
         let next = producers.to_snapshot(None);
         assert_eq!(next[0].batches.len(), 5);
         assert_eq!(next[0].batches.last().map(|last| last.base_sequence), Some(4));
-        // Cut off again, it says nothing.
+        // A truncated snapshot has no effect.
         producers.dropped(entry(6), &batch(0, 4, 1));
         producers.producer_snapshot_dropped(Index(5));
         assert_eq!(producers.last_snapshot(), None);
@@ -561,7 +560,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_a_snapshot_leaves_out_is_not_known() {
+    fn a_producer_omitted_from_a_snapshot_is_forgotten() {
         let mut producers = folded(&[batch(0, 0, 1), batch_of(ProducerId(8), 0, 0, 1)], 0);
         let snapshot = producers.to_snapshot(Some(Index(1)));
         assert_eq!(snapshot.iter().map(|producer| producer.id).collect::<Vec<_>>(), [ProducerId(8)]);
@@ -580,7 +579,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_without_a_stamp_always_pass() {
+    fn batches_without_a_producer_id_are_always_accepted() {
         let producers = Producers::default();
         assert_eq!(producers.judge(&BatchInfo { producer: None, ..batch(0, 0, 1) }), Verdict::Append);
     }

@@ -1,13 +1,13 @@
-//! Questions that only a leader may answer that is sure of itself: where the log begins and ends, where a leader's part of
-//! it ends, whether an offset is out of range.
+//! Queries that need confirmed leadership: the log's start and end offsets, the end of a leader epoch, and whether an
+//! offset is out of range.
 //!
-//! Two things may be wrong with a leader. It may be new: until an entry of its own term is committed it does not know how
-//! much of what its predecessors acknowledged is committed, and would name an end below that. Or it may be none any more:
-//! one that was cut off, or stood still, hears of its successor late, and would name an end below what that one has
-//! acknowledged. Consumers take the first for lost records and the second for the loss of their place.
+//! A leader's high watermark can be too low in two ways. A new leader does not know the commit index until an entry of
+//! its own term commits. A deposed leader that was partitioned or paused does not know what its successor has
+//! acknowledged. Consumers would take the first for lost records, and the second for a lost position.
 //!
-//! So a question waits until a majority has followed this leader after the question came, and until an entry of its own term
-//! is committed. A plain fetch waits for the second alone while a majority is up: what it is given is committed in any case.
+//! So a query waits until a majority has confirmed the leader after the query arrived, and an entry of the leader's
+//! term has committed. While a majority is up, an ordinary fetch needs only the second condition, because the records
+//! that it returns are committed anyway.
 
 use super::Partition;
 use super::fetch::WaitPolicy;
@@ -22,25 +22,25 @@ use raftline_proto::ids::{GroupId, Term};
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::Round;
 
-/// What is asked.
+/// A request that needs confirmed leadership.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Question {
-    /// Records, from an offset that may be out of range or of a leader that may be too new to answer.
+    /// A fetch whose offset may be out of range, or whose leader is too new or has no majority.
     Fetch(FetchRequest),
-    /// An offset.
+    /// A query for an offset.
     Offset(RequestId, OffsetQuery),
 }
 
-/// Questions that wait.
+/// The queries that wait for confirmed leadership.
 ///
-/// Invariant: `by_request` and `by_deadline` hold exactly one item for each of `waiting`.
+/// Invariant: `by_request` and `by_deadline` have exactly one item for each item of `waiting`.
 #[derive(Debug, Default)]
 pub(crate) struct Questions {
-    /// By the round that confirms the leader for it.
+    /// The queries and their deadlines, ordered by the confirmation round that each needs.
     waiting: BTreeMap<(Round, RequestId), (Question, Monotonic)>,
     by_request: BTreeMap<RequestId, Round>,
     by_deadline: BTreeSet<(Monotonic, Round, RequestId)>,
-    /// The latest round that was confirmed, in the present term of leadership.
+    /// The latest confirmed round in the current term of leadership.
     confirmed: Round,
 }
 
@@ -49,7 +49,7 @@ impl Questions {
         self.waiting.len()
     }
 
-    /// What it takes in all its collections: what would grow if something were forgotten.
+    /// Returns the total size of the internal collections, for leak checks.
     pub fn places(&self) -> usize {
         self.waiting.len() + self.by_request.len() + self.by_deadline.len()
     }
@@ -70,7 +70,7 @@ impl Questions {
         self.by_request.remove(&key.1);
         self.by_deadline.remove(&(deadline, key.0, key.1));
         if self.waiting.is_empty() {
-            // An empty tree keeps its root, and most groups are idle.
+            // Free the root nodes that empty B-trees keep, since most groups are idle.
             *self = Self { confirmed: self.confirmed, ..Self::default() };
         }
         Some(question)
@@ -108,7 +108,7 @@ impl Question {
         }
     }
 
-    /// The answer to one that is not answered.
+    /// Returns the effect that fails this query with `why`.
     pub fn refuse<P>(&self, why: FetchError) -> Effect<P> {
         let reply = match self {
             Self::Fetch(_) => Reply::Fetched(Err(why)),
@@ -118,8 +118,8 @@ impl Question {
     }
 }
 
-/// Whether only a leader that is sure of itself may answer a fetch. One that a majority does not hear any more has a successor
-/// soon, and would tell of a high watermark that is behind what that one acknowledges.
+/// Returns whether a fetch needs confirmed leadership. A leader that has lost contact with its majority will soon be
+/// replaced, and would report a high watermark behind its successor's.
 pub(crate) fn is_question<P>(want: &FetchRequest, context: &Context<'_, '_, P>) -> bool {
     let tail = context.tail();
     context.status().is_some_and(|status| {
@@ -128,7 +128,7 @@ pub(crate) fn is_question<P>(want: &FetchRequest, context: &Context<'_, '_, P>) 
 }
 
 impl Partition {
-    /// A client wants to know an offset.
+    /// Handles a client's offset query.
     pub fn list_offset<P>(
         &mut self,
         request: RequestId,
@@ -138,7 +138,7 @@ impl Partition {
         self.ask(Question::Offset(request, query), context);
     }
 
-    /// Lets a question wait until this leader is sure of itself.
+    /// Parks a query until this replica's leadership is confirmed.
     pub fn ask<P>(&mut self, question: Question, context: &mut Context<'_, '_, P>) {
         let refusal = match context.served() {
             Err(why) => Some(why),
@@ -161,20 +161,20 @@ impl Partition {
         };
         let (now, waits) = (context.now().monotonic, context.config().timings.election_max * 2);
         let deadline = match question {
-            // Other partitions of the same request wait for its answer.
+            // Wait less than an offset query does, because the request's other partitions wait for this answer.
             Question::Fetch(want) => (now + waits / 2).max(want.deadline),
             Question::Offset(..) => now + waits,
         };
         self.questions.park(question, round, deadline);
     }
 
-    /// A majority followed this leader after round `through` had begun.
+    /// Records that a majority confirmed this leader in round `through`, and answers the queries that waited for it.
     pub fn confirmed<P>(&mut self, through: Round, context: &mut Context<'_, '_, P>) {
         self.questions.confirmed = through;
         self.answer_questions(context);
     }
 
-    /// Answers those that nothing stands in the way of any more.
+    /// Answers the queries whose round is confirmed, once the commit index is known.
     pub fn answer_questions<P>(&mut self, context: &mut Context<'_, '_, P>) {
         let (group, policy) = (context.id(), WaitPolicy::now(context));
         let Ok((status, tail, effects)) = context.served() else { return };
@@ -192,7 +192,7 @@ impl Partition {
     }
 }
 
-/// An offset as this replica knows it.
+/// Answers an offset query from this replica's local state, without confirming leadership.
 pub(crate) fn peek_offset<P>(request: RequestId, query: OffsetQuery, context: &mut Context<'_, '_, P>) {
     let group = context.id();
     match context.served() {
@@ -201,13 +201,13 @@ pub(crate) fn peek_offset<P>(request: RequestId, query: OffsetQuery, context: &m
     }
 }
 
-/// Whether this leader knows how much is committed, and the tail is that far: the engine is ahead of it while what the engine
-/// says is carried out.
+/// Returns whether this leader knows the commit index and has applied it. Raft is ahead of the tail while its outputs
+/// are being processed.
 fn is_sure(status: &RaftStatus<'_>, tail: &Tail) -> bool {
     status.knows_commit() && tail.applied() >= status.commit
 }
 
-/// Where the log begins, ends, or held what when.
+/// Returns the effect that answers an offset query: a reply, or a search of the log.
 fn offset<P>(group: GroupId, request: RequestId, query: OffsetQuery, term: Term, tail: &Tail) -> Effect<P> {
     let reply = |offset| Effect::Reply { request, reply: Reply::Offset(Ok(offset)) };
     let find = |by| {
@@ -231,26 +231,26 @@ fn offset<P>(group: GroupId, request: RequestId, query: OffsetQuery, term: Term,
 }
 
 impl Partition {
-    /// This replica leads, or leads no more: rounds begin anew.
+    /// Resets the confirmed round, because rounds restart with each leadership.
     pub fn forget_rounds(&mut self) {
         self.questions.confirmed = Round(0);
     }
 
-    /// Answers all with `why`.
+    /// Fails all waiting queries with `why`.
     pub fn refuse_questions<P>(&mut self, why: &FetchError, effects: &mut Vec<Effect<P>>) {
         while let Some(question) = self.questions.take_any() {
             effects.push(question.refuse(why.clone()));
         }
     }
 
-    /// A client waits no longer for its fetch.
+    /// Ends the wait of a fetch early, failing it with `NotYet`.
     pub fn complete_question<P>(&mut self, request: RequestId, effects: &mut Vec<Effect<P>>) {
         if let Some(question) = self.questions.take_request(request) {
             effects.push(question.refuse(FetchError::NotYet));
         }
     }
 
-    /// Answers those that waited too long.
+    /// Fails the queries whose deadline has passed.
     pub fn time_out_questions<P>(
         &mut self,
         now: Monotonic,
@@ -259,9 +259,9 @@ impl Partition {
     ) {
         while let Some((round, question)) = self.questions.take_overdue(now) {
             let why = match round <= self.questions.confirmed {
-                // It leads, and waits for its first entry to be committed.
+                // Leadership is confirmed, but the leader's first entry has not committed.
                 true => FetchError::NotYet,
-                // No majority says that it leads.
+                // No majority confirmed this replica's leadership in time.
                 false => FetchError::NotLeader { leader: None, term: status.term() },
             };
             effects.push(question.refuse(why));

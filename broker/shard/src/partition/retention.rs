@@ -1,10 +1,10 @@
-//! Retention: the leader looks which whole segments of its log are too old or too much, and has the group delete their
-//! records, by a command in the log as it does for a client (`delete_records.rs`). So all replicas begin at the same offset,
-//! whatever their clocks say. Each lets go of its own segments that hold nothing but deleted records.
-//! The same slow timer has leaders look whether to compact. A leader whose wall clock is doubted lets nothing go by age.
+//! Time-based and size-based retention. The leader finds the whole segments that exceed a limit, and deletes their
+//! records with a command in the log, as for a client (`delete_records.rs`). All replicas therefore start at the same
+//! offset, whatever their clocks say. Each then removes its own segments that hold only deleted records. A leader whose
+//! wall clock is distrusted deletes nothing by age.
 //!
-//! There is one timer a shard, and only while some partition could have something to let go. Age is looked at rarely
-//! where records live long; size only after growth.
+//! Each shard has one retention timer, which also triggers compaction checks, and runs only while a partition may have
+//! something to remove. Long retention times are checked rarely, and sizes only after growth.
 
 use super::Partition;
 use super::delete_records::deleted_below;
@@ -18,17 +18,17 @@ use raftline_proto::command::{Command, TrimReason};
 use raftline_proto::entry::EntryBody;
 use raftline_proto::time::{Monotonic, Timestamp};
 
-/// When retention last looked.
+/// The schedule and state of a partition's retention checks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RetentionState {
-    /// The partition's `committed_bytes` when size was looked at: without growth that rule lets nothing go. `None` if its
-    /// bound is another since.
+    /// The partition's `committed_bytes` at the last size check, since only growth can exceed the limit. `None` after
+    /// the configs changed.
     bytes_seen: Option<u64>,
-    /// When age, or size after growth, is looked at next.
+    /// When to check next for age, or for size after growth.
     due: Monotonic,
-    /// Whether segments that were to go are still there.
+    /// Whether deleted segments may still be on disk.
     pub held: Overdue,
-    /// Why records went last.
+    /// The reason for the most recent deletion.
     pub reason: TrimReason,
 }
 
@@ -40,39 +40,40 @@ impl Default for RetentionState {
 }
 
 impl RetentionState {
-    /// The topic's configs are others: look soon.
+    /// Schedules an early check, after an election or a config change.
     pub fn look_anew(&mut self) {
         (self.bytes_seen, self.due) = (None, Monotonic::ZERO);
     }
 }
 
-/// What becomes of segments that were to go and are still there.
+/// The state of segments that should have been removed but may still be on disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Overdue {
-    /// There are none, as far as is known.
+    /// No such segments are known.
     No,
-    /// They wait for another snapshot of the producers. Only the leader looks again meanwhile: it is to write one.
+    /// The segments wait for a newer producer snapshot. Only the leader keeps checking, since it must write that
+    /// snapshot.
     ForSnapshot,
-    /// They should go about now. It is looked once more later whether they did: a file may not have been written.
+    /// The removal is in progress. One more check follows, because a file write may fail.
     LookAgain,
 }
 
-/// Which groups look at their retention.
+/// The groups that run their retention check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Look {
-    /// Those for which it is time.
+    /// Only the groups whose check is due.
     Due,
-    /// All: space is short.
+    /// All groups, because disk space is low.
     All,
 }
 
 impl Partition {
-    /// When the partition wants the shard's slow timer.
+    /// Returns when the partition next needs a retention or compaction check.
     pub fn slow_due(&self, group: &Group) -> Option<Monotonic> {
         self.retention_due(group).into_iter().chain(self.compaction_due(group)).min()
     }
 
-    /// Looks whether something of the log may go, or may be compacted.
+    /// Runs the retention and compaction checks that `look` selects.
     pub fn look<P>(&mut self, look: Look, context: &mut Context<'_, '_, P>) {
         let now = context.now().monotonic;
         let is_due = |at: Option<Monotonic>| at.is_some_and(|at| at <= now || look == Look::All);
@@ -86,14 +87,14 @@ impl Partition {
         }
     }
 
-    /// When retention is to look; `None` if it has nothing to let go.
+    /// Returns when the next retention check is due, or `None` if there can be nothing to remove.
     fn retention_due(&self, group: &Group) -> Option<Monotonic> {
         let leads = group.status()?.leads();
         let tail = &group.tail;
         let empty = tail.start().offset == tail.high_watermark();
         let grown = self.retention.bytes_seen != Some(self.committed_bytes);
         let by_age = leads && self.settings.retention_ms.is_some();
-        // What is deleted goes when its segment is sealed.
+        // Deleted records leave the disk only after growth seals their segment.
         let by_growth = leads && self.settings.retention_bytes.is_some() || deleted_below(tail).is_some();
         let again = match self.retention.held {
             Overdue::No => false,
@@ -103,14 +104,14 @@ impl Partition {
         (!empty && (by_age || (by_growth && grown) || again)).then_some(self.retention.due)
     }
 
-    /// What held segments back is over.
+    /// Resumes retention after the snapshot that it waited for has committed.
     pub fn retain_at_last<P>(&mut self, context: &mut Context<'_, '_, P>) {
         self.retain(context);
         self.retention.held = Overdue::No;
         self.look_again(context);
     }
 
-    /// Something goes: looks once more later, whether all of it has gone.
+    /// Schedules one more check, to verify that a removal has completed.
     pub fn look_again<P>(&mut self, context: &Context<'_, '_, P>) {
         if self.retention.held != Overdue::ForSnapshot {
             self.retention.held = Overdue::LookAgain;
@@ -132,7 +133,7 @@ impl Partition {
         retention.bytes_seen = Some(self.committed_bytes);
         retention.held = Overdue::No;
         if leads {
-            // A clock that is days ahead would have everything go.
+            // A clock that is days ahead would delete everything.
             let timings = &context.config().timings;
             let by_age = settings
                 .retention_ms
@@ -146,7 +147,7 @@ impl Partition {
         self.trim_files(commit, context);
     }
 
-    /// What of the leader's log is not covered by retention any more. Deleted for all, then: by the group.
+    /// Proposes the deletion of the records that the executor found to be beyond the retention limits.
     pub fn appraised<P>(&mut self, outlived: Option<Outlived>, context: &mut Context<'_, '_, P>) {
         let Some(Outlived { below, reason }) = outlived else { return };
         let trims = |entry: &TailEntry| match entry.body {
@@ -164,7 +165,7 @@ impl Partition {
             && tail.pending().len() < PENDING_ENTRIES_MAX
             && !tail.pending().any(trims);
         if is_news && may {
-            // Refused as busy, or in the middle of a hand-over: the next look will see to it.
+            // If the proposal fails as busy or during a leadership transfer, the next check retries it.
             let trim = EntryBody::Command(Command::TrimTo { offset: below, reason });
             let stands = self.producer_snapshot_above_offset(below, context);
             let _ = stands.and_then(|()| context.propose(trim, None));
@@ -173,7 +174,7 @@ impl Partition {
     }
 }
 
-/// How often age is looked at: often enough that records outlive their time by a sixteenth of it, at most ten minutes.
+/// Returns the interval between age checks: a sixteenth of the retention time, and at most ten minutes.
 fn age_interval(retention_ms: i64) -> Duration {
     let ms = u64::try_from(retention_ms).unwrap_or(0) / 16;
     Duration::from_millis(ms).min(AGE_INTERVAL_MAX)

@@ -5,7 +5,7 @@ use raftline_proto::ids::GroupId;
 
 const PEER: NodeId = NodeId(2);
 
-/// No shard is stuck.
+/// The empty list of stuck shards.
 const NONE: [u32; 0] = [];
 
 const IDLE: ShardVitals = ShardVitals { turns: 0, turn: None, sync: None, has_work: false };
@@ -43,7 +43,7 @@ impl Tested {
         Self { pulse, beats: Vec::new() }
     }
 
-    /// What was told of the peer, conditions left out.
+    /// Takes the reported liveness changes of the peer, omitting health updates.
     fn told(&mut self) -> Vec<LivenessChange> {
         let told = |beat| match beat {
             Beat::Tell { change: LivenessChange::Condition(_), .. } => None,
@@ -71,7 +71,7 @@ impl Tested {
         self.told()
     }
 
-    /// Ticks in time, every interval, until then.
+    /// Ticks at every deadline up to `ms`.
     fn ticks_until(&mut self, ms: u64) -> Vec<LivenessChange> {
         let mut told = Vec::new();
         while self.pulse.deadline() <= at(ms) {
@@ -82,7 +82,7 @@ impl Tested {
 }
 
 #[test]
-fn silence_brings_a_peer_down_and_a_sign_up_again() {
+fn a_silent_peer_goes_down_and_a_heartbeat_brings_it_up() {
     let mut tested = Tested::new();
     assert_eq!(tested.alive(1, 0), [LivenessChange::Up]);
     assert_eq!(tested.ticks_until(499), []);
@@ -94,7 +94,7 @@ fn silence_brings_a_peer_down_and_a_sign_up_again() {
 }
 
 #[test]
-fn a_restart_and_a_new_connection_reset() {
+fn a_peer_restart_or_reconnect_reports_a_reset() {
     let mut tested = Tested::new();
     assert_eq!(tested.connected(0), [LivenessChange::Up]);
     assert_eq!(tested.alive(1, 1), []);
@@ -103,13 +103,13 @@ fn a_restart_and_a_new_connection_reset() {
 }
 
 #[test]
-fn a_broken_connection_has_a_grace_a_refused_one_none() {
+fn a_broken_connection_has_a_grace_period_but_a_refused_one_does_not() {
     let mut tested = Tested::new();
     tested.connected(0);
     tested.tick(0);
     tested.pulse.disconnected(PEER, at(10));
     assert_eq!(tested.pulse.deadline(), at(100));
-    assert_eq!(tested.alive(1, 50), [], "heard of in time");
+    assert_eq!(tested.alive(1, 50), [], "heard within the grace period");
     assert_eq!(tested.tick(100), []);
     tested.pulse.disconnected(PEER, at(110));
     assert_eq!(tested.ticks_until(309), []);
@@ -121,9 +121,9 @@ fn a_broken_connection_has_a_grace_a_refused_one_none() {
     assert_eq!(tested.told(), []);
 }
 
-/// A machine may stand still, and its clock be set, while a process starts.
+/// A machine can be paused, and its clock changed, while a process starts.
 #[test]
-fn a_clock_that_jumps_before_the_first_beat_is_doubted() {
+fn a_clock_that_jumps_before_the_first_heartbeat_is_distrusted() {
     let mut tested = Tested::new();
     assert_eq!(tested.pulse.clock_doubt(), None);
     let ahead = 8 * 24 * 3_600_000;
@@ -133,17 +133,17 @@ fn a_clock_that_jumps_before_the_first_beat_is_doubted() {
 }
 
 #[test]
-fn strangers_are_not_kept() {
+fn unknown_peers_are_ignored() {
     let mut tested = Tested::new();
     tested.pulse.heard(NodeId(9), BootId(1), sign(&[]), now(0), &mut tested.beats);
     tested.pulse.connected(NodeId(9), at(0), &mut tested.beats);
     assert_eq!(tested.beats, []);
     tested.pulse.learn([NodeId(9), NodeId(1)]);
-    assert_eq!(tested.pulse.peers.len(), 2, "one's own node is nobody's peer");
+    assert_eq!(tested.pulse.peers.len(), 2, "the local node is not a peer");
 }
 
 #[test]
-fn who_did_not_listen_holds_no_silence_against_others() {
+fn a_local_pause_does_not_count_toward_a_peers_timeout() {
     let mut tested = Tested::new();
     tested.alive(1, 0);
     tested.ticks_until(400);
@@ -154,7 +154,7 @@ fn who_did_not_listen_holds_no_silence_against_others() {
 }
 
 #[test]
-fn a_shard_that_does_not_go_on_is_said_to_be_stuck() {
+fn a_shard_whose_turn_hangs_is_reported_as_stuck() {
     let mut tested = Tested::new();
     let mut said = |ms, turns: &[Option<Monotonic>]| {
         let shards: Vec<_> = turns.iter().map(|turn| ShardVitals { turn: *turn, ..IDLE }).collect();
@@ -166,7 +166,7 @@ fn a_shard_that_does_not_go_on_is_said_to_be_stuck() {
         assert_eq!((condition.shards, condition.full), (2, true));
         if let Some(own) = own {
             let change = LivenessChange::Condition(condition.clone());
-            assert_eq!(own, Beat::Tell { peer: NodeId(1), change }, "its own shards hear of it");
+            assert_eq!(own, Beat::Tell { peer: NodeId(1), change }, "the local shards are notified");
         }
         condition.stuck
     };
@@ -175,15 +175,15 @@ fn a_shard_that_does_not_go_on_is_said_to_be_stuck() {
     }
     assert_eq!(said(2000, &[Some(at(1950)), Some(at(0))]), [1]);
     assert_eq!(said(2100, &[None, None]), NONE);
-    // Stopped for a minute, in the middle of a turn: the turn did not hang.
+    // The process is paused for a minute during a turn, which does not count as a hang.
     assert_eq!(said(62_100, &[Some(at(2050)), None]), NONE);
     for ms in (62_200..64_100).step_by(100) {
         assert_eq!(said(ms, &[Some(at(2050)), None]), NONE);
     }
-    assert_eq!(said(64_100, &[Some(at(2050)), None]), [0], "now it does");
+    assert_eq!(said(64_100, &[Some(at(2050)), None]), [0], "the turn has now hung");
 }
 
-/// Which shards are said to be stuck after ten seconds of beats, each with these vitals.
+/// Returns the shards that are reported as stuck after ten seconds of ticks with these vitals.
 fn stuck_after(vitals: impl Fn(u64) -> ([ShardVitals; 2], Option<u64>, Option<u64>)) -> Vec<u32> {
     let mut tested = Tested::new();
     for ms in (0..10_000).step_by(100) {
@@ -195,26 +195,26 @@ fn stuck_after(vitals: impl Fn(u64) -> ([ShardVitals; 2], Option<u64>, Option<u6
 }
 
 #[test]
-fn a_shard_that_has_work_and_begins_no_turn_is_stuck() {
+fn a_shard_that_has_work_but_starts_no_turn_is_stuck() {
     let has_work = ShardVitals { has_work: true, ..IDLE };
     assert_eq!(stuck_after(|_| ([IDLE, has_work], None, None)), [1]);
     assert_eq!(stuck_after(|ms| ([IDLE, ShardVitals { turns: ms / 1500, ..has_work }], None, None)), NONE);
     assert_eq!(stuck_after(|ms| ([ShardVitals { has_work: ms % 1000 > 0, ..IDLE }; 2], None, None)), NONE);
 }
 
-/// A disk that finishes nothing holds up all shards, those too that have nothing for it just now.
+/// A disk that completes no fsync blocks all shards, including those with no pending write.
 #[test]
-fn a_disk_that_hangs_is_that_of_all_shards() {
+fn a_hung_disk_makes_all_shards_stuck() {
     let syncing = ShardVitals { sync: Some(at(3000)), ..IDLE };
     assert_eq!(stuck_after(|_| ([syncing, IDLE], None, None)), [0, 1]);
-    assert_eq!(stuck_after(|_| ([IDLE, IDLE], Some(2900), Some(3000))), [0, 1], "nobody needs a sync");
-    assert_eq!(stuck_after(|ms| ([syncing, IDLE], Some(ms), None)), [0], "others' syncs are done");
-    assert_eq!(stuck_after(|_| ([syncing, IDLE], Some(5000), None)), [0, 1], "none was since");
+    assert_eq!(stuck_after(|_| ([IDLE, IDLE], Some(2900), Some(3000))), [0, 1], "only the probe is pending");
+    assert_eq!(stuck_after(|ms| ([syncing, IDLE], Some(ms), None)), [0], "other fsyncs complete");
+    assert_eq!(stuck_after(|_| ([syncing, IDLE], Some(5000), None)), [0, 1], "no fsync has completed since");
     let short = |ms| ([ShardVitals { sync: Some(at(ms / 1500 * 1500)), ..IDLE }, IDLE], None, None);
-    assert_eq!(stuck_after(short), NONE, "slow, and goes on");
+    assert_eq!(stuck_after(short), NONE, "slow, but making progress");
 }
 
-/// A node that others do not hear any more, though it hears them: they will follow somebody else.
+/// Peers that no longer hear this broker will follow another leader, even though this broker still hears them.
 #[test]
 fn a_peer_that_does_not_hear_this_node_is_down() {
     let deaf = |deaf| Sign { deaf, ..sign(&[]) };
@@ -229,7 +229,7 @@ fn a_peer_that_does_not_hear_this_node_is_down() {
 }
 
 #[test]
-fn who_is_not_heard_is_told_so_once_it_was_listened_for() {
+fn an_unheard_peer_is_notified_only_after_a_full_timeout() {
     let mut tested = Tested::new();
     let mut is_told = |ms| {
         tested.pulse.tick(now(ms), WELL, &mut tested.beats);
@@ -237,10 +237,10 @@ fn who_is_not_heard_is_told_so_once_it_was_listened_for() {
             Beat::Send { sign, .. } => Some(sign.deaf),
             Beat::Tell { .. } | Beat::RoundTrip { .. } => None,
         });
-        said.expect("a sign is sent")
+        said.expect("a heartbeat is sent")
     };
     for ms in (0..1000).step_by(100) {
-        assert!(!is_told(ms), "it may just begin, at {ms}");
+        assert!(!is_told(ms), "the peer may still be starting, at {ms}");
     }
     assert!(is_told(1000));
     tested.alive(1, 1050);
@@ -255,7 +255,7 @@ fn who_is_not_heard_is_told_so_once_it_was_listened_for() {
 }
 
 #[test]
-fn a_condition_is_told_when_it_changes_and_before_its_node_is_up() {
+fn health_is_reported_on_change_and_before_the_peer_is_up() {
     let mut tested = Tested::new();
     tested.pulse.heard(PEER, BootId(1), sign(&[3]), now(0), &mut tested.beats);
     let stuck = LivenessChange::Condition(sign(&[3]).condition);
@@ -269,7 +269,7 @@ fn a_condition_is_told_when_it_changes_and_before_its_node_is_up() {
 }
 
 #[test]
-fn the_way_to_a_peer_and_back_is_measured_without_what_the_peer_kept() {
+fn the_round_trip_time_excludes_the_time_that_the_peer_held_the_echo() {
     let mut tested = Tested::new();
     let ms = Duration::from_millis;
     let comes = |tested: &mut Tested, sent, echo, at_ms| {
@@ -292,9 +292,9 @@ fn the_way_to_a_peer_and_back_is_measured_without_what_the_peer_kept() {
     assert_eq!(goes(&mut tested, 100), [(at(100), None)]);
     assert_eq!(comes(&mut tested, 7000, Some(Echo { sent: at(100), held: ms(40) }), 143), [ms(3)]);
     assert_eq!(goes(&mut tested, 200), [(at(200), Some(Echo { sent: at(7000), held: ms(57) }))]);
-    assert_eq!(goes(&mut tested, 300), [(at(300), None)], "it has gone back");
+    assert_eq!(goes(&mut tested, 300), [(at(300), None)], "the echo is sent only once");
     let from_before = Some(Echo { sent: at(9000), held: ms(1) });
-    assert_eq!(comes(&mut tested, 7100, from_before, 310), [], "a process before this one sent that");
+    assert_eq!(comes(&mut tested, 7100, from_before, 310), [], "the echo belongs to an earlier process");
 }
 
 #[test]
@@ -302,14 +302,14 @@ fn a_group_is_stuck_with_its_shard() {
     let condition = sign(&[1, 3]).condition;
     let stuck: Vec<u64> = (0..8).filter(|group| condition.is_stuck(GroupId(*group))).collect();
     assert_eq!(stuck, [1, 3, 5, 7]);
-    assert!(!Condition::default().is_stuck(GroupId(1)), "nothing was said yet");
+    assert!(!Condition::default().is_stuck(GroupId(1)), "nothing was reported yet");
 }
 
 #[test]
-fn a_disk_is_slow_after_seconds_of_overdue_syncs_and_well_after_as_many() {
+fn a_disk_becomes_slow_after_seconds_of_overdue_fsyncs_and_recovers_as_slowly() {
     let mut tested = Tested::new();
     let is_slow = |ms: &u64| {
-        // Each sync takes a second, for twenty seconds.
+        // Each fsync takes a second, for twenty seconds.
         let shards = [ShardVitals { sync: (*ms < 20_000).then(|| at(ms / 1000 * 1000)), ..IDLE }, IDLE];
         tested.pulse.tick(now(*ms), Vitals { shards: &shards, ..WELL }, &mut tested.beats);
         tested.pulse.condition.slow

@@ -1,7 +1,8 @@
-//! Draining: before the process stops, leaderships are handed over, so that nobody has to notice its absence first.
+//! Drains a shard before shutdown: leaderships are transferred, so that followers need not detect the broker's absence
+//! first.
 //!
-//! Groups that are handed over together share their syncs, and each waits for the work of all. So they pass through a window, and take records
-//! until they are in it (docs/decisions/0031).
+//! Groups that transfer together share their fsyncs, so each waits for the work of all. Groups therefore pass through a
+//! bounded window, and accept records until they enter it (docs/decisions/0031).
 
 use crate::group::WriteAdmission;
 use crate::kind::Kind;
@@ -14,25 +15,25 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 
-/// A drain under way, or done.
+/// The state of a drain that has started.
 #[derive(Debug)]
 pub(crate) enum Drain {
-    /// Until nothing is led here.
+    /// The drain waits until this shard leads no group.
     Waiting(Window),
-    /// Said to be done.
+    /// The drain has been reported as complete.
     Done,
 }
 
-/// How far a drain has come in the order of the groups.
+/// The progress of a drain through the groups, in id order.
 #[derive(Debug)]
 pub(crate) struct Window {
-    /// When the drain ends, whatever is left.
+    /// When the drain ends, even if it is incomplete.
     limit: Monotonic,
-    /// When more groups are handed over.
+    /// When the next transfers start.
     next: Monotonic,
-    /// Groups that are handed over and have not been heard to have another leader.
+    /// The groups whose transfer has started and whose new leader is not known yet.
     under_way: Vec<GroupId>,
-    /// The groups from this one on are served as ever.
+    /// The first group that the drain has not reached. It and later groups are served normally.
     untouched: Option<GroupId>,
 }
 
@@ -56,7 +57,7 @@ impl Drain {
 }
 
 impl Shard {
-    /// The process is to stop: refuse writes, answer readers, hand leaderships over.
+    /// Starts a drain, which rejects writes, answers parked fetches and transfers leaderships.
     pub(crate) fn begin_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         if self.drain.is_some() {
             return;
@@ -67,7 +68,7 @@ impl Shard {
         self.tick_drain(now, effects);
     }
 
-    /// Hands over what is (still, or again) led here.
+    /// Starts the transfers that are due, and ends the drain at its time limit.
     pub(crate) fn tick_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(Drain::Waiting(Window { limit, next, .. })) = self.drain else { return };
         if next.min(limit) <= now.monotonic {
@@ -78,12 +79,12 @@ impl Shard {
         }
     }
 
-    /// Fills the window; with all groups that are left, if time runs out. Once it has passed all, all are asked again: the engine gives up a
-    /// hand-over that came to nothing after an election timeout.
+    /// Fills the window, with all remaining groups if time is running out. After a full pass, all transfers are
+    /// requested again, because Raft abandons a failed transfer after an election timeout.
     fn hand_over_next<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(Drain::Waiting(window)) = &mut self.drain else { return };
         if !window.has_room() {
-            // Their heirs are slow, which need not hold up the others.
+            // The successors of these groups are slow, which need not delay the other groups.
             window.under_way.clear();
         }
         let rest = self.groups.range(window.untouched.unwrap_or(GroupId::COORDINATOR)..);
@@ -106,7 +107,7 @@ impl Shard {
         }
     }
 
-    /// Moves the window on if there is room in it, and says so once nothing is left to wait for.
+    /// Advances the window if it has capacity, and reports the drain as complete once nothing is left to wait for.
     pub(crate) fn end_drain<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(Drain::Waiting(window)) = &mut self.drain else { return };
         let alive = self.peers.alive();
@@ -118,12 +119,12 @@ impl Shard {
                 window.next = now.monotonic;
             }
         } else if !self.groups.values().rev().any(|replica| holds_up_drain(replica, alive)) {
-            // The last ones were looked at first: this is asked in every turn.
+            // This runs in every turn, so the search starts with the last groups, which finish last.
             self.drained(effects);
         }
     }
 
-    /// Whether the group takes writes, as far as this node goes.
+    /// Returns the broker state that determines whether the group accepts writes.
     pub(crate) fn admission(&self, group: GroupId) -> WriteAdmission {
         WriteAdmission { disk: self.disk, draining: self.drain.as_ref().is_some_and(|it| it.covers(group)) }
     }
@@ -135,12 +136,12 @@ impl Shard {
     }
 }
 
-/// Whether this replica hands over still, or has given way and not heard of its heir.
+/// Returns whether this replica is still transferring leadership, or has stepped down and does not know its successor.
 fn is_between_leaders(replica: &Replica) -> bool {
     replica.group.is_transferring() || replica.group.status().is_some_and(|status| status.leader().is_none())
 }
 
-/// Whether a stop now would cost others an election timeout, or leave somebody without an answer that may come.
+/// Returns whether stopping now would cost the other replicas an election timeout, or abandon a waiting write.
 fn holds_up_drain(replica: &Replica, alive: &BTreeSet<NodeId>) -> bool {
     let Some(status) = replica.group.status() else { return false };
     let has_heir = || {

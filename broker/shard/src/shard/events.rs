@@ -1,4 +1,4 @@
-//! Who gets which event.
+//! Routes each event to the group or shard method that handles it.
 
 use super::Shard;
 use crate::coordinator::Coordinator;
@@ -17,7 +17,7 @@ use raftline_proto::time::Now;
 use raftline_raft::types::Input;
 
 impl Shard {
-    /// Takes in what happened.
+    /// Handles one event, appending the resulting effects.
     pub(super) fn handle<P>(&mut self, now: Now, event: Event<P>, effects: &mut Vec<Effect<P>>) {
         self.peers.note_clock(now);
         match event {
@@ -152,7 +152,7 @@ impl Shard {
                 });
             }
             Event::CompleteFetch { group, request } => {
-                // A group that is not here has no fetch that waits.
+                // A missing group has no parked fetch to complete.
                 let _ = self.ask_partition(now, group, effects, |partition, context| {
                     partition.complete_fetch(request, context);
                 });

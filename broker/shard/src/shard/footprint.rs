@@ -1,22 +1,22 @@
-//! How much a shard holds beside what its groups are made of: what would grow for ever if something were forgotten.
+//! Measures the size of a shard's transient state, to detect leaks.
 
 use crate::Shard;
 use alloc::collections::BTreeMap;
 use raftline_proto::ids::NodeId;
 
-/// Counts of what comes and goes.
+/// The sizes of a shard's transient collections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Footprint {
-    /// Places that waiting requests take: a few for each.
+    /// The collection items that waiting requests occupy, a few per request.
     pub requests: usize,
-    /// Entries at the ends of the logs that are not applied yet.
+    /// The log entries that are not applied yet.
     pub entries: usize,
-    /// Groups that something is planned for, once for each plan.
+    /// The scheduled timers and pending tasks, counted once per group and task.
     pub plans: usize,
 }
 
 impl Shard {
-    /// Bytes that its leaders have sent to each peer, and that are not acknowledged. Looks at every group.
+    /// Returns the unacknowledged bytes that this shard's leaders have sent to each peer. Scans every group.
     #[must_use]
     pub fn in_flight(&self) -> BTreeMap<NodeId, u64> {
         let mut bytes = BTreeMap::new();
@@ -28,7 +28,7 @@ impl Shard {
         bytes
     }
 
-    /// How much it holds now.
+    /// Returns the current sizes of the transient collections. Scans every group.
     #[must_use]
     pub fn footprint(&self) -> Footprint {
         let groups = || self.groups.values();

@@ -1,4 +1,4 @@
-//! Follows what the node's [`Pulse`](crate::pulse::Pulse) finds out about peers, group by group.
+//! Passes the liveness changes that the broker's [`Pulse`](crate::pulse::Pulse) detects to the affected groups.
 
 use crate::replica::Replica;
 use crate::shard::Shard;
@@ -9,7 +9,7 @@ use raftline_proto::time::Now;
 use raftline_raft::types::Input;
 
 impl Shard {
-    /// The pulse found something out about a peer.
+    /// Records a change of a broker's liveness or health, and notifies the groups that include it.
     pub(crate) fn follow_liveness<P>(
         &mut self,
         now: Now,
@@ -35,8 +35,8 @@ impl Shard {
         for id in shared {
             let (before, after) = (was.reaches(node, id), self.peers.reaches(node, id));
             if node == self.config.node {
-                // The thread of this shard goes on, as it hears of it, but its disk does not: nothing that it leads can be
-                // counted on.
+                // This shard's thread is running, since it received the event, so its disk must be stuck. It cannot
+                // lead reliably.
                 if before && !after {
                     self.touch(now, id, effects, Replica::resign);
                 }

@@ -1,12 +1,13 @@
-//! Partitions are led by their preferred replicas, where these can lead. The coordinator has spread them over the brokers; when a broker
-//! was down, what it led has gone to others, and comes back by this.
+//! Returns leadership to the preferred replicas. The controller balances those across the brokers, but a broker loses
+//! its leaderships while it is down.
 //!
-//! Whoever leads in another's place sees to it:
+//! The current leader starts the transfer, under these rules:
 //!
-//! 1. The preferred replica's node has been well for a while, so that one that comes and goes has no leaders to lose.
-//! 2. The replica is in sync: one that is far behind, or closed, would be waited for in vain, and records with it.
-//! 3. Some partitions at a time: each change of leaders is one that clients have to find.
-//! 4. A hand-over that came to nothing is tried again after a while, which doubles, up to a bound.
+//! 1. The preferred replica's broker has been healthy for a while, so that a flapping broker has no leaderships to
+//!    lose.
+//! 2. The replica is in sync. A transfer to a lagging or closed replica would block produces in vain.
+//! 3. Only a few partitions transfer at a time, because clients must discover each new leader.
+//! 4. A failed transfer is retried with bounded exponential backoff.
 
 use crate::limits::{PREFERRED_AT_ONCE, PREFERRED_LOOKS_PER_WAIT};
 use crate::shard::Shard;
@@ -17,12 +18,12 @@ use core::time::Duration;
 use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::{Monotonic, Now};
 
-/// What is led here in another's place.
+/// The schedule for the partitions that this shard leads in place of their preferred leader.
 #[derive(Debug, Default)]
 pub(crate) struct StandIns {
-    /// When to look at them next; `None` while there are none, as far as is known, or all wait for nodes that are not well.
+    /// When to check them next. `None` while none are known, or all wait for unhealthy brokers.
     due: Option<Monotonic>,
-    /// Those that were handed over, and are here still: when to try again, and how long was waited before.
+    /// The retry time and the last backoff of each group whose transfer was started but that is still led here.
     tried: BTreeMap<GroupId, (Monotonic, Duration)>,
 }
 
@@ -37,11 +38,11 @@ impl StandIns {
 }
 
 impl Shard {
-    /// Something happened to a group, which may have come to be led here.
+    /// Schedules a check if the group is now led here in place of its preferred leader.
     pub(crate) fn note_stand_in(&mut self, now: Now, id: GroupId) {
         let Some(after) = self.config.timings.preferred_after else { return };
         let at = now.monotonic + after;
-        // What is due later is about others, that were tried in vain.
+        // A later deadline belongs to other groups that are backing off, and must not delay this one.
         if self.stand_ins.due.is_none_or(|due| due > at)
             && self.groups.get(&id).is_some_and(|replica| replica.stands_in_for().is_some())
         {
@@ -49,14 +50,14 @@ impl Shard {
         }
     }
 
-    /// A node is well again: it may be preferred for something that is led here.
+    /// Schedules a check after a broker became healthy, since it may be the preferred leader of a group led here.
     pub(crate) fn note_well(&mut self, now: Now) {
         if let Some(after) = self.config.timings.preferred_after {
             self.stand_ins.look_by(now.monotonic + after);
         }
     }
 
-    /// Hands over what another replica is to lead, if it is time.
+    /// Starts the transfers to preferred leaders that are due.
     pub(crate) fn tick_preferred<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(after) = self.config.timings.preferred_after else { return };
         if self.stand_ins.due.take_if(|due| *due <= now.monotonic).is_none() || self.drain.is_some() {
@@ -68,7 +69,7 @@ impl Shard {
         let again = now.monotonic + after / PREFERRED_LOOKS_PER_WAIT;
         let mut begun = 0;
         for (id, preferred) in stand_ins {
-            // Whose node is not well is looked at when it is.
+            // An unhealthy broker triggers a new check when it recovers.
             let Some(since) = self.peers.well_since(preferred) else { continue };
             let tried = self.stand_ins.tried.get(&id).copied();
             let ready = tried.map_or(since + after, |(at, _)| at.max(since + after));
@@ -90,5 +91,5 @@ impl Shard {
     }
 }
 
-/// A hand-over is tried again after so many such waits at the latest.
+/// The longest backoff between transfer attempts, in multiples of `preferred_after`.
 const WAITS_MAX: u32 = 8;

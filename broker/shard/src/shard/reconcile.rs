@@ -1,5 +1,5 @@
-//! The metadata image and what follows from it: shard 0 publishes it, every shard opens, configures and deletes its
-//! groups by it.
+//! Reconciles a shard's groups with the metadata image. Shard 0 publishes the image, and every shard opens, configures
+//! and deletes its groups to match.
 
 use crate::coordinator::broker_configs::preferred_leader;
 use crate::coordinator::configs::Settings;
@@ -18,12 +18,13 @@ use raftline_proto::metadata::{PartitionRecord, ReplicaChanges};
 use raftline_proto::time::Now;
 
 impl Shard {
-    /// Publishes the coordinator's image if it changed, and follows it.
+    /// Publishes the metadata group's image if it changed, and reconciles this shard with it.
     pub(crate) fn publish_image<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let Some(replica) = self.groups.get(&GroupId::COORDINATOR) else { return };
         let (Some(image), Stage::Open(_) | Stage::Closed(_)) = (replica.kind.image(), &replica.group.stage)
         else {
-            // While it is replayed, the image runs through the past: topics that are long gone would be opened.
+            // During the replay the image passes through old states, which would open topics that were deleted long
+            // ago.
             return;
         };
         if image.applied <= self.image.applied || image.applied < self.followed {
@@ -34,18 +35,19 @@ impl Shard {
         self.follow_image(now, image, effects);
     }
 
-    /// Opens, configures and deletes groups so that they are those of `image`.
+    /// Opens, configures and deletes groups to match `image`.
     pub(crate) fn follow_image<P>(
         &mut self,
         now: Now,
         image: Arc<MetadataImage>,
         effects: &mut Vec<Effect<P>>,
     ) {
-        // A power cut may take the end of the coordinator's log here, though not of a majority. What was deleted by it is no
-        // group of this node any more, and its files are gone:
-        // 1. the topic's deletion is committed, and its logs are removed here;
-        // 2. after a power cut the coordinator's log ends before that, here and on another node;
-        // 3. both open an empty log of the group, one is elected, and a third that still has the entries is told to cut them.
+        // A power loss can drop the end of the local metadata log, though not on a majority. An older image must not
+        // revive groups whose files were already deleted:
+        // 1. A topic's deletion commits, and its logs are removed here.
+        // 2. After a power loss, the metadata log ends before the deletion, here and on another broker.
+        // 3. Both open an empty log, one is elected, and a third replica that still has the entries is told to truncate
+        //    them.
         if image.applied < self.followed {
             self.passed_over = Some(image);
             return;
@@ -62,13 +64,13 @@ impl Shard {
             self.follow_brokers(&image);
         }
         if before.feature_level != image.feature_level {
-            // Damaged replicas may have waited for it.
+            // Corrupt replicas may have been waiting for this level to request a rebuild.
             self.dirty.extend(self.groups.iter().filter(|(_, it)| it.group.is_closed()).map(|(id, _)| *id));
         }
         let changed = image.topics.changed_since(&before.topics);
         for topic in changed.iter().filter_map(|id| before.topics.get(*id)) {
-            // Between two images a topic may be deleted and made anew with the same id, by a request that came late or twice. Its
-            // groups are others: numbers are never used again.
+            // Between two images, a late or duplicate request may recreate a deleted topic with the same id. The new
+            // topic has different groups, because group ids are never reused.
             let first = |topic: &TopicImage| topic.partitions.first().map(|partition| partition.group);
             if image.topics.get(topic.id).is_none_or(|topic_now| first(topic_now) != first(topic)) {
                 self.delete_topic(now, topic, effects);
@@ -82,8 +84,8 @@ impl Shard {
                 }
             }
         } else {
-            // An empty disk may get the metadata before it is registered. The replicas that it asked for until then were not given.
-            // And priorities may be others.
+            // Revisit all topics. A new disk can receive the metadata before it is registered, and its replica requests
+            // until then were ignored. Leader priorities may also have changed.
             self.look_for_room(now, effects);
             for topic in image.topics.iter() {
                 self.follow_topic(now, topic, effects);
@@ -92,7 +94,7 @@ impl Shard {
         self.delete_leftovers(&image, effects);
     }
 
-    /// A closed replica's log is repaired: it begins as after a restart.
+    /// Reopens a closed replica whose log was repaired, as after a restart.
     pub(super) fn reopen<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
         let Some(closed) = self.groups.remove(&id) else { return };
         self.timers.rearm(id, closed.group.armed, None);
@@ -113,7 +115,7 @@ impl Shard {
         }
     }
 
-    /// Puts a new, empty replica of a partition in the place of the one that is here.
+    /// Replaces the local replica of a partition with an empty one.
     pub(super) fn renew<P>(&mut self, now: Now, id: GroupId, effects: &mut Vec<Effect<P>>) {
         let partition = self.groups.get(&id).and_then(|replica| replica.kind.partition());
         if let Some(topic) = partition.and_then(|(topic, _)| self.image.topics.get(topic).cloned()) {
@@ -122,7 +124,8 @@ impl Shard {
         }
     }
 
-    /// Every broker has a copy of the metadata, so that it knows what to do whoever else is in reach.
+    /// Updates the metadata group's target membership. Every broker replicates the metadata, so that it can operate
+    /// whichever peers are reachable.
     fn follow_brokers(&mut self, image: &MetadataImage) {
         let group = GroupId::COORDINATOR;
         if image.feature_level >= MOVES_LEVEL
@@ -155,8 +158,8 @@ impl Shard {
         effects.push(Effect::Delete { group, followed: self.image.applied });
     }
 
-    /// Deletes what was found on the disk at the start and belongs to a topic that was deleted before the process
-    /// stopped. Only a committed deletion counts: a group that the image does not know is kept.
+    /// Deletes the files found at startup that belong to deleted topics. Only a committed deletion counts: a group that
+    /// the image does not know is kept.
     fn delete_leftovers<P>(&mut self, image: &MetadataImage, effects: &mut Vec<Effect<P>>) {
         let deleted = &image.deleted_groups;
         self.found.retain(|group| {
@@ -167,7 +170,7 @@ impl Shard {
         });
     }
 
-    /// A partition has no replica on this node. If it had one, that goes: the group has settled without it.
+    /// Deletes this broker's former replica of a partition, if it had one. The group has settled without it.
     fn let_go<P>(&mut self, now: Now, partition: &PartitionRecord, effects: &mut Vec<Effect<P>>) {
         let had_one = |changes: &ReplicaChanges| changes.former.contains(&self.config.node);
         if !partition.changes.as_deref().is_some_and(had_one) {
@@ -175,14 +178,14 @@ impl Shard {
         }
         let group = partition.group;
         self.delete_group(now, group, effects);
-        // The process stopped before it came to that.
+        // The previous process stopped before it deleted the files.
         if self.found.remove(&group) {
             effects.push(Effect::Delete { group, followed: self.image.applied });
         }
     }
 
-    /// Asks for a new replica in the place of one that was lost or damaged here. Only after [`Self::let_go`]: the group must not count on the
-    /// old one again, which is about to be deleted.
+    /// Requests a new replica in place of a lost or corrupt one. Must run after [`Self::let_go`], so that the group
+    /// never relies on the old replica, which is about to be deleted.
     fn ask_back<P>(
         &self,
         topic: &TopicImage,
@@ -218,11 +221,10 @@ impl Shard {
                     .as_deref()
                     .is_some_and(|changes| changes.former.contains(&self.config.node))
                 {
-                    // After a power cut the coordinator's log may end here where this replica was to go, and not say yet that
-                    // it is wanted again:
-                    // 1. the partition moves away from this node, and back;
-                    // 2. the new replica acknowledges records;
-                    // 3. a start that knows of the first move alone would delete them.
+                    // After a power loss, the local metadata log may end between this replica's removal and its return:
+                    // 1. The partition moves away from this broker, and back.
+                    // 2. The new replica acknowledges records.
+                    // 3. A restart that knows only the first move would delete them.
                     effects.push(Effect::Followed { through: self.image.applied });
                 }
                 let mut new = Partition::new(topic.id, index, settings);
@@ -258,9 +260,9 @@ mod tests {
     use alloc::vec;
     use raftline_proto::ids::{Index, NodeId, TopicId};
 
-    /// The metadata begin with a snapshot, say: nothing tells any more that there was a replica here.
+    /// If the metadata starts with a snapshot, for example, no earlier image shows that this broker had a replica.
     #[test]
-    fn a_replica_that_had_to_go_while_the_process_was_down_goes_at_its_start() {
+    fn a_replica_removed_while_the_broker_was_down_is_deleted_at_startup() {
         let changes = |former| ReplicaChanges { former, ..ReplicaChanges::default() };
         for (former, is_let_go) in [(vec![NodeId(1)], true), (vec![NodeId(3)], false)] {
             let mut shard = Shard::new(ShardConfig::alone(NodeId(1)));

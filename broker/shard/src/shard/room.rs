@@ -1,7 +1,7 @@
-//! A node whose disk is full or slow, or whose priority is 0, does not go on leading if another is fit to.
+//! Sheds leaderships from a broker whose disk is full or slow, or whose leader priority is 0.
 //!
-//! What is led here goes, group by group, to the best placed replica on such a node. That is looked for again as long as
-//! the reason lasts: a hand-over may come to nothing, a node may get room, and this one may be elected once more.
+//! Each group is transferred to the best replica on a fit broker. This repeats while the cause lasts, because a
+//! transfer may fail, another broker may free disk space, and this broker may be elected again.
 
 use crate::coordinator::broker_configs::leader_priority;
 use crate::group::Turn;
@@ -16,8 +16,8 @@ use raftline_proto::ids::{GroupId, NodeId};
 use raftline_proto::time::Now;
 
 impl Shard {
-    /// Whether the batch may be appended if it comes now: this replica leads, and takes batches of its size. For those who see
-    /// to it beforehand that there is room.
+    /// Returns whether this replica leads and would accept the batch now. The executor uses this to reserve disk space
+    /// in advance.
     #[must_use]
     pub fn may_append(&self, request: &ProduceRequest) -> bool {
         let admission = self.admission(request.group);
@@ -26,14 +26,14 @@ impl Shard {
         })
     }
 
-    /// This node may be unfit to lead now, or fit again.
+    /// Re-evaluates whether this broker is fit to lead, and starts shedding leaderships if it is not.
     pub(crate) fn look_for_room<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         let is_fit = self.disk == DiskSpace::Enough && is_keen(self.config.node, &self.image, &self.peers);
         self.room_wanted = (!is_fit).then_some(now.monotonic);
         self.tick_room(now, effects);
     }
 
-    /// Hands over what is led here, if it is time.
+    /// Transfers this shard's leaderships to fitter brokers, if an attempt is due.
     pub(crate) fn tick_room<P>(&mut self, now: Now, effects: &mut Vec<Effect<P>>) {
         if self.room_wanted.is_none_or(|at| at > now.monotonic) {
             return;
@@ -52,7 +52,8 @@ impl Shard {
     }
 }
 
-/// The follower that holds the most, of those with the highest priority that are better off than this replica.
+/// Returns the best successor among the followers that are fitter than this replica: by leader priority, then by log
+/// length.
 fn heir<P>(Replica { group, kind }: &Replica, image: &MetadataImage, turn: &Turn<'_, P>) -> Option<NodeId> {
     let suits = |node: NodeId| {
         turn.peers.reaches(node, group.id)
@@ -61,7 +62,7 @@ fn heir<P>(Replica { group, kind }: &Replica, image: &MetadataImage, turn: &Turn
             && !group.is_witness(node)
     };
     let status = group.status()?;
-    // A leader with room goes on taking records rather than wait for somebody.
+    // A leader that has disk space keeps accepting records rather than wait for a lagging follower.
     let is_worth_it = |follower: &FollowerDescription| {
         let is_near = follower.matched >= status.commit || kind.is_in_sync(follower.node);
         turn.admission.disk != DiskSpace::Enough || is_near && is_keen(follower.node, image, turn.peers)

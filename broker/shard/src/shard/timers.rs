@@ -1,41 +1,42 @@
-//! The shard's deadlines. A group that waits for nothing has none.
+//! The shard's timers. An idle group has none.
 
 use crate::limits::{STAGGER_INTERVAL, STAGGERED_AT_ONCE};
 use alloc::collections::BTreeSet;
 use raftline_proto::ids::GroupId;
 use raftline_proto::time::Monotonic;
 
-/// When what is due.
+/// The deadlines of a shard's groups and periodic tasks.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
     groups: BTreeSet<(Monotonic, GroupId)>,
-    /// Groups whose commit index is to be noted, and when. Invariant: `note_at` is `Some` exactly if there are any.
+    /// The groups whose commit hint must be saved at `note_at`. Invariant: `note_at` is `Some` exactly if there are
+    /// any.
     notes: BTreeSet<GroupId>,
     note_at: Option<Monotonic>,
     retention_at: Option<Monotonic>,
-    /// Groups whose leader here has to look at its followers again, and when. Invariant: as with the notes.
+    /// The groups whose in-sync check is due at `look_at`. Invariant: `look_at` is `Some` exactly if there are any.
     looks: BTreeSet<GroupId>,
     look_at: Option<Monotonic>,
-    /// Groups whose engines are due, and wait for their turn.
+    /// The groups whose Raft timer has expired, and that wait for the stagger limit.
     queued: BTreeSet<(Monotonic, GroupId)>,
-    /// When the present [`STAGGER_INTERVAL`] ends, and how many engines have had their turn in it.
+    /// The end of the current [`STAGGER_INTERVAL`], and the number of groups ticked in it.
     stagger: (Monotonic, usize),
 }
 
 impl Timers {
-    /// The earliest of all.
+    /// Returns the earliest deadline.
     pub fn first(&self) -> Option<Monotonic> {
         let group = self.groups.first().map(|(deadline, _)| *deadline);
         let queued = self.queued.first().map(|_| self.stagger.0);
         group.into_iter().chain(queued).chain(self.note_at).chain(self.retention_at).chain(self.look_at).min()
     }
 
-    /// How many plans there are.
+    /// Returns the number of scheduled items, for leak checks.
     pub fn len(&self) -> usize {
         self.groups.len() + self.queued.len() + self.notes.len() + self.looks.len()
     }
 
-    /// Moves a group's deadline.
+    /// Replaces a group's deadline `from` with `to`.
     pub fn rearm(&mut self, group: GroupId, from: Option<Monotonic>, to: Option<Monotonic>) {
         if let Some(deadline) = from {
             self.groups.remove(&(deadline, group));
@@ -45,7 +46,7 @@ impl Timers {
         }
     }
 
-    /// Takes a group that is due.
+    /// Takes one group whose deadline has passed.
     pub fn pop_group(&mut self, now: Monotonic) -> Option<GroupId> {
         let (deadline, group) = *self.groups.first()?;
         if deadline > now {
@@ -55,12 +56,12 @@ impl Timers {
         Some(group)
     }
 
-    /// The group's engine has been due since then.
+    /// Queues a group whose Raft timer expired at `since`.
     pub fn queue(&mut self, group: GroupId, since: Monotonic) {
         self.queued.insert((since, group));
     }
 
-    /// Takes the group that has waited longest and still `is_due` for that, unless enough have had their turn lately.
+    /// Takes the longest-queued group that still `is_due`, unless the current interval's limit is reached.
     pub fn pop_queued(
         &mut self,
         now: Monotonic,
@@ -79,51 +80,51 @@ impl Timers {
         None
     }
 
-    /// The group's commit index moved; all that moved by then are noted together.
+    /// Schedules saving the group's commit hint. All scheduled hints are saved together.
     pub fn want_note(&mut self, group: GroupId, at: Monotonic) {
         self.notes.insert(group);
         self.note_at.get_or_insert(at);
     }
 
-    /// Whether notes are due.
+    /// Returns whether the commit hints are due to be saved.
     pub fn pop_note(&mut self, now: Monotonic) -> bool {
         self.note_at.is_some_and(|at| at <= now)
     }
 
-    /// Takes the groups to note.
+    /// Takes the groups whose commit hint must be saved.
     pub fn take_notes(&mut self) -> BTreeSet<GroupId> {
         self.note_at = None;
         core::mem::take(&mut self.notes)
     }
 
-    /// The group's followers are to be looked at again; all that wait by then are looked at together.
+    /// Schedules another in-sync check for the group. All scheduled checks run together.
     pub fn want_look(&mut self, group: GroupId, at: Monotonic) {
         self.looks.insert(group);
         self.look_at.get_or_insert(at);
     }
 
-    /// Whether the group is among them.
+    /// Returns whether an in-sync check is scheduled for the group.
     pub fn wants_look(&self, group: GroupId) -> bool {
         self.looks.contains(&group)
     }
 
-    /// Whether looks are due.
+    /// Returns whether the in-sync checks are due.
     pub fn pop_look(&mut self, now: Monotonic) -> bool {
         self.look_at.is_some_and(|at| at <= now)
     }
 
-    /// Takes the groups to look at.
+    /// Takes the groups whose in-sync check is scheduled.
     pub fn take_looks(&mut self) -> BTreeSet<GroupId> {
         self.look_at = None;
         core::mem::take(&mut self.looks)
     }
 
-    /// Something may have to be let go later.
+    /// Schedules the retention timer to fire no later than `at`.
     pub fn want_retention(&mut self, at: Monotonic) {
         self.retention_at = Some(self.retention_at.map_or(at, |planned| planned.min(at)));
     }
 
-    /// Whether retention is due; if so, it is not planned any more.
+    /// Returns whether the retention timer has expired, and clears it if so.
     pub fn pop_retention(&mut self, now: Monotonic) -> bool {
         let due = self.retention_at.is_some_and(|at| at <= now);
         if due {

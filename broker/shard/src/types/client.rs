@@ -1,4 +1,4 @@
-//! What clients ask of a partition, and what they are told.
+//! Client requests to a partition, and their replies and errors.
 
 use super::{Assurance, CoordinatorError, CoordinatorReply};
 #[cfg(doc)]
@@ -14,172 +14,176 @@ use raftline_proto::ids::{
 use raftline_proto::time::{Monotonic, Timestamp};
 use raftline_raft::types::Role;
 
-/// Names a client's request until its [`Effect::Reply`]. The driver makes them, never twice in a process.
+/// Identifies a client's request until its [`Effect::Reply`]. The driver allocates ids, and never reuses one within a
+/// process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(pub u64);
 
-/// When a produce is answered.
+/// The point at which a produce is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// When a majority has it on stable storage: the default. Survives any minority and a power cut of all.
+    /// When a majority has fsynced the batch. This default survives the loss of any minority, and a power loss on all
+    /// brokers.
     Quorum,
-    /// When a majority has it in memory. A power cut of a majority may lose what was acknowledged last.
+    /// When a majority has the batch in memory. A power loss on a majority may lose the latest acknowledged batches.
     Memory,
-    /// When the leader has it on stable storage. May be lost when the leader is.
+    /// When the leader has fsynced the batch. It may be lost if the leader fails.
     Leader,
-    /// As soon as it has an offset. May be lost with the leader's process.
+    /// As soon as the batch has an offset. It may be lost if the leader's process dies.
     None,
 }
 
-/// A batch that a client wants appended: all but its bytes. The edge has validated it (checksum, counts, sizes).
+/// A request to append a batch, without the batch's bytes. The caller has validated its checksum, counts and sizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProduceRequest {
     pub request: RequestId,
     /// The partition's group.
     pub group: GroupId,
-    /// Append only if this replica leads in this very term: for who decided by what was in the log in that term.
+    /// If set, the batch is appended only while this replica leads in this term. State machines use it for writes based
+    /// on that term's log.
     pub in_term: Option<Term>,
-    /// The batch's facts.
+    /// The summary of the batch's header.
     pub batch: BatchInfo,
-    /// When to answer.
     pub durability: Durability,
-    /// When to give up waiting for the quorum: answered [`ProduceError::TimedOut`], outcome unknown.
+    /// When to stop waiting and reply [`ProduceError::TimedOut`], which leaves the outcome unknown.
     pub deadline: Monotonic,
 }
 
-/// A part of a machine's snapshot that its leader wants in the log.
+/// A request from a state machine's leader to append one part of its snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotWrite {
-    /// For the reply, which is that of a produce.
+    /// The id for the reply, which is the same as for a produce.
     pub request: RequestId,
     /// The partition's group.
     pub group: GroupId,
-    /// Append only if this replica leads in this very term.
+    /// The part is appended only while this replica leads in this term.
     pub in_term: Term,
-    /// Counts the parts, from 0.
+    /// The part's number, from 0.
     pub part: u32,
-    /// Whether the snapshot ends with it.
+    /// Whether this is the snapshot's last part.
     pub is_last: bool,
-    /// As the machine has it; at most 1 MiB.
+    /// The state machine's opaque data, at most 1 MiB.
     pub state: Arc<[u8]>,
-    /// When to give up waiting for the commit.
+    /// When to stop waiting for the commit.
     pub deadline: Monotonic,
 }
 
-/// Records that a client wants.
+/// A client's request to read records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
     pub request: RequestId,
     /// The partition's group.
     pub group: GroupId,
-    /// The first offset wanted.
+    /// The first offset to read.
     pub from: Offset,
-    /// Answer once this much is there.
+    /// The fetch waits until this many bytes are available.
     pub bytes_min: u64,
-    /// Answer with at most this much, but at least one whole batch.
+    /// The size limit of the reply, which always holds at least one whole batch.
     pub bytes_max: u64,
-    /// Answer with what there is by then, be it nothing.
+    /// When to reply with the available records, even if there are none.
     pub deadline: Monotonic,
     pub served_by: ServedBy,
-    /// The leader epoch that the client knows. Once the replica is in a later term the fetch is refused, even if it is already waiting: the
-    /// client would take records of that term for a sign of truncation.
+    /// The leader epoch that the client knows. The fetch fails once the replica is in a later term, even while it is
+    /// parked, because the client would take that term's records for a sign of truncation.
     pub known_term: Option<Term>,
 }
 
-/// Which replicas may answer a fetch. Each serves only what it knows to be committed.
+/// The replicas that may answer a fetch. Each serves only the records that it knows to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServedBy {
     Leader,
-    /// A follower too, while it has a leader and the offset is within its log (KIP-392). Its high watermark may be behind the leader's.
+    /// A follower may answer too, while it has a leader and the offset is within its log (KIP-392). Its high watermark
+    /// may lag.
     AnyReplica,
 }
 
-/// Records that are to be read from the log for a fetch.
+/// An order to read a fetch's records from the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogRead {
-    /// What is wanted.
     pub fetch: FetchRequest,
     /// The high watermark: nothing at or above it may be served.
     pub up_to: Offset,
-    /// Answer whatever there is, be it less than the fetch's `bytes_min`.
+    /// Whether to reply even if fewer than the fetch's `bytes_min` are available.
     pub force: bool,
     pub start_offset: Offset,
 }
 
-/// Up to where records are deleted.
+/// The bound of a record deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DeleteUpTo {
-    /// The records below this offset go.
+    /// Deletes the records below this offset.
     Offset(Offset),
-    /// All that is committed when the leader hears of it goes.
+    /// Deletes all records that are committed when the leader receives the request.
     HighWatermark,
 }
 
-/// Which offset is asked for.
+/// The offset that a client asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetQuery {
-    /// The first offset still there.
+    /// The log start offset.
     Earliest,
     /// The high watermark: the offset the next committed record will have.
     Latest,
-    /// The same, if the replica still leads in this term: so nobody else has led since that began.
+    /// The high watermark, only if the replica still leads in this term. That proves that no other replica has led
+    /// since the term began.
     LatestIn(Term),
     /// The first offset whose timestamp is this or later.
     AtOrAfter(Timestamp),
-    /// The first offset with the greatest timestamp there is.
+    /// The offset of the first record with the greatest timestamp.
     MaxTimestamp,
-    /// The offset after the last record of a term, or of the last one before it that wrote anything.
+    /// The offset after a term's last record, or after the last earlier record if the term wrote none.
     EndOfTerm(Term),
 }
 
-/// Which offset is looked for in the log.
+/// The criterion for an offset search in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FindBy {
-    /// The first one of this time or later.
+    /// The first record with this timestamp or a later one.
     AtOrAfter(Timestamp),
-    /// The first one of the latest time.
+    /// The first record with the greatest timestamp.
     MaxTimestamp,
-    /// The one after the last of a term, or of the last term before it that wrote anything.
+    /// The offset after a term's last record, or after the last earlier record if the term wrote none.
     EndOfTerm(Term),
 }
 
-/// Answers to requests.
+/// A shard's reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// To [`Event::Produce`].
+    /// The reply to [`Event::Produce`].
     Produced(Result<Produced, ProduceError>),
-    /// To [`Event::Fetch`], where nothing has to be read; data replies are made by the executor from [`Effect::Read`].
+    /// The reply to an [`Event::Fetch`] that reads nothing. The executor builds replies with records from
+    /// [`Effect::Read`].
     Fetched(Result<EmptyFetch, FetchError>),
-    /// To [`Event::ListOffset`] for the ends.
+    /// The reply to an [`Event::ListOffset`] for the log's start or end.
     Offset(Result<Offset, FetchError>),
-    /// To [`Event::Barrier`].
+    /// The reply to [`Event::Barrier`].
     Assured(Result<Assurance, FetchError>),
-    /// To [`Event::Coordinate`].
+    /// The reply to [`Event::Coordinate`].
     Coordinated(Result<CoordinatorReply, CoordinatorError>),
-    /// To [`Event::DeleteRecords`]: the first offset that is left.
+    /// The reply to [`Event::DeleteRecords`], with the new start offset.
     RecordsDeleted(Result<Offset, DeleteError>),
-    /// To [`Event::Describe`].
+    /// The reply to [`Event::Describe`].
     Described(Option<Box<ReplicaDescription>>),
-    /// To [`Event::ReadSnapshot`]: the log has no such part of a whole one.
+    /// The reply to [`Event::ReadSnapshot`] if the log has no complete snapshot with that part.
     NoSnapshot,
-    /// To [`Event::Transfer`]: how many hand-overs have begun.
+    /// The reply to [`Event::Transfer`], with the number of transfers that started.
     Transferring(usize),
 }
 
-/// A produce that was acknowledged.
+/// The acknowledgement of a produce.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Produced {
     /// The first record's offset.
     pub base_offset: Offset,
-    /// The partition's first offset when it was appended, or found.
+    /// The partition's start offset when the batch was appended, or recognised as a duplicate.
     pub start_offset: Offset,
-    /// The greatest timestamp of the batch, as it is in the log: for a duplicate, of the one that was there.
+    /// The batch's greatest timestamp as stored in the log. For a duplicate, it is the original batch's.
     pub max_timestamp: Timestamp,
-    /// The entry's term; for a duplicate, the term in which it was found.
+    /// The term of the entry that holds the batch.
     pub term: Term,
-    /// The replicas known to have it on stable storage now.
+    /// The replicas that are known to have fsynced the batch.
     pub durable_on: Vec<NodeId>,
-    /// Whether it was there already: a retry of an idempotent producer.
+    /// True if the batch was an idempotent producer's retry, and was already in the log.
     pub duplicate: bool,
 }
 
@@ -188,89 +192,89 @@ pub struct Produced {
 pub enum ProduceError {
     /// The group is not on this shard.
     UnknownGroup,
-    /// Another node leads, or none. Not appended here.
+    /// This replica is not the leader. The batch was not appended.
     NotLeader {
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
         /// This replica's term.
         term: Term,
     },
-    /// Leadership was lost before the quorum answered: the outcome is unknown; an idempotent retry is safe.
+    /// Leadership was lost before the acknowledgement. The outcome is unknown, and an idempotent retry is safe.
     LeadershipLost {
-        /// Who leads now, if known.
+        /// The new leader, if known.
         leader: Option<NodeId>,
     },
-    /// The quorum did not answer in time: the outcome is unknown; an idempotent retry is safe.
+    /// The deadline passed before the acknowledgement. The outcome is unknown, and an idempotent retry is safe.
     TimedOut,
-    /// Too much is waiting already. Not appended; try again later.
+    /// Too many requests are waiting. The batch was not appended, and can be retried later.
     Busy,
-    /// The disk is full. Not appended; try again when space is back.
+    /// The disk is full. The batch was not appended, and can be retried once space is freed.
     DiskFull {
         free_bytes: u64,
-        /// What has to be kept free.
+        /// The disk space that must stay free.
         reserve_bytes: u64,
     },
-    /// The batch is larger than the topic takes.
+    /// The batch exceeds the topic's size limit.
     TooLarge {
         batch_bytes: u32,
         /// The topic's `max.message.bytes`.
         bytes_max: u32,
     },
-    /// The producer's sequence numbers have a gap, or go back further than the last five batches.
+    /// The sequence number leaves a gap, or is older than the producer's last five batches.
     OutOfOrderSequence {
-        /// The next one expected.
+        /// The next expected sequence number.
         expected: u32,
         found: u32,
     },
-    /// A later instance of the producer has taken over.
+    /// An instance of the producer with a higher epoch has taken over.
     ProducerFenced {
-        /// The latest epoch.
+        /// The producer's latest epoch.
         current: u16,
         found: u16,
     },
-    /// The process is stopping. Not appended.
+    /// The broker is shutting down. The batch was not appended.
     Stopping,
 }
 
-/// A fetch answered without records.
+/// The reply to a fetch that returns no records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EmptyFetch {
-    /// The first offset still there.
+    /// The log start offset.
     pub start_offset: Offset,
     pub high_watermark: Offset,
 }
 
-/// Why records or an offset were not given.
+/// Why a fetch or an offset query failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchError {
     /// The group is not on this shard.
     UnknownGroup,
-    /// Another node leads, or none.
+    /// This replica is not the leader, or could not confirm that it is.
     NotLeader {
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
         /// This replica's term.
         term: Term,
     },
-    /// The offset is below the first, or beyond the log's end while a majority follows this leader.
+    /// The offset is below the start offset, or beyond the log end of a confirmed leader.
     OffsetOutOfRange {
         asked: Offset,
-        /// The first there.
+        /// The log start offset.
         start_offset: Offset,
-        /// One past the last committed.
+        /// The offset after the last committed record.
         high_watermark: Offset,
     },
-    /// This replica leads, and does not know yet how much is committed: nothing it could say now is sure.
+    /// This replica leads, but does not know the commit index yet, so its answer could be wrong.
     NotYet,
-    /// The end of a term was asked for that has not begun.
+    /// The query asks for the end of a term that has not started.
     UnknownTerm {
         asked: Term,
-        /// The leader's.
+        /// The leader's current term.
         term: Term,
     },
-    /// Too many fetches wait already.
+    /// Too many fetches or queries are already waiting.
     Busy,
-    /// The group's log failed; the text says why.
+    /// The replica was closed after a storage failure, for the given reason.
     Storage(String),
 }
 
@@ -279,9 +283,9 @@ pub enum FetchError {
 pub enum DeleteError {
     /// The group is not on this shard.
     UnknownGroup,
-    /// Another node leads, or none. Nothing was deleted.
+    /// This replica is not the leader. Nothing was deleted.
     NotLeader {
-        /// Who leads, if known.
+        /// The current leader, if known.
         leader: Option<NodeId>,
         /// This replica's term.
         term: Term,
@@ -289,56 +293,55 @@ pub enum DeleteError {
     /// The offset is above the high watermark. Nothing was deleted.
     OffsetOutOfRange {
         asked: Offset,
-        /// One past the last committed.
+        /// The offset after the last committed record.
         high_watermark: Offset,
     },
-    /// The topic's `cleanup.policy` is `compact` alone: its records go when a later one has their key.
+    /// The topic's `cleanup.policy` is only `compact`, which does not allow deleting records.
     CompactedOnly,
-    /// Leadership was lost before the quorum answered: the outcome is unknown; asking again is safe.
+    /// Leadership was lost before the commit. The outcome is unknown, and a retry is safe.
     LeadershipLost {
-        /// Who leads now, if known.
+        /// The new leader, if known.
         leader: Option<NodeId>,
     },
-    /// The quorum did not answer in time: the outcome is unknown; asking again is safe.
+    /// The deadline passed before the commit. The outcome is unknown, and a retry is safe.
     TimedOut,
-    /// Too much is waiting already. Nothing was deleted; try again later.
+    /// Too many requests are waiting. Nothing was deleted, and the request can be retried later.
     Busy,
-    /// The process is stopping. Nothing was deleted.
+    /// The broker is shutting down. Nothing was deleted.
     Stopping,
 }
 
-/// A group's state on this node.
+/// The state of this broker's replica of a group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaDescription {
     pub group: GroupId,
-    /// Topic and partition; `None` for the coordinator.
+    /// The topic and partition index, or `None` for the metadata group.
     pub partition: Option<(TopicId, PartitionIndex)>,
-    /// This replica's role.
     pub role: Role,
-    /// Whether it has lost its votes, or is in the place of a replica that had some, and adds nothing to a majority yet.
+    /// True if the replica lost its votes or replaces an earlier replica, and does not count towards a majority yet.
     pub is_joining: bool,
     pub term: Term,
     /// The leader, if known.
     pub leader: Option<NodeId>,
     /// The membership in force.
     pub membership: Membership,
-    /// While the voters change, and until that is known here to be committed: those of before. Else empty.
+    /// The previous voters, until this replica knows that the change of voters is committed. Otherwise empty.
     pub voters_before: Vec<NodeId>,
-    /// The last entry here.
+    /// The last entry of this replica's log.
     pub last: EntryId,
-    /// Committed through here.
+    /// The last committed entry.
     pub commit: Index,
-    /// On stable storage here through this entry.
+    /// The last entry that this replica has fsynced.
     pub durable: Index,
-    /// The first offset in the log.
+    /// The log start offset.
     pub start_offset: Offset,
-    /// One past the last committed record.
+    /// The offset after the last committed record.
     pub high_watermark: Offset,
-    /// One past the last appended record.
+    /// The offset after the last appended record.
     pub end_offset: Offset,
-    /// What the leader knows of its followers; empty elsewhere.
+    /// The leader's view of its followers. Empty on other replicas.
     pub followers: Vec<FollowerDescription>,
-    /// Why the group is closed here, if it failed.
+    /// The reason why the replica is closed, if it is.
     pub failure: Option<String>,
 }
 
@@ -346,22 +349,22 @@ pub struct ReplicaDescription {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerDescription {
     pub node: NodeId,
-    /// Known durable there through this entry.
+    /// The last entry that the follower is known to have fsynced.
     pub matched: Index,
-    /// How much of the leader's log it lacks, about. Only the executor knows, and fills it in.
+    /// The follower's approximate lag in bytes. Only the executor knows it, and fills it in.
     pub bytes_behind: u64,
-    /// How much it has of segments that are being shipped to it. That is not among what it lacks.
+    /// The bytes of shipped segments that the follower has stored. They do not count as lag.
     pub bytes_shipped: u64,
-    /// How fast it caught up lately; zero if it does not.
+    /// The follower's recent catch-up rate, or zero if it is not catching up.
     pub bytes_per_second: u64,
-    /// Entries sent to it and not acknowledged.
+    /// The bytes of entries sent to the follower and not yet acknowledged.
     pub in_flight_bytes: u64,
-    /// Whether the leader is finding out where their logs agree.
+    /// Whether the leader is probing for the point where their logs match.
     pub is_probed: bool,
-    /// Since when it has been asked without any answer.
+    /// The time since which the leader has been waiting for any response.
     pub asked_since: Option<Monotonic>,
-    /// Rejections, and waits that ran out, since it last acknowledged something new.
+    /// The number of rejections and timeouts since the follower last acknowledged a new entry.
     pub consecutive_errors: u16,
-    /// Whether its node answers.
+    /// Whether the follower's broker is up.
     pub alive: bool,
 }

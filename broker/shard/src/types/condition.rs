@@ -1,39 +1,39 @@
-//! What nodes tell each other of how they are.
+//! The health and capabilities that brokers report to each other in heartbeats.
 
 use alloc::vec::Vec;
 use raftline_proto::ids::GroupId;
 
-/// How a node is, as far as others have to know.
+/// A broker's self-reported health and capabilities.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// How many shards it has: group `g` is on shard `g % shards`. Zero if unknown.
+    /// The broker's number of shards, or zero if unknown. Group `g` is on shard `g % shards`.
     pub shards: u32,
-    /// Those that do not go on: their thread or their disk hangs. Ascending.
+    /// The shards whose thread or disk hangs, in ascending order.
     pub stuck: Vec<u32>,
-    /// Whether its disk is so full that it takes no records.
+    /// Whether the disk is too full to accept records.
     pub full: bool,
-    /// Whether its syncs have been slow for a while.
+    /// Whether fsyncs have been slow for a while.
     pub slow: bool,
-    /// It is about to stop: nothing is to be handed back to it.
+    /// Whether the broker is shutting down, and so must not receive leaderships.
     pub stopping: bool,
-    /// Whether its wall clock cannot be trusted: it lets no record go by age.
+    /// Whether the wall clock is distrusted, which pauses time-based retention.
     pub clock_off: bool,
-    /// Whether its replica of the coordinator group is closed: it opens no new partition.
+    /// Whether the broker's metadata replica is closed, so that it cannot open new partitions.
     pub metadata_closed: bool,
-    /// How many replicas it can hold. Zero if unknown.
+    /// The maximum number of replicas that the broker can hold, or zero if unknown.
     pub replicas_max: u32,
-    /// The highest feature level that it knows. Zero, of a version that tells none: the first.
+    /// The highest supported feature level. Versions that report none have zero here, and support level 1.
     pub feature_level_max: u32,
 }
 
 impl Condition {
-    /// Whether partitions are served there as well as anywhere.
+    /// Returns whether the broker is fully able to serve partitions.
     #[must_use]
     pub fn is_well(&self) -> bool {
         self.stuck.is_empty() && !self.full && !self.slow && !self.stopping
     }
 
-    /// Whether the replica of a group cannot be counted on although its node answers.
+    /// Returns whether the shard that holds `group` is stuck, even though its broker is up.
     #[must_use]
     pub fn is_stuck(&self, group: GroupId) -> bool {
         let shard = group.get().checked_rem(u64::from(self.shards));

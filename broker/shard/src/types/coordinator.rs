@@ -1,4 +1,4 @@
-//! What is asked of the coordinator, and what it answers.
+//! The controller's commands, replies and errors.
 
 use crate::config::Joined;
 use crate::image::schemas::SubjectImage;
@@ -11,118 +11,113 @@ use raftline_proto::access::AccessRecord;
 use raftline_proto::ids::{Incarnation, Index, NodeId, PartitionIndex, ProducerId, SchemaId, Term, TopicId};
 use raftline_proto::metadata::{BrokerRecord, Schema};
 
-/// What the coordinator is asked to do.
+/// A request for the controller to change or confirm the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CoordinatorCommand {
-    /// A broker tells where it is. Refused if its incarnation is not the one known.
+    /// Registers a broker's addresses. Rejected if the broker is registered with a different incarnation.
     RegisterBroker(BrokerRecord),
-    /// A broker is to be no part of the cluster any more.
+    /// Removes a broker from the cluster.
     RemoveBroker {
         node: NodeId,
-        /// By this disk alone: it may be back with another one when this is heard a second time.
+        /// The disk to remove. The broker may be back with another disk when a duplicate of this command arrives.
         incarnation: Incarnation,
         removal: Removal,
     },
-    /// A broker that knows nothing of the cluster yet is about to register.
+    /// Asks whether a broker with an empty disk may start and register.
     AdmitBroker { node: NodeId },
     /// Sets (`Some`) or resets (`None`) configs of a broker.
     AlterBroker { node: NodeId, configs: BTreeMap<String, Option<String>> },
-    /// Sets and removes users, ACLs and quotas: all of these, or none.
+    /// Sets and removes users, ACLs and quotas, atomically.
     ChangeAccess(Vec<AccessRecord>),
-    /// Others are to vote in the coordinator group.
+    /// Changes the number of metadata voters.
     CountVoters {
-        /// How many; odd.
+        /// The new number of voters, which must be odd.
         wanted: u32,
     },
-    /// A new topic.
+    /// Creates a new topic.
     CreateTopic {
-        /// Its name for ever, drawn at the edge (the shard has no chance).
+        /// The topic's permanent id. The caller generates it, because the shard has no source of randomness.
         id: TopicId,
-        /// What people call it.
         name: String,
-        /// How many partitions; `None`: the default.
+        /// The number of partitions, or `None` for the default.
         partitions: Option<u32>,
-        /// How many replicas; `None`: the default.
+        /// The replication factor, or `None` for the default.
         replication: Option<u32>,
-        /// Kafka's names.
+        /// The topic's configs, under Kafka's names.
         configs: BTreeMap<String, String>,
-        /// Where each partition's replicas are, instead of both numbers; empty: the coordinator places them.
+        /// Each partition's replicas, which override both counts. If empty, the controller places them.
         assignment: Vec<Vec<NodeId>>,
     },
-    /// A topic and its data go.
+    /// Deletes a topic and its data.
     DeleteTopic {
         name: String,
-        /// Only the topic of this id, not another one that has its name by now; `None`: whichever there is.
+        /// If set, the topic is deleted only if it has this id. Another topic may have taken the name since.
         id: Option<TopicId>,
     },
-    /// Set (`Some`) or reset to default (`None`) config entries.
-    AlterTopic {
-        name: String,
-        /// The entries to change.
-        configs: BTreeMap<String, Option<String>>,
-    },
-    /// More partitions.
+    /// Sets (`Some`) or resets (`None`) configs of a topic.
+    AlterTopic { name: String, configs: BTreeMap<String, Option<String>> },
+    /// Adds partitions to a topic.
     AddPartitions {
         name: String,
-        /// How many there shall be.
+        /// The number of partitions after the change.
         total: u32,
-        /// Where the replicas of each new one are; empty: the coordinator places them.
+        /// Each new partition's replicas. If empty, the controller places them.
         assignment: Vec<Vec<NodeId>>,
     },
-    /// A partition's replicas move.
+    /// Reassigns a partition's replicas.
     PlacePartition {
         name: String,
         index: PartitionIndex,
-        /// Where they are to be, the preferred leader first; none: where they were before what is under way.
+        /// The target replicas, with the preferred leader first. An empty list cancels the current reassignment.
         replicas: Vec<NodeId>,
-        /// One of them that is to keep no records.
+        /// A target replica that stores no records.
         witness: Option<NodeId>,
         pinning: Pinning,
     },
-    /// Who leads a partition reports that its replicas are where they were wanted.
+    /// A partition leader's report that a reassignment is complete.
     SettlePartition {
         id: TopicId,
         index: PartitionIndex,
-        /// Who alone votes and has a copy, ascending.
+        /// The voters, in ascending order. The group has no other members.
         voters: Vec<NodeId>,
-        /// That in which one of them leads.
+        /// The reporting leader's term.
         term: Term,
-        /// See [`raftline_proto::metadata::ReplicaChanges::wish`].
+        /// The completed assignment epoch: see [`raftline_proto::metadata::ReplicaChanges::wish`].
         wish: u64,
     },
-    /// A broker reports what has become of its own replica of a partition.
+    /// A broker's report that a replica must be rebuilt, or is ready to be added again.
     ReportReplica(RebuildStep),
-    /// A partition goes on with the log of one replica, whatever the others hold.
+    /// Recovers a partition from one replica's log, regardless of what the others hold.
     RecoverPartition {
         name: String,
         index: PartitionIndex,
         survivor: NodeId,
-        /// That replica's term. With zero the broker need not have one: the partition then begins again there, empty.
+        /// The survivor's term. With zero, the broker need not have a replica, and the partition restarts there empty.
         term: Term,
-        /// The last wish for the replicas that the operator has seen: so this is not done twice.
+        /// The last assignment epoch that the operator saw, which prevents a duplicate recovery.
         wish: u64,
     },
-    /// The coordinator group goes on with the log of the replica that is asked. Refused as busy until that leads.
+    /// Recovers the metadata group from the receiving replica's log. Fails as busy until that replica leads.
     RecoverCoordinator {
-        /// The disks of all brokers that do not answer. They are struck off.
+        /// The disks of all brokers that are down. They are removed from the cluster.
         lost: Vec<(NodeId, Incarnation)>,
     },
-    /// The metadata are written into their log now, however little has changed. Answered when that is committed.
+    /// Writes a metadata snapshot now, however little has changed. The reply follows its commit.
     SnapshotMetadata,
-    /// A block of producer ids that nobody else gets ([`crate::limits::PRODUCER_IDS_BLOCK`]): for a broker to give away.
+    /// Allocates a unique block of [`crate::limits::PRODUCER_IDS_BLOCK`] producer ids for a broker to hand out.
     AllocateProducerIds,
-    /// The cluster may write what is newer, if all brokers know it.
+    /// Raises the feature level, if all brokers support the new one.
     RaiseFeatureLevel {
-        /// Zero: the highest that all brokers know.
+        /// The new level. Zero means the highest that all brokers support.
         level: u32,
     },
-    /// Schemas change, if those subjects are still as they were when that was decided.
+    /// Changes schemas, if the subjects that the change was validated against are unchanged.
     ChangeSchemas {
-        /// By name. One of which nothing is known is [`SubjectImage::default`].
+        /// The expected state of those subjects, by name. A missing subject is [`SubjectImage::default`].
         judged: BTreeMap<String, SubjectImage>,
         change: SchemaChange,
     },
-    /// Changes nothing, and tells through which entry everything is committed by now.
+    /// Changes nothing, and returns the index through which the metadata is committed.
     ConfirmMetadata,
 }
 
@@ -132,7 +127,7 @@ pub struct RebuildStep {
     pub id: TopicId,
     pub index: PartitionIndex,
     pub node: NodeId,
-    /// The last wish for the replicas that the broker knows. A report under any other than the present one changes nothing.
+    /// The last assignment epoch that the broker knows. A report for any epoch but the current one is ignored.
     pub wish: u64,
     pub fate: ReplicaFate,
 }
@@ -140,16 +135,16 @@ pub struct RebuildStep {
 /// Why a broker is removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Removal {
-    /// It is not needed. It must have no replicas.
+    /// The broker is no longer needed. It must have no replicas.
     Drained,
-    /// Its disk is lost: the replicas on it are given up, and it may come back with another one.
+    /// The broker's disk is lost. Its replicas are given up, and it may return with a new disk.
     Lost,
-    /// The same, and the records are given up, too, of which it had the only copy.
+    /// Like `Lost`, and the operator also accepts losing the records of which the disk had the only copy.
     LostWithRecords,
 }
 
 impl Removal {
-    /// As both protocols say it.
+    /// Converts the two flags with which both protocols encode a removal.
     #[must_use]
     pub const fn from_flags(is_lost: bool, accepts_loss: bool) -> Self {
         match (is_lost, accepts_loss) {
@@ -160,212 +155,207 @@ impl Removal {
     }
 }
 
-/// Whether the coordinator may give a partition another preferred leader, to spread leaders over the brokers.
+/// Whether the controller may change a partition's preferred leader to balance leaders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pinning {
-    /// It may not: an operator has chosen the first replica.
+    /// An operator chose the first replica, so the controller must keep it.
     Pinned,
-    /// It may.
+    /// The controller may choose another preferred leader.
     Unpinned,
-    /// As before.
+    /// The partition keeps its current setting.
     Unchanged,
 }
 
-/// Why a broker has no replica that takes part.
+/// The reason why a broker has no working replica of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicaFate {
-    /// It is closed, since bytes of it are lost: the group is to go on without it.
+    /// The replica is closed because of corruption, and the group should remove it.
     Damaged,
-    /// Its leader says that it comes with an old log, which may hold values whose tombstones are gone. Since feature level 8.
+    /// The leader reports that the replica joined with an old log, which may hold values whose tombstones are gone.
+    /// Since feature level 8.
     Outdated,
-    /// The group has settled without it, and the broker has let go of whatever it had: it is to get a new one.
+    /// The group has settled without the replica, and the broker has deleted it. The broker should get a new one.
     Gone,
 }
 
-/// What happens to schemas and subjects.
+/// A change to the schema registry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SchemaChange {
-    /// A subject gets a version.
+    /// Adds a version to a subject.
     Register {
         subject: String,
         version: u32,
-        /// `None`: that which it has in the subject's context, or the next one.
+        /// The schema's id. `None` reuses its id in the subject's context, or allocates the next one.
         id: Option<SchemaId>,
         schema: Arc<Schema>,
     },
-    /// Versions are marked as deleted.
+    /// Soft-deletes versions of a subject.
     Delete { subject: String, versions: Vec<u32> },
-    /// Versions go for good, and what is set for the subject with the last of them.
+    /// Deletes versions permanently. Deleting the last one also deletes the subject's settings.
     Remove { subject: String, versions: Vec<u32> },
-    /// What is set for a subject from now on.
+    /// Replaces a subject's settings.
     Configure { subject: String, configs: BTreeMap<String, String> },
 }
 
-/// What the coordinator did.
+/// The result of a successful controller command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CoordinatorReply {
-    /// Committed.
+    /// The change is committed.
     Done,
-    /// It may begin, after this if the node was part of the cluster before.
+    /// The broker may start. If it was a member before, it starts from the given metadata position.
     Admitted(Option<Joined>),
-    /// A topic was made.
+    /// The topic was created.
     TopicCreated {
         id: TopicId,
-        /// How many partitions it has.
+        /// The topic's number of partitions.
         partitions: u32,
     },
-    /// A producer id.
+    /// The first producer id of the allocated block.
     ProducerId(ProducerId),
-    /// What the cluster may write.
+    /// The cluster's feature level after the command.
     FeatureLevel(u32),
-    /// A version of a subject is of the schema with this id.
+    /// The version was registered with this schema id.
     SchemaRegistered(SchemaId),
-    /// Everything is committed through here, by all that was asked for before.
+    /// The metadata is committed through this index, which covers all earlier commands.
     Through(Index),
 }
 
-/// Why the coordinator did not do it.
+/// Why a controller command failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CoordinatorError {
-    /// No user, ACL or quota can be like that.
+    /// A user, ACL or quota is invalid.
     InvalidAccess { why: String },
-    /// Another node leads the coordinator group, or none.
+    /// This broker is not the controller.
     NotLeader {
-        /// Who leads, if known.
+        /// The current controller, if known.
         leader: Option<NodeId>,
     },
-    /// Leadership was lost or time ran out before the commit: the outcome is unknown.
+    /// Leadership was lost or the deadline passed before the commit, so the outcome is unknown.
     OutcomeUnknown,
-    /// Too much is waiting.
+    /// The controller cannot accept the command now, and it can be retried.
     Busy,
-    /// There is one of that name.
+    /// A topic with this name already exists.
     TopicExists { name: String },
-    /// There is none of that name.
+    /// No topic with this name exists.
     UnknownTopic { name: String },
-    /// The topic has fewer partitions.
+    /// The topic has no partition with this index.
     UnknownPartition {
         name: String,
         index: PartitionIndex,
-        /// How many it has.
+        /// The topic's number of partitions.
         partitions: u32,
     },
-    /// No replica of the partition is on its way: there is nothing to take back.
+    /// The partition has no reassignment to cancel.
     NothingMoves { name: String, index: PartitionIndex },
-    /// Not a legal topic name; says why.
+    /// The name is not a legal topic name.
     InvalidTopicName {
         name: String,
-        /// What is wrong with it.
+        /// The rule that the name violates.
         reason: &'static str,
     },
-    /// The brokers keep it for themselves.
+    /// The operation is not allowed on an internal topic.
     InternalTopic {
         name: String,
-        /// Why it is not to be touched.
+        /// Why the operation is not allowed.
         reason: &'static str,
     },
-    /// Out of range.
+    /// The number of partitions is out of range.
     InvalidPartitions {
         asked: u32,
-        /// The least that is possible.
+        /// The smallest allowed number.
         min: u32,
-        /// The most that is possible.
+        /// The largest allowed number.
         max: u32,
     },
-    /// More replicas than brokers, or zero.
+    /// The replication factor is zero, or exceeds the number of brokers.
     InvalidReplication {
         asked: u32,
-        /// How many brokers are registered and not cordoned.
+        /// The number of registered brokers that are not cordoned.
         brokers: u32,
     },
-    /// The replicas cannot be where they are wanted.
+    /// The requested replica assignment is not possible.
     InvalidAssignment {
-        /// What is wrong.
+        /// A description of the problem.
         why: String,
     },
-    /// The feature level cannot be raised, or is too low for what is wanted.
+    /// The feature level cannot be raised, or is too low for the command.
     InvalidFeatureLevel {
-        /// Why not, and what to do.
+        /// The cause and the next step.
         why: String,
     },
-    /// Not a config that can be set so.
-    InvalidConfig {
-        /// The config's name.
-        name: String,
-        value: String,
-        /// What is wrong with it.
-        fault: ConfigFault,
-    },
-    /// A broker would have more replicas than it can hold.
+    /// A config's name or value is invalid.
+    InvalidConfig { name: String, value: String, fault: ConfigFault },
+    /// A broker would exceed its replica limit.
     BrokerFull {
         node: NodeId,
-        /// How many it has.
+        /// The number of replicas that the broker has.
         held: u64,
-        /// How many it would get.
+        /// The number of replicas that would be added.
         asked: u64,
-        /// How many are kept for the topic of the consumer groups, which is not there yet.
+        /// The number reserved for the consumer offsets topic, which does not exist yet.
         kept: u64,
-        /// How many it can hold.
+        /// The broker's replica limit.
         max: u64,
     },
-    /// Some of what a change of schemas was judged by is not as it was: to be judged anew.
+    /// A subject changed after the schema change was validated, so it must be validated again.
     SchemasChanged,
-    /// A version of a subject cannot go, since other schemas name it.
+    /// A subject version cannot be deleted, because other schemas reference it.
     SchemaReferenced { subject: String, version: u32 },
-    /// A schema names a version of a subject that there is not (any more).
+    /// A schema references a subject version that does not exist.
     UnknownReference { subject: String, version: u32 },
-    /// Another schema has the id.
+    /// Another schema already has this id.
     SchemaIdTaken { id: SchemaId },
-    /// The node is registered with another disk: it was emptied or swapped.
+    /// The broker is registered with a different disk, so its data directory was emptied or swapped.
     IncarnationMismatch {
         node: NodeId,
-        /// The disk known.
+        /// The registered disk's id.
         known: Incarnation,
-        /// The disk that asked.
+        /// The disk id in the request.
         found: Incarnation,
     },
-    /// No broker of this number is registered.
+    /// No broker with this id is registered.
     UnknownBroker { node: NodeId },
-    /// The node had this disk and was removed with it.
+    /// The broker was removed from the cluster together with this disk.
     DiskRemoved { node: NodeId, incarnation: Incarnation },
     /// A broker cannot be removed.
     InvalidRemoval {
         node: NodeId,
-        /// Why not, and what to do.
+        /// The cause and the next step.
         why: String,
     },
-    /// A group cannot be recovered so, or need not be.
+    /// The requested recovery is impossible or unnecessary.
     InvalidRecovery {
-        /// Why not, and what to do.
+        /// The cause and the next step.
         why: String,
     },
-    /// So many cannot vote in the coordinator group.
+    /// The metadata group cannot have this number of voters.
     InvalidVoters {
         asked: u32,
-        /// Why not, and what would do.
+        /// The cause and the valid values.
         why: String,
     },
-    /// A text is too long or the cluster has too many of something.
+    /// A length or a count exceeds its limit.
     LimitExceeded {
         what: &'static str,
-        /// How much was asked.
+        /// The requested length or count.
         asked: u64,
         max: u64,
     },
 }
 
-/// What is wrong with a config entry.
+/// The problem with a config entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigFault {
-    /// There is no config of that name.
+    /// No config with this name exists.
     Unknown {
-        /// The names that there are.
+        /// The valid config names, separated by commas.
         names: String,
     },
-    /// There is, but not with this value: says why, and what would be right.
+    /// The value is invalid. The text gives the reason and the valid values.
     Value(String),
 }
 
-/// For people: what was asked, what was found and what to do next.
+/// Formats the error for users, with its cause and the next step.
 impl fmt::Display for CoordinatorError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -383,15 +373,15 @@ impl fmt::Display for CoordinatorError {
             Self::Busy => {
                 formatter.write_str("the broker is overloaded; nothing was done: try again in a moment")
             }
-            Self::TopicExists { name } => write!(formatter, "there is a topic `{}` already", Shown(name)),
+            Self::TopicExists { name } => write!(formatter, "topic `{}` already exists", Shown(name)),
             Self::UnknownTopic { name } => write!(
                 formatter,
-                "there is no topic `{}`: create it, or check its spelling with `raftline topic list`",
+                "topic `{}` does not exist: create it, or check its spelling with `raftline topic list`",
                 Shown(name)
             ),
             Self::UnknownPartition { name, index, partitions } => write!(
                 formatter,
-                "there is no partition {}/{index}: the topic has {partitions}, counted from 0",
+                "partition {}/{index} does not exist: the topic has {partitions} partitions, numbered from 0",
                 Shown(name)
             ),
             Self::NothingMoves { name, index } => write!(
@@ -406,7 +396,10 @@ impl fmt::Display for CoordinatorError {
                 write!(formatter, "`{}` is an internal topic: {reason}", Shown(name))
             }
             Self::InvalidPartitions { asked, min, max } => {
-                write!(formatter, "{asked} partitions are not possible here: ask for {min} to {max}")
+                write!(
+                    formatter,
+                    "the topic cannot have {asked} partitions: the number must be from {min} to {max}"
+                )
             }
             Self::InvalidAssignment { why } => {
                 write!(formatter, "invalid replica assignment: {why}")
@@ -414,9 +407,10 @@ impl fmt::Display for CoordinatorError {
             Self::InvalidFeatureLevel { why } => formatter.write_str(why),
             Self::InvalidReplication { asked, brokers } => write!(
                 formatter,
-                "{asked} replicas are not possible: {brokers} brokers are registered and not cordoned; ask for 1 to {brokers}"
+                "the topic cannot have {asked} replicas: {brokers} brokers are registered and not cordoned, so \
+                 the number must be from 1 to {brokers}"
             ),
-            // Kafka's own words: people look them up.
+            // These two match Kafka's wording, which users search for.
             Self::InvalidConfig { name, fault: ConfigFault::Unknown { names }, .. } => {
                 write!(formatter, "Unknown topic config name: {}. There are {names}", Shown(name))
             }
@@ -430,16 +424,16 @@ impl fmt::Display for CoordinatorError {
             ),
             Self::DiskRemoved { node, incarnation } => write!(
                 formatter,
-                "node {node} was removed from the cluster, and its disk {incarnation} with it: give it an \
-                 empty data directory, and have it join again"
+                "node {node} was removed from the cluster together with its disk {incarnation}: start it with an \
+                 empty data directory to join again"
             ),
             Self::UnknownBroker { node } => {
                 write!(formatter, "there is no broker {node}: `raftline cluster nodes` lists them")
             }
             Self::InvalidRemoval { node, why } => {
-                write!(formatter, "broker {node} cannot be given up: {why}")
+                write!(formatter, "broker {node} cannot be removed: {why}")
             }
-            Self::InvalidRecovery { why } => write!(formatter, "the recovery is refused: {why}"),
+            Self::InvalidRecovery { why } => write!(formatter, "the recovery was rejected: {why}"),
             Self::InvalidAccess { why } => formatter.write_str(why),
             Self::InvalidVoters { asked, why } => {
                 write!(formatter, "the metadata group cannot have {asked} voters: {why}")
@@ -478,7 +472,7 @@ impl fmt::Display for CoordinatorError {
     }
 }
 
-/// A name as a client sent it, fit for a message: without control characters, and not longer than 80 characters.
+/// Displays a client-supplied name safely in a message: escaped, and truncated to 80 characters.
 #[derive(Clone, Copy, Debug)]
 pub struct Shown<'a>(pub &'a str);
 

@@ -1,4 +1,4 @@
-//! What a shard wants done.
+//! The effects that a shard asks its executor to perform.
 
 #[cfg(doc)]
 use super::Event;
@@ -18,155 +18,152 @@ use raftline_proto::ids::{
 use raftline_proto::time::Timestamp;
 use raftline_raft::types::{LogStart, Message, Role, Urgency};
 
-/// What to do, in order.
+/// An action for the executor. Effects must be performed in order.
 #[derive(Clone, Debug)]
 pub enum Effect<P> {
     /// Open or create the group's log; answer with [`Event::Replay`]s and [`Event::Opened`], or [`Event::Failed`].
     Open {
         group: GroupId,
-        /// How to store it.
+        /// The log's storage settings.
         config: LogConfig,
     },
-    /// The group's storage settings changed.
+    /// Change the group's storage settings.
     Configure {
         group: GroupId,
-        /// How to store it from now on.
+        /// The new storage settings.
         config: LogConfig,
     },
-    /// Take note, with the next sync, that no image counts any more that is older than this entry of the coordinator's. A later start says it to
-    /// [`crate::Shard::found`].
+    /// Record, with the next sync round, that images older than this metadata index must be ignored. The next start
+    /// passes the index to [`crate::Shard::found`].
     Followed { through: Index },
-    /// Close the group's log and delete its directory: its topic was deleted by a committed decision.
+    /// Close the group's log and delete its directory, as the committed metadata requires.
     Delete {
         group: GroupId,
-        /// The coordinator's entry through which that is known. To be durable before the directory goes: a later start says
-        /// it to [`crate::Shard::found`].
+        /// The metadata index that justifies the deletion. It must be durable before the directory is deleted, and the
+        /// next start passes it to [`crate::Shard::found`].
         followed: Index,
     },
-    /// Save the hard state with the next sync; answer [`Event::HardStateDurable`].
-    SaveHardState {
-        group: GroupId,
-        /// What to save.
-        hard_state: HardState,
-    },
-    /// Save the commit index with some later sync, as a hint for the next start. No answer.
+    /// Save the hard state with the next sync round; answer [`Event::HardStateDurable`].
+    SaveHardState { group: GroupId, hard_state: HardState },
+    /// Save the commit index with some later sync round, as a hint for the next start. There is no answer.
     NoteCommit {
         group: GroupId,
-        /// Committed through here.
+        /// The last committed entry.
         commit: Index,
     },
-    /// Append one entry as the leader: stamp base offset and leader epoch into a data payload, encode the others
-    /// from their body. Answer [`Event::LogDurable`] after the sync, or [`Event::AppendFailed`].
+    /// Append one entry as the leader. A data payload is stamped with its base offset and leader epoch, and other
+    /// entries are encoded from their body. Answer [`Event::LogDurable`] after the fsync, or [`Event::AppendFailed`].
     Append {
         /// The entry; the header names the group.
         entry: EntryInfo,
         /// The record batch of a data entry.
         payload: Option<P>,
     },
-    /// Append a leader's entries, byte for byte. Answers as above.
+    /// Append a leader's entries, byte for byte. The answers are the same as for `Append`.
     Accept {
         group: GroupId,
         /// The headers of the entries to append.
         entries: Vec<EntryHeader>,
-        /// How many bytes of the payload come before them.
+        /// The number of payload bytes before the first of these entries.
         skip_bytes: u64,
         /// The encoded entries.
         payload: P,
     },
-    /// Cut the log before this entry.
+    /// Remove the end of the log.
     Truncate {
         group: GroupId,
-        /// The first entry to go.
+        /// The first entry to remove.
         from: Index,
     },
-    /// Throw the log away and begin anew.
+    /// Discard the log and start a new one.
     Reset {
         group: GroupId,
-        /// Where the new one starts.
+        /// Where the new log starts.
         start: LogStart,
-        /// The membership in force there, unless that is the one that the group began with.
+        /// The membership in force at `start`, or `None` if it is the group's initial one.
         membership: Option<Box<Membership>>,
     },
-    /// Send entries `[from, up_to)` to a peer, as many whole ones as fit `bytes_max` but at least one, with `message`
-    /// (an append). Answer [`Event::Replicated`].
+    /// Send a peer the append `message` with the entries `[from, up_to)`: as many whole entries as fit in `bytes_max`,
+    /// but at least one. Answer [`Event::Replicated`].
     Replicate {
         group: GroupId,
         to: NodeId,
         /// The first entry to send.
         from: Index,
-        /// One past the last; equal to `from` for a bare append.
+        /// The index after the last entry to send. Equal to `from` for an empty append.
         up_to: Index,
-        /// How much to send.
+        /// The size limit for the entries.
         bytes_max: u64,
-        /// The append that carries them.
+        /// The append message that carries the entries.
         message: Message,
-        /// Whether a gap goes in the place of each batch: the peer is a witness.
+        /// Whether to send a gap entry in place of each batch, because the peer is a witness.
         headers_only: bool,
         urgency: Urgency,
     },
-    /// Send a message to a peer's replica of the group. Votes and their like go ahead of bulk. An
-    /// [`AppendReply`](Message::AppendReply) that says "matched" vouches for the entries of every earlier effect: they
-    /// are in the log, if not on stable storage, before it leaves; if the disk refused them, it does not leave.
+    /// Send a message to a peer's replica of the group. Votes and similar messages overtake bulk data. An
+    /// [`AppendReply`](Message::AppendReply) that reports a match vouches for the entries of all earlier effects. They
+    /// must be written, though not necessarily fsynced, before it is sent, and it must be dropped if the disk rejected
+    /// them.
     Send { group: GroupId, to: NodeId, message: Message, urgency: Urgency },
     /// Send a side message to a peer's replica of the group.
     SendSide { group: GroupId, to: NodeId, message: SideMessage },
-    /// Go a step in the repair of a damaged log.
+    /// Perform one step of the repair of a corrupt log.
     Repair { group: GroupId, order: RepairOrder<P> },
-    /// Go a step in shipping segments to or from a peer.
+    /// Perform one step of shipping segments to or from a peer.
     Ship { group: GroupId, peer: NodeId, order: ShipOrder<P> },
-    /// Answer a client.
+    /// Send a reply to a client's request.
     Reply { request: RequestId, reply: Reply },
-    /// Answer a fetch with the bytes of whole entries from the one that holds `from` up to the last entry that ends
-    /// at or below `up_to`. If it is not forced and there is less than `bytes_min`, answer [`Event::ReadShort`].
+    /// Answer a fetch with whole entries, from the one that holds `from` through the last that ends at or below
+    /// `up_to`. If the read is not forced and finds fewer than `bytes_min`, answer [`Event::ReadShort`] instead.
     Read(LogRead),
-    /// Answer a query for an offset that only the log knows, looking below `up_to` only.
+    /// Answer an offset query by searching the log between `from` and `up_to`.
     FindOffset {
         /// The request to answer.
         request: RequestId,
         group: GroupId,
         by: FindBy,
-        /// The first offset that readers are given: no record below is meant.
+        /// The start offset. Records below it are ignored.
         from: Offset,
         /// The high watermark.
         up_to: Offset,
     },
-    /// Answer with a part of a machine's snapshot.
+    /// Answer a request with one part of a state machine's snapshot.
     ReadSnapshot {
         /// The request to answer.
         request: RequestId,
         group: GroupId,
-        /// The entry that holds it. It is committed.
+        /// The committed entry that holds the part.
         index: Index,
     },
-    /// Say which records retention no longer covers, going by this log: [`Event::Appraised`]. Changes nothing.
+    /// Find the records that are beyond the retention limits, without changing the log. Answer [`Event::Appraised`].
     Appraise {
         group: GroupId,
-        /// Segments whose newest record is older than this are not covered,
+        /// Segments whose newest record is older than this have expired.
         older_than: Option<Timestamp>,
-        /// nor are the oldest ones while more than this would be left,
+        /// The oldest segments have expired as long as more than this many bytes would remain.
         bytes_max: Option<u64>,
-        /// unless they hold an entry at or above this index.
+        /// Segments that hold an entry at or above this index never expire.
         up_to: Index,
     },
-    /// Let go of whole segments that hold deleted records only. Answer [`Event::Trimmed`] once that is durable, and
-    /// [`Event::TrimHeld`] if more would go but for `kept_from`.
+    /// Remove whole segments that hold only deleted records. Answer [`Event::Trimmed`] once that is durable, and
+    /// [`Event::TrimHeld`] if `kept_from` prevented removing more.
     Trim {
         group: GroupId,
-        /// What may go.
+        /// The bounds of the removal.
         trim: Trim,
     },
-    /// Say how much of the log is compacted: [`Event::Surveyed`].
+    /// Measure how much of the log is compacted. Answer [`Event::Surveyed`].
     Survey { group: GroupId },
-    /// Compact the log by this rule, whose `through` is committed and durable here. That takes long and belongs on another
-    /// thread, one job at a time. Answer [`Event::Compacted`] or [`Event::CompactionFailed`], once.
+    /// Compact the log by this rule, whose `through` is committed and durable here. Jobs are slow, and should run one
+    /// at a time on another thread. Answer once, with [`Event::Compacted`] or [`Event::CompactionFailed`].
     Compact {
         group: GroupId,
-        /// What to keep.
+        /// The rule that determines which records are kept.
         rule: CompactionRule,
     },
-    /// The metadata changed: publish this image to the node and its other shards (shard 0 only).
+    /// Publish a new metadata image to the broker and its other shards. Only shard 0 emits this.
     PublishImage(Arc<MetadataImage>),
-    /// What this node knows of a group's leader changed.
+    /// Reports a change of a group's leader, term or local role.
     LeaderChanged {
         group: GroupId,
         term: Term,
@@ -175,32 +172,33 @@ pub enum Effect<P> {
         /// This replica's role.
         role: Role,
     },
-    /// This replica has committed its first entry as the leader of a term. For people.
+    /// Reports, for operators, that this replica committed its first entry as the leader of a term.
     FirstCommit { group: GroupId, term: Term },
-    /// This node is stopping, and takes no more records for a group that it leads. For people.
+    /// Reports, for operators, that a stopping broker no longer accepts records for a group that it leads.
     HandingOver { group: GroupId },
     /// Fails this turn's further appends to the log as a full disk would. Answered by [`Event::AppendFailed`].
     RefuseAppends { group: GroupId },
     /// This replica leads a partition that is to lose copies. Before it does, the logs on `nodes` must be read in full and found intact.
     /// Answered by [`Event::CopiesVerified`], unless the assignment or the leader changes first.
     VerifyCopies(Box<CopyCheck>),
-    /// The replica was closed: its log failed, or something impossible happened.
+    /// Reports that the replica was closed after a storage error or a broken invariant.
     Closed { group: GroupId, reason: String },
-    /// This replica leads the group, and these replicas are in sync now, itself among them (`partition/in_sync.rs`).
+    /// Reports the in-sync replicas of a group that this replica leads, including itself (`partition/in_sync.rs`).
     InSync {
         group: GroupId,
-        /// The term that it leads.
+        /// The term in which this replica leads.
         term: Term,
-        /// Who, in the order of their numbers.
+        /// The in-sync replicas, sorted by node id.
         nodes: Vec<NodeId>,
     },
-    /// This replica leads the group, and these others lack so many of its entries. Those that lack none are left out. For people.
+    /// Reports, for operators, how many entries each lagging follower of this leader lacks.
     Behind { group: GroupId, nodes: Vec<(NodeId, u64)> },
-    /// Have the cluster's coordinator decide this, wherever it is, and again until it has. Nobody waits for the answer.
+    /// Send a command to the controller, wherever it is, and retry until it is decided. Nothing waits for the reply.
     Report(Box<CoordinatorCommand>),
-    /// Something that cannot happen did. Show it to the operator.
+    /// Reports a broken invariant, which must be shown to the operator.
     Alarm { group: GroupId, alarm: ShardAlarm },
-    /// Answer to [`Event::Drain`]: nothing here leads any more and no request is parked, or waiting longer is useless.
+    /// The answer to [`Event::Drain`]: the shard leads no group and has no parked request, or further waiting is
+    /// useless.
     Drained,
 }
 
@@ -212,7 +210,7 @@ pub struct CopyCheck {
     pub index: PartitionIndex,
     /// The epoch of the assignment that lowers it: see [`raftline_proto::metadata::ReplicaChanges::wish`].
     pub assignment: u64,
-    /// The term in which the asking replica leads.
+    /// The term in which the requesting replica leads.
     pub term: Term,
     pub nodes: Vec<NodeId>,
 }

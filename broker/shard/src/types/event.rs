@@ -1,4 +1,4 @@
-//! What happens to a shard.
+//! The events that a shard handles.
 
 #[cfg(doc)]
 use super::Effect;
@@ -16,38 +16,39 @@ use raftline_proto::ids::{EntryId, EntryRange, GroupId, HardState, Index, NodeId
 use raftline_proto::time::Monotonic;
 use raftline_raft::types::{LogStart, Message, Replicated};
 
-/// What happened.
+/// An input to a shard: a request, a peer's message, or the result of an effect.
 #[derive(Clone, Debug)]
 pub enum Event<P> {
     /// The shard's deadline may have passed.
     Tick,
-    /// A client wants a batch appended.
+    /// A client's request to append a batch.
     Produce {
-        /// All but the batch itself,
+        /// The request, without the batch's bytes.
         produce: ProduceRequest,
-        /// and the batch.
+        /// The bytes of the batch.
         payload: P,
     },
-    /// A client wants records.
+    /// A client's request to read records.
     Fetch(FetchRequest),
-    /// A client wants to know an offset.
+    /// A client's offset query, which needs a confirmed leader.
     ListOffset {
         request: RequestId,
         /// The partition's group.
         group: GroupId,
         query: OffsetQuery,
     },
-    /// The same as this replica knows it, whether it leads or not.
+    /// An offset query that is answered from this replica's local state, even on a follower.
     PeekOffset { request: RequestId, group: GroupId, query: OffsetQuery },
-    /// A client is about to read here. Answered [`Reply::Assured`](super::Reply::Assured) once this replica has applied all that is committed by now.
+    /// A read barrier. Answered with [`Reply::Assured`](super::Reply::Assured) once this replica has applied every
+    /// entry that is committed now.
     Barrier {
         request: RequestId,
         group: GroupId,
-        /// The weakest that will do.
+        /// The weakest assurance that the reader accepts.
         assurance: Assurance,
     },
-    /// A client wants the oldest records of a partition gone. Answered [`Reply::RecordsDeleted`] once a majority of the
-    /// replicas knows; every replica follows.
+    /// A client's request to delete a partition's oldest records. Answered with [`Reply::RecordsDeleted`] once the
+    /// deletion is committed.
     ///
     /// [`Reply::RecordsDeleted`]: super::Reply::RecordsDeleted
     DeleteRecords {
@@ -55,150 +56,139 @@ pub enum Event<P> {
         /// The partition's group.
         group: GroupId,
         up_to: DeleteUpTo,
-        /// When to give up waiting for the commit.
+        /// When to stop waiting for the commit.
         deadline: Monotonic,
     },
-    /// The leader of the state machine over a partition wants a part of its snapshot in the log. Answered [`Reply::Produced`].
+    /// A state machine's request to append a part of its snapshot. Answered with [`Reply::Produced`].
     ///
     /// [`Reply::Produced`]: super::Reply::Produced
     WriteSnapshot(SnapshotWrite),
-    /// It wants a part of the last whole one. Answered by [`Effect::ReadSnapshot`], or [`Reply::NoSnapshot`].
+    /// A state machine's request for a part of its last complete snapshot. Answered by [`Effect::ReadSnapshot`] or
+    /// [`Reply::NoSnapshot`].
     ///
     /// [`Reply::NoSnapshot`]: super::Reply::NoSnapshot
     ReadSnapshot {
         request: RequestId,
         /// The partition's group.
         group: GroupId,
-        /// Which part, from 0.
+        /// The part's number, from 0.
         part: u32,
     },
-    /// A client, a tool or a broker wants something of the coordinator (group 0).
+    /// A command to the controller, from a client, a tool or a broker.
     Coordinate {
         request: RequestId,
         command: CoordinatorCommand,
-        /// When to give up waiting for the commit.
+        /// When to stop waiting for the commit.
         deadline: Monotonic,
     },
-    /// A client or tool wants a partition's state, as this node sees it.
+    /// A request for the state of this broker's replica of a group.
     Describe { request: RequestId, group: GroupId },
-    /// An operator wants leadership of one group, or of all of this shard's groups (`None`), handed over.
+    /// An operator's request to transfer leadership.
     Transfer {
-        /// For the reply, sent when the hand-over has begun.
+        /// The id for the reply, which is sent once the transfers have started.
         request: RequestId,
-        /// One group, or all.
+        /// The group to transfer, or `None` for all of this shard's groups.
         group: Option<GroupId>,
-        /// To whom; `None`: to the best placed.
+        /// The new leader, or `None` for the most suitable follower.
         to: Option<NodeId>,
     },
-    /// A peer's message to one group. The transport has checked identity; entries' checksums are verified.
+    /// A peer's Raft message to one group. The transport has verified the sender and the entries' checksums.
     Peer {
         from: NodeId,
         group: GroupId,
         message: Message,
-        /// The entries beside an append; empty otherwise.
+        /// The entries of an append. Empty for other messages.
         entries: Vec<EntryInfo>,
-        /// Their encoded bytes, back to back.
+        /// The encoded entries, concatenated.
         payload: Option<P>,
     },
-    /// Another replica asks or answers something beside Raft.
+    /// A non-Raft message from another replica.
     Side { from: NodeId, group: GroupId, message: SideMessage, payload: Option<P> },
-    /// What this node's pulse ([`crate::pulse::Pulse`]) found out about a peer: to every shard.
-    Liveness {
-        peer: NodeId,
-        /// What was found.
-        change: LivenessChange,
-    },
+    /// A liveness change that this broker's [`crate::pulse::Pulse`] detected. Every shard receives it.
+    Liveness { peer: NodeId, change: LivenessChange },
     /// Answer to [`Effect::Open`], after all its [`Event::Replay`]s.
     Opened {
         group: GroupId,
-        /// What was found.
+        /// The state that was recovered from disk.
         recovered: OpenedGroup,
     },
-    /// Entries found in the log while a group opens, in order; any number of times before [`Event::Opened`].
+    /// Entries read from the log while a group opens, in order. Sent any number of times before [`Event::Opened`].
     Replay {
         group: GroupId,
-        /// As in [`OpenedGroup`]: entries up to it are applied at once and not kept. Of these, batches may be left out
-        /// that are not among the last ones of an idempotent producer.
+        /// As in [`OpenedGroup`]. Entries through this index are applied at once. Among them, batches may be omitted
+        /// unless they are among an idempotent producer's last ones.
         commit_hint: Index,
         entries: Vec<EntryInfo>,
     },
-    /// The group could not be opened, or its log failed: it stays closed and says so.
+    /// The group's log failed or could not be opened, so the replica must be closed.
     Failed {
         group: GroupId,
         cause: FailureCause,
-        /// Why, for people.
+        /// A description of the failure, for operators.
         reason: String,
     },
-    /// A sync finished: the group's log, as it is now, is durable through this entry.
+    /// An fsync completed, and the group's current log is durable through `last`.
     LogDurable {
         group: GroupId,
         /// The last durable entry.
         last: EntryId,
     },
-    /// A sync finished: this hard state is durable.
-    HardStateDurable {
-        group: GroupId,
-        /// What was saved.
-        hard_state: HardState,
-    },
+    /// An fsync completed, and this hard state is durable.
+    HardStateDurable { group: GroupId, hard_state: HardState },
     /// Answer to [`Effect::Replicate`].
     Replicated {
         group: GroupId,
-        /// What left.
+        /// The range of entries that was sent, and the outcome.
         replicated: Replicated,
     },
-    /// The disk refused an append (full): the log ends at `last`.
+    /// The disk rejected an append because it is full. The log ends at `last`.
     AppendFailed {
         group: GroupId,
         /// The last entry that the log really holds.
         last: EntryId,
-        /// The offset after its last record.
+        /// The offset after the log's last record.
         next_offset: Offset,
     },
-    /// A client waits no longer for its fetch: it is answered with what there is, if it was not answered yet.
+    /// Ends a fetch's wait early. It is answered with the available records, unless it was already answered.
     CompleteFetch { group: GroupId, request: RequestId },
-    /// Answer to [`Effect::Read`] where less than `bytes_min` was there and the read was not forced. The order comes
-    /// back with it, so that the shard need not remember reads that the executor answers itself.
+    /// Answer to an unforced [`Effect::Read`] that found fewer than `bytes_min`. It returns the order, so that the
+    /// shard need not remember the reads that the executor answers itself.
     ReadShort {
-        /// As ordered.
+        /// The original read order.
         read: LogRead,
-        /// How much there is.
+        /// The number of bytes that are available.
         bytes: u64,
     },
     /// Answer to [`Effect::Repair`].
     Repaired { group: GroupId, outcome: RepairOutcome },
-    /// Answer to [`Effect::Ship`]: the segments for that peer and their entries, if they are worth shipping.
+    /// Answer to [`Effect::Ship`]: the segments for that peer and their entry range, if they are worth shipping.
     Sealed { group: GroupId, peer: NodeId, found: Option<(EntryRange, Vec<SealedSegment>)> },
     /// Answer to [`Effect::Survey`].
-    Surveyed {
-        group: GroupId,
-        /// What was found.
-        facts: CompactionFacts,
-    },
-    /// Answer to [`Effect::Compact`]: the log is compacted by this rule.
+    Surveyed { group: GroupId, facts: CompactionFacts },
+    /// Answer to [`Effect::Compact`]: the log was compacted.
     Compacted {
         group: GroupId,
-        /// As ordered.
+        /// The rule that was applied.
         rule: CompactionRule,
     },
-    /// Answer to [`Effect::Compact`]: it could not be done now. The log is as it was.
+    /// Answer to [`Effect::Compact`]: the job failed, and the log is unchanged.
     CompactionFailed { group: GroupId },
     /// Answer to [`Effect::Appraise`].
     Appraised {
         group: GroupId,
-        /// What retention no longer covers, if anything.
+        /// The records that are beyond the retention limits, if any.
         outlived: Option<Outlived>,
     },
-    /// Answer to [`Effect::Trim`]: the log begins later now.
+    /// Answer to [`Effect::Trim`]: the start of the log was removed.
     Trimmed {
         group: GroupId,
-        /// Where it begins.
+        /// The log's new start.
         start: LogStart,
     },
-    /// Answer to [`Effect::Trim`]: the entries below would have gone but for `kept_from`.
+    /// Answer to [`Effect::Trim`]: only `kept_from` prevented removing the entries below `up_to`.
     TrimHeld {
         group: GroupId,
-        /// The first entry that would have been left.
+        /// The first entry that would have remained.
         up_to: Index,
     },
     /// Answer to [`Effect::VerifyCopies`]: the copies that remain under this assignment epoch are intact.
@@ -207,17 +197,19 @@ pub enum Event<P> {
     DiskSpace(DiskSpace),
     /// Shard 0 published a new image (sent to the other shards).
     Image(Arc<MetadataImage>),
-    /// The shard had lost its votes and did not know its groups. Now metadata count from this entry on.
+    /// Ends the readmission of a shard that lost its votes and its list of groups. Images are followed from this
+    /// metadata index on.
     GroupsKnown { followed: Index },
-    /// The process is to stop: hand leaderships over, refuse new writes.
+    /// The broker is shutting down, so the shard must transfer its leaderships and reject new writes.
     Drain,
 }
 
-/// Whether a fresh copy would help a replica that is closed.
+/// The class of a replica's failure, which determines whether a fresh copy would help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FailureCause {
-    /// Bytes that were durable are missing, altered or unreadable. The replica is repaired or rebuilt from the others.
+    /// Durable bytes are missing, altered or unreadable. The replica is repaired or rebuilt from the others.
     Damage,
-    /// A copy would fail alike, or the files are evidence: another version's format, a directory that cannot be written, a bug.
+    /// A copy would fail too, or the files must be kept as evidence: another version's format, an unwritable directory,
+    /// or a bug.
     Other,
 }

@@ -1,85 +1,88 @@
-//! What replicas of a group ask each other beside Raft, and the reads and repairs that wait for it.
+//! The non-Raft messages between replicas, for linearizable reads, repairs and segment shipping, and the related
+//! executor orders.
 
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryRange, Index, NodeId, SealedSegment, Term};
 
-/// A message between replicas that changes no term, no vote and no entry. Any may be lost, late or doubled.
+/// A message between replicas that changes no term, vote or entry. It may be lost, delayed or duplicated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SideMessage {
-    /// To the leader: how much is committed by now?
+    /// Asks the leader for its current commit index.
     ReadIndex {
-        /// Never used twice by a node, over restarts too.
+        /// An id that the broker never reuses, even across restarts.
         ticket: u64,
     },
-    /// A majority has confirmed the sender as their leader since it was asked, and this much was committed.
+    /// Returns the commit index, after a majority confirmed the sender's leadership following the request.
     ReadIndexReply { ticket: u64, commit: Index },
-    /// The sender's copy of these entries is damaged.
+    /// Requests entries whose copy on the sender is corrupt.
     FetchRange(EntryRange),
-    /// The first of these travel beside it; none, if the sender does not hold the range.
+    /// Answers `FetchRange`. The payload holds the first entries of the range, and is absent if the sender lacks them.
     Range(EntryRange),
-    /// The sender's replica was closed, and is open again: a leader at rest would not notice.
+    /// Announces that the sender's closed replica has reopened, which an idle leader would not notice.
     Reopened,
-    /// Bytes of one of the leader's segments travel beside it.
+    /// Carries a chunk of one of the leader's segments as its payload.
     Chunk(SegmentChunk),
-    /// The answer: so many bytes of that segment are here. None, if the sender takes none.
+    /// Answers `Chunk` with the number of bytes stored of that segment, or zero if the sender rejects the shipment.
     Stored { chunk: SegmentChunk, bytes: u64 },
-    /// From the leader of `term`: the segments that are named beside it hold these committed entries, and are to replace the log.
+    /// An order from the leader of `term` to replace the log with the segments named in the payload, which hold these
+    /// committed entries.
     Install { term: Term, range: EntryRange },
 }
 
-/// A part of a segment that is shipped.
+/// The position of a chunk within a shipped segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentChunk {
     /// The entry before the shipment's first.
     pub previous: Index,
     pub segment: SealedSegment,
-    /// Where it begins in the file.
+    /// The chunk's byte position in the file.
     pub at: u64,
 }
 
 /// A step of shipping segments to a peer, or from it (docs/decisions/0028).
 #[derive(Clone, Debug)]
 pub enum ShipOrder<P> {
-    /// Say which segments there are through this committed entry: `Event::Sealed`.
+    /// List the sealed segments through this committed entry. Answer `Event::Sealed`.
     List { committed: Index },
-    /// Send a [`SideMessage::Chunk`]. If the segment cannot be read any more: `Event::Sealed` without any.
+    /// Send a [`SideMessage::Chunk`]. If the segment is no longer readable, answer `Event::Sealed` without segments.
     Send { chunk: SegmentChunk, bytes_max: u64 },
     /// Send a [`SideMessage::Install`].
     Conclude { term: Term, range: EntryRange, segments: Vec<SealedSegment> },
-    /// Store a chunk, and answer it.
+    /// Store a received chunk, and acknowledge it.
     Store { chunk: SegmentChunk, bytes: P },
 }
 
-/// How it is known that a replica has all that was committed when a read came.
+/// The proof that a replica has every entry that was committed when a read arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assurance {
-    /// A majority has confirmed the leader since. Right whatever clocks do.
+    /// A majority confirmed the leader after the read arrived. This does not depend on clocks.
     ReadIndex,
-    /// The replica leads, and its lease runs.
+    /// The replica is the leader and holds a valid lease.
     Lease,
 }
 
-/// What is to be done about a damaged log. All but `Serve` are answered with a [`RepairOutcome`].
+/// A step in the repair of a corrupt log. All but `Serve` are answered with a [`RepairOutcome`].
 #[derive(Clone, Debug)]
 pub enum RepairOrder<P> {
-    /// Find the first hole.
+    /// Find the first damaged range.
     Locate,
-    /// Fill it with these entries.
+    /// Overwrite the damaged range with these entries.
     Patch(P),
-    /// Raise the term, give up voting ([`raftline_proto::ids::HardState::joining`]), and once that is durable empty the log.
+    /// Raise the term and stop voting ([`raftline_proto::ids::HardState::joining`]). Once that is durable, empty the
+    /// log.
     Discard,
-    /// Close a sound log, and put shipped segments in its place. Answered with `Done` whether that succeeds or not.
+    /// Close an intact log and replace it with shipped segments. Answered with `Done` whether or not that succeeds.
     Install { range: EntryRange, manifest: P },
     /// Answer another replica's [`SideMessage::FetchRange`].
     Serve { to: NodeId, range: EntryRange },
 }
 
-/// How far a repair is.
+/// The result of a repair step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RepairOutcome {
     Lacks(EntryRange),
     /// The log may be opened again.
     Done,
-    /// No range makes up for what is lost, or the disk would not.
+    /// No range of entries can repair the damage, or the disk failed.
     Failed,
 }

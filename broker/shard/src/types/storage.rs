@@ -1,4 +1,4 @@
-//! What passes between a shard and its executor beside events and effects.
+//! The data types that a shard and its executor exchange in events and effects.
 
 #[cfg(doc)]
 use super::Effect;
@@ -10,91 +10,92 @@ use raftline_proto::ids::{EntryId, HardState, Index, Membership, Offset};
 use raftline_proto::time::Timestamp;
 use raftline_raft::types::{Alarm, LogStart};
 
-/// How a group's log is stored.
+/// The storage settings of a group's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// A segment is sealed once it has this many bytes,
+    /// The size at which a segment is sealed.
     pub segment_bytes: u64,
-    /// or before a batch that is more than this many milliseconds younger than its first one.
+    /// A segment is also sealed before a batch that is more than this many milliseconds newer than its first one.
     pub segment_ms: i64,
 }
 
-/// What [`Effect::Open`] found.
+/// The state that [`Effect::Open`] recovered from disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OpenedGroup {
-    /// As saved.
+    /// The saved term and vote.
     pub hard_state: HardState,
     /// An index known to be committed; zero if unknown.
     pub commit_hint: Index,
     pub start: LogStart,
-    /// The membership in force there; `None`: the one that the group began with.
+    /// The membership in force at `start`, or `None` if it is the group's initial one.
     pub start_membership: Option<Membership>,
     /// The last entry; equal to `start.previous` if there is none.
     pub last: EntryId,
-    /// Whether damage followed it, and was cut.
+    /// Whether a torn tail followed the last entry and was truncated.
     pub torn: bool,
     /// The first entry of each term in the log.
     pub term_starts: Vec<EntryId>,
 }
 
-/// What a replica keeps of its log (docs/decisions/0007): all above `through`; of what is at or below, each key's last
-/// record, unless that is a tombstone below `tombstones_before`.
+/// The records that a compaction keeps (docs/decisions/0007). It keeps everything above `through`. At or below
+/// `through`, it keeps each key's last record, unless that is a tombstone below `tombstones_before`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionRule {
-    /// The compaction point.
+    /// The last entry that is compacted.
     pub through: Index,
-    /// Tombstones below go, too.
+    /// Tombstones below this offset are removed too.
     pub tombstones_before: Offset,
 }
 
-/// What retention no longer covers of a log.
+/// The part of a log that is beyond its retention limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outlived {
-    /// Records below this.
+    /// The records below this offset have expired.
     pub below: Offset,
     pub reason: TrimReason,
 }
 
-/// What of a log may go: segments that hold nothing but deleted records, or what a snapshot says.
+/// The bounds for removing a log's first segments, which hold only deleted records or entries that a snapshot covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trim {
-    /// All records below are deleted,
+    /// All records below this offset are deleted.
     pub below: Offset,
-    /// for this reason, as far as is known; `None`: there are no records, and a snapshot says what goes.
+    /// The reason for the deletion, as far as it is known. `None` for a log without records, which a snapshot trims.
     pub reason: Option<TrimReason>,
-    /// No entry at or above this index goes. It is committed.
+    /// Entries at or above this committed index are kept.
     pub up_to: Index,
-    /// Nor any at or above this one: the last snapshot of the producers. `None` if nothing is kept for them.
+    /// Entries at or above this index, the last producer snapshot, are kept too. `None` if there is no producer state.
     pub kept_from: Option<Index>,
 }
 
-/// How much of a log is compacted.
+/// The sizes of a log's compacted and uncompacted parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionFacts {
-    /// The size of what is.
+    /// The size of the compacted part.
     pub clean_bytes: u64,
-    /// The size of what is not.
+    /// The size of the uncompacted part.
     pub dirty_bytes: u64,
-    /// The time of the first batch that is not.
+    /// The timestamp of the first uncompacted batch.
     pub dirty_since: Option<Timestamp>,
 }
 
-/// Whether there is room for writes.
+/// Whether the disk has enough free space for writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskSpace {
-    /// Above the reserve.
+    /// Free space is above the reserve.
     Enough,
-    /// Below the reserve: produces are refused, everything else goes on. Of what group coordinators write the upper half takes
-    /// some: that is little, and without it no member can join and no offset be committed.
+    /// Free space is below the reserve. Produces are rejected, and everything else continues. Group coordinators may
+    /// still use the reserve's upper half: they write little, and consumers could otherwise neither join nor commit
+    /// offsets.
     Low {
         free_bytes: u64,
-        /// What has to be kept free.
+        /// The disk space that must stay free.
         reserve_bytes: u64,
     },
 }
 
 impl DiskSpace {
-    /// As a group coordinator sees it.
+    /// Returns the disk space as it applies to group coordinators, which may use half of the reserve.
     #[must_use]
     pub const fn for_coordinators(self) -> Self {
         match self {
@@ -104,46 +105,46 @@ impl DiskSpace {
     }
 }
 
-/// What a node's pulse found out about a peer.
+/// A change in a peer's liveness or health, detected through heartbeats.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LivenessChange {
-    /// It answers.
+    /// The peer and this broker hear each other.
     Up,
-    /// It is silent, or its process is gone.
+    /// The peer is silent or does not hear this broker, or its process is gone.
     Down,
-    /// It restarted, or the connection was made anew.
+    /// The peer restarted or reconnected.
     Reset,
-    /// It is in another condition than before.
+    /// The peer's reported health changed.
     Condition(Condition),
 }
 
-/// Events that cannot happen without a bug or a lying peer or disk.
+/// A condition that indicates a bug, or a faulty peer or disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShardAlarm {
-    /// From the engine.
+    /// An alarm that Raft raised.
     Raft(Alarm),
-    /// An entry's base offset does not follow the one before.
+    /// An entry's base offset is not the offset at which the previous entry ends.
     OffsetGap {
         entry: EntryId,
         expected: Offset,
-        /// What it carries.
+        /// The entry's actual base offset.
         found: Offset,
     },
-    /// A committed metadata record that cannot apply. Every replica skips it alike.
+    /// A committed metadata record is invalid. Every replica skips it.
     RecordIgnored {
-        /// The entry that carries it.
+        /// The entry that holds the record.
         entry: EntryId,
         reason: &'static str,
     },
-    /// An answer for a group, request or term that nothing asked for.
+    /// Another broken invariant, described by the text.
     Unexpected(&'static str),
 }
 
 impl ShardAlarm {
-    /// All that [`kind`](Self::kind) says.
+    /// All values that [`kind`](Self::kind) can return.
     pub const KINDS: [&str; 4] = ["raft", "offset_gap", "record_ignored", "unexpected"];
 
-    /// One word for all of its kind.
+    /// Returns a short, fixed label for this alarm's variant.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -155,20 +156,20 @@ impl ShardAlarm {
     }
 }
 
-/// For whoever runs the cluster: what is wrong, and what to do.
+/// Formats the alarm for operators, with the problem and the next step.
 impl fmt::Display for ShardAlarm {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Raft(alarm) => alarm.fmt(formatter),
             Self::OffsetGap { entry, expected, found } => write!(
                 formatter,
-                "entry {entry} begins at offset {found} and not at {expected}, where the one before ends: a disk or a peer \
-                 has changed it, or this is a bug; keep the log"
+                "entry {entry} begins at offset {found}, but the previous entry ends at {expected}: a disk or a \
+                 peer has changed it, or this is a bug; keep the log"
             ),
             Self::RecordIgnored { entry, reason } => write!(
                 formatter,
-                "a change of metadata in entry {entry} was passed over on all brokers ({reason}): this is a bug, keep the \
-                 log"
+                "a metadata change in entry {entry} was skipped on all brokers ({reason}): this is a bug, keep \
+                 the log"
             ),
             Self::Unexpected(what) => write!(formatter, "{what}: this is a bug, keep the log"),
         }
@@ -182,7 +183,7 @@ mod tests {
     use raftline_proto::ids::{NodeId, Term};
 
     #[test]
-    fn alarms_are_told_in_words() {
+    fn alarms_are_displayed_as_plain_sentences() {
         let entry = |index| EntryId { term: Term(3), index: Index(index) };
         let raft = [
             Alarm::TwoLeaders { term: Term(3), known: NodeId(1), other: NodeId(2) },

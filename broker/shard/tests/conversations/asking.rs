@@ -1,4 +1,4 @@
-//! No answer speaks of what the answerer does not know: the log's ends, from leaders that are new, or deposed.
+//! Tests that new and deposed leaders never answer from stale state, such as an outdated end offset.
 
 use crate::node::Answer;
 use crate::world::{End, N1, N2, N3, World};
@@ -27,13 +27,13 @@ fn refusal(answer: Answer) -> FetchError {
     match answer {
         Answer::Shard(reply) => match *reply {
             Reply::Offset(Err(error)) | Reply::Fetched(Err(error)) => error,
-            other => panic!("not refused: {other:?}"),
+            other => panic!("expected an error: {other:?}"),
         },
-        other => panic!("not refused: {other:?}"),
+        other => panic!("expected an error: {other:?}"),
     }
 }
 
-/// The first moment at which another node than `old` believes that it leads.
+/// Returns a node other than `old` as soon as it considers itself the leader.
 fn successor(world: &mut World, group: GroupId, old: NodeId) -> NodeId {
     world.until("another leader", |world| {
         [N1, N2, N3].into_iter().filter(|node| *node != old).find(|id| {
@@ -46,13 +46,13 @@ fn successor(world: &mut World, group: GroupId, old: NodeId) -> NodeId {
 }
 
 #[test]
-fn latest_never_goes_back_to_before_what_was_acknowledged() {
+fn a_new_leaders_latest_offset_covers_every_acknowledged_record() {
     let (mut world, group) = World::with_topic();
     let old = world.leader(group);
     for text in ["a", "b", "c", "d", "e", "f"] {
         world.produce(group, text).expect("acknowledged");
     }
-    // That the last one is committed has not reached the followers.
+    // The followers do not know yet that the last record is committed.
     world.isolate(old);
     let new = successor(&mut world, group, old);
     let latest = ask(&mut world, new, group, OffsetQuery::Latest);
@@ -66,7 +66,7 @@ fn latest_never_goes_back_to_before_what_was_acknowledged() {
 }
 
 #[test]
-fn a_deposed_coordinator_that_does_not_know_it_decides_nothing() {
+fn a_deposed_controller_answers_no_command_from_stale_metadata() {
     let (mut world, _) = World::with_topic();
     let old = world.leader(GroupId::COORDINATOR);
     let same = CoordinatorCommand::AlterTopic { name: "orders".into(), configs: BTreeMap::new() };
@@ -82,7 +82,7 @@ fn a_deposed_coordinator_that_does_not_know_it_decides_nothing() {
     for request in asked {
         let reply = world.shard_answer(request);
         let Reply::Coordinated(Err(CoordinatorError::NotLeader { .. })) = reply else {
-            panic!("it does not know: {reply:?}");
+            panic!("a deposed controller answered: {reply:?}");
         };
     }
     world.heal();
@@ -90,7 +90,7 @@ fn a_deposed_coordinator_that_does_not_know_it_decides_nothing() {
 }
 
 #[test]
-fn a_deposed_leader_that_does_not_know_it_names_no_offset() {
+fn a_deposed_leader_answers_no_offset_query() {
     let (mut world, group) = World::with_topic();
     let old = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
@@ -106,9 +106,9 @@ fn a_deposed_leader_that_does_not_know_it_names_no_offset() {
     }
 }
 
-/// It hears the others, who elect another one.
+/// The old leader still hears the others, but they do not hear it and elect a new leader.
 #[test]
-fn a_leader_that_is_not_heard_tells_no_old_high_watermark() {
+fn a_leader_that_nobody_hears_reports_no_stale_high_watermark() {
     let (mut world, group) = World::with_topic();
     let old = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
@@ -122,7 +122,7 @@ fn a_leader_that_is_not_heard_tells_no_old_high_watermark() {
 }
 
 #[test]
-fn a_follower_says_first_of_all_that_it_does_not_lead() {
+fn a_follower_answers_every_offset_query_with_not_leader() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let follower = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
@@ -134,7 +134,7 @@ fn a_follower_says_first_of_all_that_it_does_not_lead() {
 }
 
 #[test]
-fn a_term_that_has_not_begun_is_told_by_a_leader_that_is_sure_of_itself() {
+fn only_a_confirmed_leader_reports_an_unknown_term() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let request = ask(&mut world, leader, group, OffsetQuery::EndOfTerm(Term(9)));
@@ -146,7 +146,7 @@ fn a_term_that_has_not_begun_is_told_by_a_leader_that_is_sure_of_itself() {
 }
 
 #[test]
-fn a_new_leader_whose_first_entry_takes_long_says_not_yet() {
+fn a_new_leader_answers_not_yet_until_its_first_entry_commits() {
     let (mut world, group) = World::with_topic();
     let old = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
@@ -160,7 +160,7 @@ fn a_new_leader_whose_first_entry_takes_long_says_not_yet() {
     let hurried = world.fetch_from(new, group, 0, 0, Duration::from_secs(60));
     world.run_for(Duration::from_millis(50));
     world.node(new).submit(Event::CompleteFetch { group, request: hurried });
-    assert_eq!(world.fetched(hurried), Err(FetchError::NotYet), "whoever waits no longer need not");
+    assert_eq!(world.fetched(hurried), Err(FetchError::NotYet), "a completed fetch is answered at once");
     assert_eq!(refusal(world.answer(latest)), FetchError::NotYet);
     assert_eq!(world.fetched(fetch), Err(FetchError::NotYet));
     assert!(world.now.since(began) <= Duration::from_secs(2), "a bounded wait");
@@ -170,7 +170,7 @@ fn a_new_leader_whose_first_entry_takes_long_says_not_yet() {
 }
 
 #[test]
-fn questions_cost_no_entry() {
+fn leadership_checks_append_no_entries() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
@@ -193,7 +193,7 @@ fn questions_cost_no_entry() {
 }
 
 #[test]
-fn too_many_questions_are_refused_and_all_are_answered() {
+fn queries_beyond_the_limit_are_rejected_and_the_rest_are_answered() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.isolate(leader);

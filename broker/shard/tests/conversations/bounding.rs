@@ -1,4 +1,4 @@
-//! Every queue has an end, every group its price.
+//! Tests the bounds of a shard's queues, and the cost of idle and failing-over groups.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId};
@@ -10,7 +10,7 @@ use raftline_shard::types::{
 };
 use std::time::Duration;
 
-/// Sends one more than fits, lets a moment pass, and gives the one answer that has come.
+/// Sends one request more than `fits`, and checks that only the last is answered. Returns it and the waiting ones.
 fn overflow(
     world: &mut World,
     fits: usize,
@@ -19,13 +19,16 @@ fn overflow(
     let mut requests: Vec<RequestId> = (0..=fits).map(|_| send(world)).collect();
     world.run_for(Duration::from_millis(1));
     let last = requests.pop().expect("one more");
-    assert!(requests.iter().all(|request| !world.answers.contains_key(request)), "those that fit wait");
-    assert!(world.answers.contains_key(&last), "the one too many is told at once");
+    assert!(
+        requests.iter().all(|request| !world.answers.contains_key(request)),
+        "requests within the limit wait"
+    );
+    assert!(world.answers.contains_key(&last), "the extra request is answered at once");
     (last, requests)
 }
 
 #[test]
-fn too_many_pending_produces_are_refused_as_busy() {
+fn too_many_pending_produces_are_rejected_as_busy() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "the leader's own first entry is committed with it").expect("acknowledged");
@@ -36,11 +39,11 @@ fn too_many_pending_produces_are_refused_as_busy() {
     for request in waiting {
         world.produced(request).expect("acknowledged once there is a majority again");
     }
-    world.produce(group, "y").expect("and there is room again");
+    world.produce(group, "y").expect("the queue has capacity again");
 }
 
 #[test]
-fn too_many_parked_fetches_are_refused_as_busy() {
+fn too_many_parked_fetches_are_rejected_as_busy() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let wait = Duration::from_secs(2);
@@ -51,11 +54,11 @@ fn too_many_parked_fetches_are_refused_as_busy() {
         world.fetched(request).expect("answered by its deadline");
     }
     let again = world.fetch_from(leader, group, 0, 1, Duration::from_millis(1));
-    world.fetched(again).expect("there is room again");
+    world.fetched(again).expect("the queue has capacity again");
 }
 
 #[test]
-fn too_many_waiting_commands_are_refused_as_busy() {
+fn too_many_waiting_commands_are_rejected_as_busy() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);
     world.muted.insert(GroupId::COORDINATOR);
@@ -93,7 +96,7 @@ fn an_idle_group_has_no_timer() {
     }
 }
 
-/// A partition that has more than its topic keeps, and who leads it.
+/// Returns a partition that exceeds its `retention.bytes`, and its leader.
 fn over_its_bound() -> (World, GroupId, NodeId) {
     let mut world = World::registered();
     let command = world.topic("short", Some(1), &[("retention.bytes", "200")]);
@@ -107,23 +110,23 @@ fn over_its_bound() -> (World, GroupId, NodeId) {
 }
 
 #[test]
-fn a_low_disk_has_retention_looked_at_by_whoever_leads_then() {
+fn retention_still_runs_after_a_leader_with_low_disk_space_steps_down() {
     let (mut world, group, leader) = over_its_bound();
     world.node(leader).submit(Event::DiskSpace(DiskSpace::Low { free_bytes: 1, reserve_bytes: 2 }));
-    // It hands over to one that has room, which looks at its next round.
+    // Leadership moves to a node with disk space, which runs retention at its next check.
     world.run_for(Duration::from_secs(31));
     let description = world.describe(leader, group).expect("is here");
     assert!(description.start_offset > raftline_proto::ids::Offset(0), "{description:?}");
 }
 
 #[test]
-fn a_low_disk_looks_at_retention_at_once_where_nobody_has_room() {
+fn low_disk_space_runs_retention_at_once_if_no_other_node_has_space() {
     let (mut world, group, leader) = over_its_bound();
     for node in [N1, N2, N3] {
         world.node(node).full = true;
     }
     world.run_for(Duration::from_secs(1));
-    // All say that they are below their reserves; the reserve takes what is no record.
+    // All nodes have reported low disk space. Entries without records can still use the reserve.
     for node in [N1, N2, N3] {
         world.node(node).full = false;
     }
@@ -136,7 +139,7 @@ fn a_low_disk_looks_at_retention_at_once_where_nobody_has_room() {
 }
 
 #[test]
-fn a_thousand_groups_find_new_leaders() {
+fn a_thousand_groups_fail_over_quickly() {
     const TOPICS: usize = 10;
     const PARTITIONS: u32 = 100;
     let mut world = World::registered();

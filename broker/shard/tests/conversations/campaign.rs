@@ -1,5 +1,5 @@
-//! A campaign: idempotent clients against a cluster to which everything happens, by seed. The simulator does this
-//! with the real storage; here it finds faults of the shard alone, in milliseconds.
+//! A seeded, randomised test of idempotent producers under crashes, partitions and disk faults. The simulator does the
+//! same with real storage; this test finds bugs in the shard alone, in milliseconds.
 
 use crate::node::Answer;
 use crate::weather::{Random, Weather};
@@ -10,7 +10,7 @@ use raftline_shard::types::{Durability, ProduceError, Reply, RequestId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A producer with one batch under way at a time, which it sends until it is acknowledged.
+/// A producer with one batch in flight, which it retries until the batch is acknowledged.
 struct Client {
     id: u64,
     sequence: u32,
@@ -24,7 +24,7 @@ struct Waiting {
     request: RequestId,
     text: String,
     records: u32,
-    /// After this the answer never comes: the process died with the request.
+    /// After this time no reply will come, because the process died with the request.
     until: Monotonic,
 }
 
@@ -52,7 +52,7 @@ impl Client {
         self.waiting = Some(Waiting { request, text, records, until });
     }
 
-    /// Takes an answer if there is one, and sends what is next.
+    /// Handles the reply if there is one, or sends the next request.
     fn go_on(&mut self, world: &mut World, group: GroupId, rng: &mut Random) {
         let Some(waiting) = self.waiting.take() else {
             self.send(world, group);
@@ -70,7 +70,7 @@ impl Client {
                         error,
                         ProduceError::OutOfOrderSequence { .. } | ProduceError::ProducerFenced { .. }
                     );
-                    assert!(!harmful, "a well-behaved producer was told {error:?}");
+                    assert!(!harmful, "a well-behaved producer received {error:?}");
                     self.target = match error {
                         ProduceError::NotLeader { leader: Some(leader), .. } => leader,
                         _ => rng.pick(&[N1, N2, N3]),
@@ -154,7 +154,7 @@ fn run(seed: u64) -> usize {
     clients.iter().map(|client| client.acknowledged.len()).sum()
 }
 
-/// What is acknowledged is there, at its offset, once, and in the producer's order.
+/// Checks that every acknowledged batch is in the log exactly once, at its offset and in its producer's order.
 fn check(clients: &[Client], log: &[(Offset, String)]) {
     let by_offset: BTreeMap<Offset, &String> = log.iter().map(|(offset, text)| (*offset, text)).collect();
     let mut places: BTreeMap<&String, Offset> = BTreeMap::new();
@@ -171,8 +171,8 @@ fn check(clients: &[Client], log: &[(Offset, String)]) {
 }
 
 #[test]
-fn whatever_happens_what_is_acknowledged_stays() {
-    // SEED=7 runs one; SEEDS=1000 runs so many.
+fn acknowledged_batches_survive_random_faults() {
+    // SEED=7 runs one seed, and SEEDS=1000 runs the first thousand.
     let number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
     let seeds: Vec<u64> = match (number("SEED"), number("SEEDS")) {
         (Some(seed), _) => vec![seed],

@@ -1,6 +1,6 @@
-//! Compaction: when it is ordered, what every replica makes of it, and what holds up the removal of tombstones.
+//! Tests when compaction is ordered, its result on each replica, and the conditions that delay tombstone removal.
 //!
-//! A batch that says `k=v` is one record with key `k`; `k=` deletes the key.
+//! A batch with the text `k=v` is one record with key `k`, and `k=` is a tombstone.
 
 use crate::node::{Answer, Node};
 use crate::world::{End, N1, N2, N3, World};
@@ -10,7 +10,7 @@ use raftline_proto::ids::{GroupId, NodeId, Offset, PartitionIndex};
 use raftline_shard::types::{CompactionRule, CoordinatorCommand, Event, Pinning, Reply, SnapshotWrite};
 use std::time::Duration;
 
-/// Large enough that twenty of them make a log worth compacting.
+/// Returns a record large enough that twenty of them trigger a compaction.
 fn large(key: &str, nth: usize) -> String {
     format!("{key}={nth}{}", "x".repeat(300))
 }
@@ -27,14 +27,14 @@ fn compacted_topic(configs: &[(&str, &str)]) -> (World, GroupId) {
     (world, group)
 }
 
-/// Twenty updates of two keys.
+/// Produces twenty updates of two keys.
 fn update(world: &mut World, group: GroupId) {
     for nth in 0..20 {
         world.produce(group, &large(["a", "b"][nth % 2], nth)).expect("acknowledged");
     }
 }
 
-/// What is left of every record, by its first letters.
+/// Returns the offset and unpadded text of every remaining record.
 fn left(world: &mut World, group: GroupId) -> Vec<(u64, String)> {
     let short = |text: String| text.chars().take_while(|char| *char != 'x').collect();
     world.converged(group).into_iter().map(|(offset, text)| (offset.get(), short(text))).collect()
@@ -53,7 +53,7 @@ fn orders(world: &World, node: NodeId, group: GroupId) -> Vec<CompactionRule> {
     mine.map(|(_, rule)| *rule).collect()
 }
 
-/// Longer than the slow timer, and less than what tombstones are kept.
+/// Longer than the retention interval, and shorter than the tombstone retention.
 const A_LOOK: Duration = Duration::from_secs(31);
 
 #[test]
@@ -67,13 +67,13 @@ fn every_replica_keeps_each_keys_last_record() {
     for node in [N1, N2, N3] {
         assert_eq!(orders(&world, node, group).len(), 1, "one command, one job");
     }
-    world.produce(group, "c=1").expect("offsets go on");
+    world.produce(group, "c=1").expect("offsets continue");
     assert_eq!(left(&mut world, group).last(), Some(&(21, "c=1".to_owned())));
     world.assert_no_alarms();
 }
 
 #[test]
-fn what_is_small_or_not_compacted_by_policy_is_left_alone() {
+fn small_logs_and_delete_only_topics_are_not_compacted() {
     let (mut world, group) = compacted_topic(&[]);
     for nth in 0..5 {
         world.produce(group, &large("a", nth)).expect("acknowledged");
@@ -88,7 +88,7 @@ fn what_is_small_or_not_compacted_by_policy_is_left_alone() {
 }
 
 #[test]
-fn the_ratio_decides() {
+fn compaction_starts_at_the_dirty_ratio() {
     let (mut world, group) =
         compacted_topic(&[("min.cleanable.dirty.ratio", "0.8"), ("delete.retention.ms", "86400000")]);
     for nth in 0..60 {
@@ -108,7 +108,7 @@ fn the_ratio_decides() {
 }
 
 #[test]
-fn another_ratio_is_gone_by_without_anything_being_written() {
+fn a_lower_dirty_ratio_takes_effect_without_new_writes() {
     let (mut world, group) =
         compacted_topic(&[("min.cleanable.dirty.ratio", "0.8"), ("delete.retention.ms", "86400000")]);
     for nth in 0..60 {
@@ -124,7 +124,7 @@ fn another_ratio_is_gone_by_without_anything_being_written() {
 }
 
 #[test]
-fn records_stay_as_they_are_for_the_least_lag() {
+fn records_are_not_compacted_before_the_min_lag() {
     let (mut world, group) = compacted_topic(&[("min.compaction.lag.ms", "200000")]);
     update(&mut world, group);
     world.run_for(Duration::from_secs(150));
@@ -137,7 +137,7 @@ fn records_stay_as_they_are_for_the_least_lag() {
 }
 
 #[test]
-fn the_greatest_lag_compacts_however_little_there_is() {
+fn the_max_lag_forces_compaction_of_a_small_log() {
     let (mut world, group) = compacted_topic(&[("max.compaction.lag.ms", "200000")]);
     for nth in 0..3 {
         world.produce(group, &format!("a={nth}")).expect("acknowledged");
@@ -150,12 +150,12 @@ fn the_greatest_lag_compacts_however_little_there_is() {
     assert_eq!(
         orders(&world, N1, group).len(),
         2,
-        "once more for tombstones that are old by now; then it rests"
+        "one more compaction for expired tombstones, and then none"
     );
 }
 
 #[test]
-fn tombstones_go_when_they_are_old_and_everybody_has_them() {
+fn tombstones_are_removed_once_they_are_old_and_on_every_replica() {
     let (mut world, group) = compacted_topic(&[]);
     update(&mut world, group);
     world.produce(group, "b=").expect("acknowledged");
@@ -163,20 +163,20 @@ fn tombstones_go_when_they_are_old_and_everybody_has_them() {
     world.run_for(A_LOOK);
     assert_eq!(left(&mut world, group).len(), 2, "compacted, the tombstone stays");
     world.run_for(Duration::from_secs(120));
-    assert_eq!(left(&mut world, group), [(18, "a=18".to_owned())], "a quiet log gets rid of it");
+    assert_eq!(left(&mut world, group), [(18, "a=18".to_owned())], "an idle log drops the tombstone");
     world.end(away, End::PowerCut);
     update(&mut world, group);
     world.produce(group, "a=").expect("acknowledged");
     world.run_for(Duration::from_secs(1800));
     let tombstone = (41, "a=".to_owned());
-    assert!(left(&mut world, group).contains(&tombstone), "a replica may hold what it deletes");
+    assert!(left(&mut world, group).contains(&tombstone), "a replica may still hold the deleted value");
     world.start(away);
     world.run_for(Duration::from_secs(900));
     assert_eq!(left(&mut world, group), [(40, "b=19".to_owned())]);
     world.assert_no_alarms();
 }
 
-/// Wants the partition on these nodes.
+/// Reassigns the partition to these nodes.
 fn place(world: &mut World, replicas: &[NodeId]) {
     let (name, index, replicas) = ("state".into(), PartitionIndex(0), replicas.to_vec());
     let pinning = Pinning::Pinned;
@@ -184,7 +184,7 @@ fn place(world: &mut World, replicas: &[NodeId]) {
     world.until("a decision", |world| world.command(command.clone()).ok());
 }
 
-/// Node 3 holds a value, and goes down. Then the value is deleted.
+/// Returns a cluster in which a key was deleted while node 3, which holds its value, was down.
 fn deleted_without_node_3() -> (World, GroupId) {
     let (mut world, group) = compacted_topic(&[]);
     world.produce(group, "gone=1").expect("acknowledged");
@@ -196,13 +196,13 @@ fn deleted_without_node_3() -> (World, GroupId) {
     (world, group)
 }
 
-/// Node 3 is wanted again before it has heard that it was not, and has to end with the same records as the others.
+/// Adds node 3 back before it learns of its removal, and checks that it ends with the same records as the others.
 fn ends_alike(world: &mut World, group: GroupId) {
     place(world, &[N1, N2, N3]);
     world.holds_reports = false;
-    // It reads no more than where the metadata have come to.
+    // Snapshots trim the metadata log, so node 3 sees only the final assignment.
     for _ in 0..3 {
-        world.command(CoordinatorCommand::SnapshotMetadata).expect("taken");
+        world.command(CoordinatorCommand::SnapshotMetadata).expect("accepted");
     }
     world.start(N3);
     world.run_for(Duration::from_secs(900));
@@ -212,7 +212,7 @@ fn ends_alike(world: &mut World, group: GroupId) {
 }
 
 #[test]
-fn a_replica_that_has_missed_its_going_keeps_nothing_that_was_deleted_since() {
+fn a_replica_that_missed_its_removal_keeps_no_deleted_values() {
     let (mut world, group) = deleted_without_node_3();
     place(&mut world, &[N1, N2]);
     world.run_for(Duration::from_secs(900));
@@ -221,9 +221,9 @@ fn a_replica_that_has_missed_its_going_keeps_nothing_that_was_deleted_since() {
 }
 
 #[test]
-fn tombstones_stay_while_replicas_move() {
+fn tombstones_are_kept_during_a_reassignment() {
     let (mut world, group) = deleted_without_node_3();
-    // The group goes on without node 3, and the coordinator does not hear of it.
+    // The group removes node 3, but its report does not reach the controller.
     world.holds_reports = true;
     place(&mut world, &[N1, N2]);
     world.run_for(Duration::from_secs(900));
@@ -232,7 +232,7 @@ fn tombstones_stay_while_replicas_move() {
 }
 
 #[test]
-fn a_replica_that_was_away_ends_with_the_same_log() {
+fn a_replica_that_was_down_ends_with_the_same_log() {
     let (mut world, group) = compacted_topic(&[("delete.retention.ms", "0")]);
     update(&mut world, group);
     let away = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
@@ -246,16 +246,16 @@ fn a_replica_that_was_away_ends_with_the_same_log() {
     world.start(away);
     world.run_for(Duration::from_secs(300));
     let left: Vec<u64> = left(&mut world, group).iter().map(|(offset, _)| *offset).collect();
-    assert_eq!(left, [59], "the tombstones waited for it");
+    assert_eq!(left, [59], "the tombstones waited for the replica");
     world.assert_no_alarms();
 }
 
 #[test]
-fn a_new_leader_goes_on_where_the_old_one_was() {
+fn a_new_leader_continues_from_the_last_compaction_point() {
     let (mut world, group) = compacted_topic(&[]);
     for round in 1..4 {
         update(&mut world, group);
-        // The preferred leader is back meanwhile, and looks by its own timer.
+        // The preferred leader returns meanwhile, and checks on its own timer.
         world.run_for(A_LOOK * 2);
         let leader = world.leader(group);
         assert_eq!(left(&mut world, group).len(), 2, "round {round}");
@@ -278,7 +278,7 @@ fn a_new_leader_goes_on_where_the_old_one_was() {
 }
 
 #[test]
-fn a_job_that_fails_is_tried_again_less_and_less_often() {
+fn a_failed_compaction_is_retried_with_backoff() {
     let (mut world, group) = compacted_topic(&[]);
     let other = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
     world.node(other).cannot_compact = true;
@@ -293,12 +293,12 @@ fn a_job_that_fails_is_tried_again_less_and_less_often() {
 }
 
 #[test]
-fn a_replica_compacts_what_is_durable_only() {
+fn a_replica_compacts_only_durable_entries() {
     let (mut world, group) = compacted_topic(&[]);
     let other = [N1, N2, N3].into_iter().find(|node| *node != world.leader(group)).expect("one of two");
     world.node(other).sync_us = 40_000_000;
     update(&mut world, group);
-    // The node's executor asserts that it is.
+    // The test executor also asserts that the compacted entries are durable.
     world.run_for(Duration::from_secs(35));
     assert_eq!(orders(&world, other, group), []);
     world.run_for(Duration::from_secs(120));
@@ -316,7 +316,7 @@ fn a_retry_is_recognised_after_its_batch_was_compacted() {
 }
 
 #[test]
-fn a_machines_snapshot_is_read_back_until_the_log_is_compacted() {
+fn a_state_machine_snapshot_is_readable_until_the_log_is_compacted() {
     let (mut world, group) = compacted_topic(&[]);
     let write = |world: &mut World, part: u32, is_last: bool| {
         let leader = world.leader(group);
@@ -342,8 +342,8 @@ fn a_machines_snapshot_is_read_back_until_the_log_is_compacted() {
         }
     };
     write(&mut world, 0, false);
-    world.produce(group, "a=1").expect("taken");
-    assert_eq!(read(&mut world, 0), None, "it is not whole");
+    world.produce(group, "a=1").expect("accepted");
+    assert_eq!(read(&mut world, 0), None, "the snapshot is incomplete");
     write(&mut world, 1, true);
     let leader = world.leader(group);
     world.end(leader, End::Killed);
@@ -357,6 +357,6 @@ fn a_machines_snapshot_is_read_back_until_the_log_is_compacted() {
             .iter()
             .any(|command| matches!(command, Command::Compact { .. }))
     );
-    assert_eq!(read(&mut world, 0), None, "it went with what was below");
+    assert_eq!(read(&mut world, 0), None, "compaction removed the snapshot");
     world.assert_no_alarms();
 }

@@ -1,4 +1,4 @@
-//! The coordinator: brokers, topics, configs.
+//! Tests the controller: broker registration, topics, configs and metadata snapshots.
 
 use crate::log::Stored;
 use crate::world::{End, N1, N2, N3, World};
@@ -22,7 +22,7 @@ fn image_everywhere(world: &mut World, look: impl Fn(&raftline_shard::image::Met
 }
 
 #[test]
-fn the_first_leader_names_the_cluster() {
+fn the_first_controller_sets_the_cluster_id() {
     let mut world = World::new();
     image_everywhere(&mut world, |image| image.cluster.is_some());
     let clusters: BTreeSet<_> = world
@@ -35,7 +35,7 @@ fn the_first_leader_names_the_cluster() {
 }
 
 #[test]
-fn brokers_register_once_and_again() {
+fn registration_is_idempotent_and_updates_addresses() {
     let mut world = World::new();
     assert_eq!(world.register(N1, Incarnation(1)), Ok(CoordinatorReply::Done));
     assert_eq!(world.register(N1, Incarnation(1)), Ok(CoordinatorReply::Done), "nothing changes");
@@ -55,7 +55,7 @@ fn brokers_register_once_and_again() {
 }
 
 #[test]
-fn a_wiped_node_is_refused_by_name() {
+fn a_wiped_node_is_rejected_with_an_incarnation_mismatch() {
     let mut world = World::registered();
     assert_eq!(
         world.register(N2, Incarnation(99)),
@@ -68,7 +68,7 @@ fn a_wiped_node_is_refused_by_name() {
 }
 
 #[test]
-fn followers_say_who_leads() {
+fn followers_redirect_commands_to_the_controller() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);
     let follower = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
@@ -95,7 +95,7 @@ fn producer_ids_are_unique_across_leaders() {
 }
 
 #[test]
-fn a_thousand_producer_ids_cost_one_entry() {
+fn each_block_of_producer_ids_costs_one_entry() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);
     let last = |world: &mut World| world.node(leader).disk.live[&GroupId::COORDINATOR].log.last().index;
@@ -154,7 +154,7 @@ fn topic_names_partitions_and_configs_are_checked() {
 }
 
 #[test]
-fn the_internal_topic_is_as_the_coordinators_of_groups_need_it() {
+fn the_consumer_offsets_topic_keeps_its_required_configs_and_partitions() {
     let mut world = World::registered();
     let internal = |outcome: &Result<CoordinatorReply, CoordinatorError>| {
         matches!(outcome, Err(CoordinatorError::InternalTopic { .. }))
@@ -168,10 +168,10 @@ fn the_internal_topic_is_as_the_coordinators_of_groups_need_it() {
         assert!(internal(&outcome), "{configs:?}: {outcome:?}");
     }
     let command = world.topic(GROUPS.name, Some(3), &right);
-    world.command(command).expect("as brokers make it");
+    world.command(command).expect("created with the required configs");
     let again = world.topic(GROUPS.name, Some(3), &right);
     let exists = CoordinatorError::TopicExists { name: GROUPS.name.to_owned() };
-    assert_eq!(world.command(again), Err(exists), "another broker made it meanwhile");
+    assert_eq!(world.command(again), Err(exists), "another broker created it meanwhile");
 
     let name = || GROUPS.name.to_owned();
     let outcome = world.command(CoordinatorCommand::DeleteTopic { name: name(), id: None });
@@ -200,7 +200,7 @@ fn the_internal_topic_is_as_the_coordinators_of_groups_need_it() {
 }
 
 #[test]
-fn more_replicas_than_may_vote_are_refused() {
+fn a_replication_factor_above_the_voter_limit_is_rejected() {
     let mut world = World::registered();
     for node in (4..=16).map(NodeId) {
         world.register(node, Incarnation(u64::from(node.get()))).expect("registers");
@@ -221,13 +221,13 @@ fn more_replicas_than_may_vote_are_refused() {
     if let CoordinatorCommand::CreateTopic { replication, .. } = &mut command {
         *replication = Some(9);
     }
-    world.command(command).expect("as many as may vote");
+    world.command(command).expect("within the voter limit");
     world.group("nine", 0);
     world.assert_no_alarms();
 }
 
 #[test]
-fn a_poison_record_in_the_log_is_skipped_by_all_alike() {
+fn every_replica_skips_an_invalid_metadata_record() {
     let mut world = World::registered();
     let kept = world.create_topic("kept", 1);
     world.produce(kept, "a").expect("acknowledged");
@@ -235,7 +235,7 @@ fn a_poison_record_in_the_log_is_skipped_by_all_alike() {
     for node in [N1, N2, N3] {
         world.end(node, End::Killed);
     }
-    // As if an older version had let it pass: ten replicas, where the engine takes nine voters.
+    // Simulate a record that an older version accepted: ten replicas, although Raft allows nine voters.
     let partitions = vec![PartitionRecord {
         group: GroupId(100),
         replicas: (1..=10).map(NodeId).collect(),
@@ -266,7 +266,7 @@ fn a_poison_record_in_the_log_is_skipped_by_all_alike() {
 }
 
 #[test]
-fn a_topic_is_made_once() {
+fn a_retried_topic_creation_succeeds_and_a_second_one_fails() {
     let mut world = World::registered();
     let command = world.topic("orders", Some(2), &[]);
     let made = world.command(command.clone()).expect("created");
@@ -302,7 +302,7 @@ fn a_command_without_a_majority_has_an_unknown_outcome() {
 }
 
 #[test]
-fn configs_change_and_partitions_are_added() {
+fn topic_configs_can_be_changed_and_partitions_added() {
     let mut world = World::registered();
     world.create_topic("orders", 1);
     let configs =
@@ -328,14 +328,14 @@ fn configs_change_and_partitions_are_added() {
 }
 
 #[test]
-fn configs_that_do_not_go_together_are_refused_and_change_nothing() {
+fn inconsistent_configs_are_rejected_and_change_nothing() {
     let mut world = World::registered();
     let wanted = |value: &str| CoordinatorError::InvalidConfig {
         name: "min.insync.replicas".to_owned(),
         value: value.to_owned(),
         fault: ConfigFault::Value(String::new()),
     };
-    // The reasons are tried beside the table.
+    // The unit tests of the config table check the reasons' texts.
     let plain = |outcome: Result<CoordinatorReply, CoordinatorError>| {
         outcome.map_err(|error| match error {
             CoordinatorError::InvalidConfig { name, value, .. } => {
@@ -359,17 +359,21 @@ fn configs_that_do_not_go_together_are_refused_and_change_nothing() {
         configs: [(name.to_owned(), value.map(str::to_owned))].into_iter().collect(),
     };
     let unsure = set("raftline.durability", Some("leader"));
-    assert_eq!(plain(world.command(unsure.clone())), Err(wanted("2")), "it is set and would not be kept");
+    assert_eq!(
+        plain(world.command(unsure.clone())),
+        Err(wanted("2")),
+        "min.insync.replicas could not be met"
+    );
     assert_eq!(world.command(set("min.insync.replicas", None)), Ok(CoordinatorReply::Done));
     assert_eq!(world.command(unsure), Ok(CoordinatorReply::Done));
     image_everywhere(&mut world, |image| {
-        let configs = &image.topics.named("t").expect("it was made").configs;
+        let configs = &image.topics.named("t").expect("the topic exists").configs;
         image.topics.len() == 1 && configs.len() == 1 && configs["raftline.durability"] == "leader"
     });
 }
 
 #[test]
-fn logs_are_stored_as_the_configs_say_on_every_replica() {
+fn segment_configs_reach_every_replica() {
     let mut world = World::registered();
     let command = world.topic("t", Some(1), &[("segment.ms", "60000"), ("segment.bytes", "4096")]);
     world.command(command).expect("created");
@@ -393,7 +397,7 @@ fn logs_are_stored_as_the_configs_say_on_every_replica() {
 }
 
 #[test]
-fn a_deleted_topic_answers_who_waits_and_leaves_nothing() {
+fn deleting_a_topic_fails_waiting_requests_and_removes_its_files() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     let leader = world.leader(group);
@@ -419,7 +423,7 @@ fn a_deleted_topic_answers_who_waits_and_leaves_nothing() {
 }
 
 #[test]
-fn topics_open_from_the_noted_commit_without_an_election() {
+fn topics_open_from_the_commit_hint_without_an_election() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(3));
@@ -430,12 +434,12 @@ fn topics_open_from_the_noted_commit_without_an_election() {
     }
     world.start(N1);
     world.run_for(Duration::from_millis(1));
-    let description = world.describe(N1, group).expect("the group is open on a lonely node");
+    let description = world.describe(N1, group).expect("the group is open on a single node");
     assert_eq!(description.high_watermark.get(), 2);
 }
 
 #[test]
-fn what_a_crash_left_of_a_deleted_topic_goes_and_nothing_else() {
+fn startup_removes_only_the_leftover_files_of_deleted_topics() {
     let (mut world, group) = World::with_topic();
     let kept = world.create_topic("kept", 1);
     for group in [group, kept] {
@@ -450,19 +454,19 @@ fn what_a_crash_left_of_a_deleted_topic_goes_and_nothing_else() {
     });
     world.run_for(Duration::from_secs(2));
     world.end(N3, End::Killed);
-    // As if it had been killed between the commit and the deletion; and there is a directory of unknown origin.
+    // Simulate a crash between the commit and the file deletion, and add a directory of unknown origin.
     let stranger = GroupId(4711);
     world.node(N3).disk.live.insert(group, files.clone());
     world.node(N3).disk.live.insert(stranger, files);
     world.start(N3);
     world.run_for(Duration::from_secs(1));
     let live = &world.nodes[&N3].disk.live;
-    assert!(!live.contains_key(&group), "a committed decision let it go");
+    assert!(!live.contains_key(&group), "the deletion was committed");
     assert!(live.contains_key(&stranger) && live.contains_key(&kept), "nobody decided to delete these");
 }
 
 #[test]
-fn a_start_that_has_forgotten_a_deletion_does_not_open_an_empty_log() {
+fn a_node_that_lost_a_deletion_record_does_not_reopen_the_group() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
@@ -473,15 +477,15 @@ fn a_start_that_has_forgotten_a_deletion_does_not_open_an_empty_log() {
         (!world.nodes[&N3].disk.live.contains_key(&group)).then_some(())
     });
     world.end(N3, End::Killed);
-    // What a power cut can do where the coordinator's log is on a slower shard: its end is gone here, and the group's files are
-    // gone all the same.
+    // Simulate a power loss with the metadata log on a slower shard: that log's end is lost, but the group's files are
+    // already deleted.
     let whole = world.node(N3).disk.live.insert(GroupId::COORDINATOR, before).expect("it has one");
     world.isolate(N3);
     world.start(N3);
     world.run_for(Duration::from_secs(3));
     assert!(world.describe(N3, group).is_none(), "it would vote with an empty log");
     assert!(!world.nodes[&N3].disk.live.contains_key(&group));
-    // With the entries that followed, it goes on.
+    // Once the lost entries are back, the node continues.
     world.end(N3, End::Killed);
     world.node(N3).disk.live.insert(GroupId::COORDINATOR, whole);
     world.heal();
@@ -495,23 +499,23 @@ fn a_start_that_has_forgotten_a_deletion_does_not_open_an_empty_log() {
 }
 
 #[test]
-fn a_topic_made_anew_with_its_id_leaves_nothing_of_the_old_one() {
+fn recreating_a_topic_with_the_same_id_removes_the_old_groups() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
     let image = world.nodes[&N1].process.as_ref().expect("runs").shards[0].image().clone();
-    let id = image.topics.named("orders").expect("it was made").id;
+    let id = image.topics.named("orders").expect("the topic exists").id;
     let mut create = world.topic("orders", Some(1), &[]);
     if let CoordinatorCommand::CreateTopic { id: drawn, .. } = &mut create {
         *drawn = id;
     }
-    // One node hears of both at once.
+    // One node learns of the deletion and the creation at once.
     let away =
         [N1, N2, N3].into_iter().find(|node| *node != world.leader(GroupId::COORDINATOR)).expect("two");
     world.isolate(away);
     let delete = CoordinatorCommand::DeleteTopic { name: "orders".to_owned(), id: Some(id) };
     assert_eq!(world.command(delete), Ok(CoordinatorReply::Done));
-    world.command(create).expect("made anew");
+    world.command(create).expect("recreated");
     world.heal();
     world.run_for(Duration::from_secs(5));
     assert_ne!(world.group("orders", 0), group);
@@ -520,7 +524,7 @@ fn a_topic_made_anew_with_its_id_leaves_nothing_of_the_old_one() {
     world.assert_no_alarms();
 }
 
-/// So many changes that the log has let go of its beginning.
+/// Makes enough metadata changes for the metadata log to be trimmed.
 fn change_much(world: &mut World) {
     for round in 0..30 {
         let topic = format!("t-{}", round % 4);
@@ -537,7 +541,7 @@ fn change_much(world: &mut World) {
 }
 
 #[test]
-fn the_log_is_short_and_a_start_begins_with_a_snapshot() {
+fn the_metadata_log_is_trimmed_and_a_restart_restores_a_snapshot() {
     let mut world = World::registered();
     change_much(&mut world);
     world.run_for(Duration::from_secs(1));
@@ -557,7 +561,7 @@ fn the_log_is_short_and_a_start_begins_with_a_snapshot() {
 }
 
 #[test]
-fn a_broker_that_was_away_for_long_begins_anew() {
+fn a_broker_behind_the_metadata_log_start_catches_up_from_a_snapshot() {
     let mut world = World::registered();
     world.create_topic("gone", 3);
     world.create_topic("kept", 1);
@@ -575,6 +579,6 @@ fn a_broker_that_was_away_for_long_begins_anew() {
     let start = world.node(away).disk.live[&GroupId::COORDINATOR].log.start.previous.index;
     assert!(start.get() > 10, "{start}");
     assert!(world.describe(away, kept).is_some());
-    world.produce(kept, "as ever").expect("taken");
+    world.produce(kept, "as ever").expect("accepted");
     world.assert_no_alarms();
 }

@@ -1,4 +1,4 @@
-//! Many clients of one group, and many groups on one node.
+//! Tests with many clients of one group, and with many groups on one node.
 
 use crate::weather::Random;
 use crate::world::{End, N1, N2, N3, World};
@@ -8,12 +8,12 @@ use raftline_shard::limits::{DRAIN_WINDOW, DRAIN_WINDOW_WAIT};
 use raftline_shard::types::{Event, FetchError};
 use std::time::Duration;
 
-/// Ten clients write or read at once, each at a node of its own choice, and the leader is killed now and then.
+/// Ten clients write or read concurrently, each on a random node, while the leader is killed periodically.
 #[test]
 fn ten_clients_of_random_nodes_read_their_own_writes() {
     let (mut world, group) = World::with_topic();
     let mut random = Random::new(1);
-    // For each client: how many writes it has read back, and the offset of the one that it has not.
+    // For each client: the number of writes that it has read back, and the offset of its unread write.
     let mut clients: [(u32, Option<Offset>); 10] = [(0, None); 10];
     for round in 1..=300_u32 {
         let mut asked = Vec::new();
@@ -63,17 +63,17 @@ fn a_fetch_that_may_not_wait_is_answered_at_once() {
 }
 
 #[test]
-fn a_thousand_groups_outlive_what_happens_to_whole_nodes() {
+fn a_thousand_groups_survive_drains_crashes_and_isolation() {
     drain_kill_and_isolate(1);
 }
 
 #[test]
-fn ten_thousand_groups_outlive_what_happens_to_whole_nodes() {
+fn ten_thousand_groups_survive_drains_crashes_and_isolation() {
     drain_kill_and_isolate(10);
 }
 
 #[test]
-fn groups_without_answers_ask_no_more_often_for_being_many() {
+fn isolated_groups_retry_at_a_bounded_total_rate() {
     let mut world = World::registered();
     world.create_topic("wide", 8000);
     world.run_for(Duration::from_secs(3));
@@ -86,7 +86,7 @@ fn groups_without_answers_ask_no_more_often_for_being_many() {
     assert!((3000..3300).contains(&asked), "{asked} groups of a shard in a second");
 }
 
-/// A topic of three times so many partitions, and those of them that node 1 leads.
+/// Creates a topic with `3 * count` partitions, and returns those that node 1 leads.
 fn led_by_the_first(count: usize) -> (World, Vec<GroupId>) {
     let mut world = World::registered();
     world.create_topic("wide", u32::try_from(count * 3).expect("few"));
@@ -101,13 +101,13 @@ fn assert_spread(world: &mut World, groups: &[GroupId]) {
     let led = groups.iter().filter(|group| world.leader(**group) == N2).count();
     assert!(
         (35..65).contains(&(led * 100 / groups.len())),
-        "one of two heirs leads {led} of {}",
+        "one of two successors leads {led} of {}",
         groups.len()
     );
 }
 
 #[test]
-fn a_node_that_stops_hands_hundreds_of_groups_over_in_the_same_syncs() {
+fn a_drain_transfers_hundreds_of_groups_with_shared_fsyncs() {
     let (mut world, groups) = led_by_the_first(200);
     for node in [N1, N2, N3] {
         world.node(node).sync_us = 10_000;
@@ -121,7 +121,7 @@ fn a_node_that_stops_hands_hundreds_of_groups_over_in_the_same_syncs() {
 }
 
 #[test]
-fn a_node_that_stops_serves_groups_until_the_window_comes_to_them() {
+fn a_draining_node_serves_groups_until_the_window_reaches_them() {
     let (mut world, groups) = led_by_the_first(4 * DRAIN_WINDOW);
     let began = world.now;
     world.node(N1).submit(Event::Drain);
@@ -130,13 +130,13 @@ fn a_node_that_stops_serves_groups_until_the_window_comes_to_them() {
     world.until("both shards are drained", |world| (world.drained == 2).then_some(()));
     assert!(
         world.now.since(began) < DRAIN_WINDOW_WAIT,
-        "the window moves as heirs take over, not by a timer"
+        "the window advances as transfers complete, not by a timer"
     );
     assert_spread(&mut world, &groups);
 }
 
 #[test]
-fn groups_whose_heirs_do_not_answer_hold_up_no_others() {
+fn unresponsive_successors_do_not_delay_the_drain_of_other_groups() {
     let (mut world, groups) = led_by_the_first(4 * DRAIN_WINDOW);
     let (stuck, others) = groups.split_at(2 * DRAIN_WINDOW);
     world.muted.extend(stuck);
@@ -145,11 +145,11 @@ fn groups_whose_heirs_do_not_answer_hold_up_no_others() {
     assert_spread(&mut world, others);
     assert!(others.iter().all(|group| world.leader(*group) != N1));
     let again = world.send(N1, stuck[0], "x");
-    assert!(world.produced(again).is_err(), "who was in the window takes no records again");
+    assert!(world.produced(again).is_err(), "a group that entered the window stays closed to produces");
 }
 
 #[test]
-fn slow_syncs_split_no_votes_when_a_leaders_node_dies() {
+fn slow_fsyncs_cause_no_split_votes_when_a_leader_dies() {
     let (mut world, groups) = led_by_the_first(200);
     for node in [N2, N3] {
         world.node(node).sync_us = 80_000;
@@ -160,7 +160,7 @@ fn slow_syncs_split_no_votes_when_a_leaders_node_dies() {
     assert!(world.now.since(began) < Duration::from_millis(900), "{:?}", world.now.since(began));
 }
 
-/// Every group takes a record after each event, and has all of them in the end.
+/// Checks that every group accepts a record after each fault, and holds all of them at the end.
 fn drain_kill_and_isolate(thousands: u32) {
     let mut world = World::registered();
     let mut groups: Vec<GroupId> = Vec::new();
@@ -201,7 +201,7 @@ fn leads_any(world: &World, node: NodeId) -> bool {
     process.leaders.values().any(|(role, _)| *role == Role::Leader)
 }
 
-/// Writes as an idempotent producer, which tries again where leadership has moved meanwhile.
+/// Writes one record to every group as an idempotent producer, retrying where leadership has moved.
 fn write_to_all(world: &mut World, groups: &[GroupId], sequence: u32) {
     let mut left = groups.to_vec();
     for _ in 0..10 {

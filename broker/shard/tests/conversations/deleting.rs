@@ -1,4 +1,4 @@
-//! Deletion of records by request.
+//! Tests the deletion of records on request.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset};
@@ -54,7 +54,7 @@ const fn upto(offset: u64) -> DeleteUpTo {
 }
 
 #[test]
-fn what_is_deleted_is_out_of_range_and_its_files_go() {
+fn deleted_records_are_out_of_range_and_their_segments_are_removed() {
     let (mut world, group) = ten_records();
     assert_eq!(world.delete_now(group, upto(4)), Ok(Offset(4)));
     assert_eq!(world.earliest(group), Offset(4));
@@ -78,12 +78,12 @@ fn what_is_deleted_is_out_of_range_and_its_files_go() {
     assert_eq!(world.delete_now(group, DeleteUpTo::HighWatermark), Ok(Offset(10)));
     assert_eq!(world.fetch_at(group, 10), Ok(Vec::new()));
     let produced = world.produce(group, "more").expect("acknowledged");
-    assert_eq!(produced.base_offset, Offset(10), "offsets go on");
+    assert_eq!(produced.base_offset, Offset(10), "offsets continue");
     world.assert_no_alarms();
 }
 
 #[test]
-fn a_deletion_that_cannot_be_is_refused() {
+fn invalid_deletions_are_rejected() {
     let (mut world, group) = ten_records();
     let error = DeleteError::OffsetOutOfRange { asked: Offset(11), high_watermark: Offset(10) };
     assert_eq!(world.delete_now(group, upto(11)), Err(error));
@@ -106,7 +106,7 @@ fn a_deletion_that_cannot_be_is_refused() {
 }
 
 #[test]
-fn a_deletion_is_answered_by_a_majority_or_not_at_all() {
+fn a_deletion_without_a_majority_has_no_effect() {
     let (mut world, group) = ten_records();
     let leader = world.leader(group);
     world.muted.insert(group);
@@ -126,7 +126,7 @@ fn a_deletion_is_answered_by_a_majority_or_not_at_all() {
 }
 
 #[test]
-fn what_was_deleted_stays_so_over_restarts_and_new_leaders() {
+fn deletions_survive_restarts_and_leader_changes() {
     let (mut world, group) = ten_records();
     assert_eq!(world.delete_now(group, upto(7)), Ok(Offset(7)));
     for how in [End::Killed, End::PowerCut, End::Killed] {
@@ -151,7 +151,7 @@ fn what_was_deleted_stays_so_over_restarts_and_new_leaders() {
 }
 
 #[test]
-fn a_compaction_does_not_forget_what_was_deleted() {
+fn compaction_preserves_the_start_offset_of_a_deletion() {
     let mut world = World::registered();
     let configs = [("cleanup.policy", "compact,delete"), ("segment.bytes", "4096")];
     let command = world.topic("both", Some(1), &configs);
@@ -160,7 +160,7 @@ fn a_compaction_does_not_forget_what_was_deleted() {
     for nth in 0..20 {
         world.produce(group, &format!("key-{nth}={}", "x".repeat(300))).expect("acknowledged");
     }
-    // The files stay, as those of a segment do that is written to still.
+    // Keep the files, as happens with a segment that is still being written.
     for node in [N1, N2, N3] {
         world.node(node).keeps_files = true;
     }

@@ -1,4 +1,4 @@
-//! Drain, quarantine, isolation, idleness.
+//! Tests drains, closed replicas, lagging followers, idle clusters and disks that lose data.
 
 use crate::log::GroupFiles;
 use crate::world::{End, N1, N2, N3, World};
@@ -13,7 +13,7 @@ fn led_by(world: &World, node: NodeId) -> usize {
 }
 
 #[test]
-fn a_drain_hands_everything_over() {
+fn a_drain_transfers_every_leadership() {
     let mut world = World::registered();
     let command = world.topic("wide", Some(6), &[]);
     world.command(command).expect("created");
@@ -39,7 +39,7 @@ fn a_drain_hands_everything_over() {
 }
 
 #[test]
-fn a_drain_without_heirs_ends_at_once() {
+fn a_drain_without_successors_ends_at_once() {
     let mut world = World::registered();
     world.end(N2, End::Killed);
     world.end(N3, End::Killed);
@@ -50,7 +50,7 @@ fn a_drain_without_heirs_ends_at_once() {
 }
 
 #[test]
-fn a_log_that_fails_is_quarantined_and_another_leads() {
+fn a_failed_log_closes_its_replica_and_another_leads() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     let leader = world.leader(group);
@@ -70,12 +70,12 @@ fn a_log_that_fails_is_quarantined_and_another_leads() {
 }
 
 #[test]
-fn a_quarantined_leader_says_so_until_it_is_heard() {
+fn a_closed_leader_repeats_its_step_down_until_it_is_heard() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(1));
     let leader = world.leader(group);
-    // Its node lives on, so nobody waits for another leader; what it says of this group is lost for a second.
+    // The node stays up, so no follower starts an election. The group's messages are lost for a second.
     world.muted.insert(group);
     world.node(leader).submit(Event::Failed {
         group,
@@ -90,28 +90,28 @@ fn a_quarantined_leader_says_so_until_it_is_heard() {
     assert!(world.now.since(began) < Duration::from_secs(4), "took {:?}", world.now.since(began));
     let request = world.send(next, group, "b");
     world.produced(request).expect("acknowledged");
-    // Once heard, it is silent.
+    // Once a new leader is known, the closed replica stops sending.
     world.run_for(Duration::from_secs(40));
     let before = world.nodes[&leader].effects_done;
     world.run_for(Duration::from_secs(10));
     let effects = world.nodes[&leader].effects_done - before;
-    assert!(effects <= 2 * 101, "{effects} effects in ten seconds: more than signs of life");
+    assert!(effects <= 2 * 101, "{effects} effects in ten seconds: more than heartbeats");
 }
 
 #[test]
-fn an_idle_cluster_sends_signs_of_life_only() {
+fn an_idle_cluster_sends_only_heartbeats() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     world.run_for(Duration::from_secs(3));
     let before: usize = world.nodes.values().map(|node| node.effects_done).sum();
     world.run_for(Duration::from_secs(10));
     let after: usize = world.nodes.values().map(|node| node.effects_done).sum();
-    // Three nodes, two peers each, ten times a second; and nothing else.
+    // Three nodes each send heartbeats to two peers ten times a second, and nothing else.
     assert!(after - before <= 3 * 2 * 101, "{} effects in ten idle seconds", after - before);
 }
 
 #[test]
-fn a_follower_that_was_away_catches_up() {
+fn a_follower_that_was_down_catches_up() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let away = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
@@ -125,7 +125,7 @@ fn a_follower_that_was_away_catches_up() {
 }
 
 #[test]
-fn a_follower_behind_the_start_begins_anew() {
+fn a_follower_behind_the_log_start_is_reset() {
     let mut world = World::registered();
     let command = world.topic("short", Some(1), &[("retention.ms", "1000")]);
     world.command(command).expect("created");
@@ -149,7 +149,7 @@ fn a_follower_behind_the_start_begins_anew() {
 }
 
 #[test]
-fn two_runs_are_the_same() {
+fn runs_are_deterministic() {
     let trace = || {
         let (mut world, group) = World::with_topic();
         for text in ["a", "b", "c"] {
@@ -164,7 +164,7 @@ fn two_runs_are_the_same() {
     assert_eq!(trace(), trace());
 }
 
-/// Starts a node whose disk has an older copy of a group: its replica closes, and says why.
+/// Starts a node with an older copy of a group, and checks that its replica closes because of the lost entries.
 fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles) {
     world.node(node).disk.live.insert(group, copy.clone());
     world.node(node).disk.durable.insert(group, copy);
@@ -175,9 +175,9 @@ fn closes_with(world: &mut World, node: NodeId, group: GroupId, copy: GroupFiles
     assert!(failure.contains("lost entries"), "{failure}");
 }
 
-/// The leader had no majority meanwhile, and leads anew.
+/// The leader loses its majority in between, and is elected again.
 #[test]
-fn a_disk_that_lost_something_while_nobody_led_is_found_out() {
+fn entries_lost_while_the_group_had_no_leader_are_detected() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let others: Vec<_> = [N1, N2, N3].into_iter().filter(|node| *node != leader).collect();
@@ -200,7 +200,7 @@ fn a_disk_that_lost_something_while_nobody_led_is_found_out() {
 }
 
 #[test]
-fn a_follower_whose_disk_lost_what_it_vouched_for_is_closed_and_elects_nobody() {
+fn a_follower_that_lost_acknowledged_entries_is_closed_and_does_not_vote() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let victim = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
@@ -212,12 +212,12 @@ fn a_follower_whose_disk_lost_what_it_vouched_for_is_closed_and_elects_nobody() 
     }
     world.run_for(Duration::from_secs(1));
     world.end(victim, End::Killed);
-    // Its hard state stays: the same term goes on, and its log is shorter than it said.
+    // The follower returns in the same term, with a shorter log than it acknowledged.
     closes_with(&mut world, victim, group, copy);
     let alarms: Vec<_> = std::mem::take(&mut world.alarms);
     let lost = |alarm: &ShardAlarm| matches!(alarm, ShardAlarm::Raft(Alarm::Lost { .. }));
     assert!(alarms.iter().all(|(of, alarm)| *of == group && lost(alarm)), "{alarms:?}");
-    // It would have elected the third, or been elected: with the leader gone there is no majority.
+    // If the closed replica voted, it or the third node would be elected. Without it there is no majority.
     world.end(leader, End::Killed);
     world.run_for(Duration::from_secs(5));
     for node in world.running() {

@@ -1,4 +1,4 @@
-//! Fetch and offsets: what is served when.
+//! Tests fetches, offset queries and retention.
 
 use crate::node::Answer;
 use crate::world::{N1, N2, N3, World};
@@ -26,10 +26,10 @@ fn a_parked_fetch_wakes_on_commit() {
 }
 
 #[test]
-fn nothing_uncommitted_is_served() {
+fn uncommitted_records_are_not_served() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
-    // Its first entry is committed.
+    // Wait for the leader's first entry to commit.
     world.run_for(Duration::from_millis(100));
     world.isolate(leader);
     let produce = world.send(leader, group, "never");
@@ -39,7 +39,7 @@ fn nothing_uncommitted_is_served() {
 }
 
 #[test]
-fn the_deadline_answers_with_what_there_is() {
+fn a_fetch_returns_the_available_records_at_its_deadline() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
@@ -57,7 +57,7 @@ fn the_deadline_answers_with_what_there_is() {
 }
 
 #[test]
-fn a_fetch_waits_for_as_much_as_it_wants() {
+fn a_fetch_waits_for_its_minimum_bytes() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
@@ -82,7 +82,7 @@ fn a_fetch_may_begin_within_a_batch() {
 }
 
 #[test]
-fn offsets_out_of_range_and_followers_refuse() {
+fn fetches_out_of_range_on_followers_or_of_unknown_groups_fail() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
@@ -107,19 +107,20 @@ fn offsets_out_of_range_and_followers_refuse() {
 }
 
 #[test]
-fn a_leader_that_may_be_none_any_more_calls_no_offset_out_of_range() {
+fn an_isolated_leader_reports_no_offset_as_out_of_range() {
     let (mut world, group) = World::with_topic();
     let old = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
     world.isolate(old);
-    // Its followers elect another, which takes more: a consumer goes on from there, and comes back to the old one.
+    // The followers elect a new leader, which accepts more records. A consumer that read those returns to the old
+    // leader.
     let fetch = world.fetch_from(old, group, 3, 1, Duration::ZERO);
     let outcome = world.fetched(fetch);
     assert!(matches!(outcome, Err(FetchError::NotLeader { .. })), "{outcome:?}");
 }
 
 #[test]
-fn an_offset_beyond_the_end_costs_no_offset() {
+fn a_fetch_beyond_the_end_consumes_no_offset() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a").expect("acknowledged");
@@ -134,7 +135,7 @@ fn an_offset_beyond_the_end_costs_no_offset() {
 }
 
 #[test]
-fn a_parked_fetch_hears_that_leadership_is_lost() {
+fn a_parked_fetch_fails_when_leadership_is_lost() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let fetch = world.fetch_from(leader, group, 0, 1, LONG);
@@ -145,7 +146,7 @@ fn a_parked_fetch_hears_that_leadership_is_lost() {
 }
 
 #[test]
-fn offsets_are_listed() {
+fn offset_queries_find_the_start_the_end_and_timestamps() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     world.produce(group, "a b").expect("acknowledged");
@@ -162,7 +163,7 @@ fn offsets_are_listed() {
 }
 
 #[test]
-fn retention_moves_the_start() {
+fn retention_advances_the_start_offset() {
     let mut world = World::registered();
     let command = world.topic("short", Some(1), &[("retention.ms", "1000")]);
     world.command(command).expect("created");
@@ -173,16 +174,17 @@ fn retention_moves_the_start() {
     world.run_for(Duration::from_secs(31));
     let leader = world.leader(group);
     let description = world.describe(leader, group).expect("is here");
-    // The last committed entry goes too.
+    // The last committed record is deleted too.
     assert_eq!((description.start_offset, description.high_watermark), (Offset(3), Offset(3)));
     let fetch = world.fetch_from(leader, group, 0, 1, LONG);
     assert!(matches!(world.fetched(fetch), Err(FetchError::OffsetOutOfRange { .. })));
     world.assert_no_alarms();
 }
 
-/// More partitions than look at once find that they have grown and nothing has to go: they do not look again.
+/// More partitions than fit in one batch find that they have grown but have nothing to delete, and schedule no further
+/// check.
 #[test]
-fn what_goes_later_is_not_forgotten_over_those_that_keep_all() {
+fn a_later_retention_check_survives_a_round_of_several_batches() {
     let mut world = World::registered();
     let by_size = [("retention.ms", "-1"), ("retention.bytes", "1000000")];
     for (name, partitions, configs) in
@@ -205,7 +207,7 @@ fn what_goes_later_is_not_forgotten_over_those_that_keep_all() {
 }
 
 #[test]
-fn a_stricter_retention_is_looked_at_without_anything_being_written() {
+fn stricter_retention_takes_effect_without_new_writes() {
     for (before, config, value) in [
         (&[][..], "retention.ms", "1000"),
         (&[("retention.ms", "-1"), ("retention.bytes", "1000000")], "retention.bytes", "1"),
@@ -228,7 +230,7 @@ fn a_stricter_retention_is_looked_at_without_anything_being_written() {
     }
 }
 
-/// A topic that keeps records for an hour, with three in it, and its leader.
+/// Returns a partition with three records and one hour of retention, and its leader.
 fn an_hour() -> (World, GroupId, NodeId) {
     let mut world = World::registered();
     let command = world.topic("short", Some(1), &[("retention.ms", "3600000")]);
@@ -247,14 +249,14 @@ fn start_on(world: &mut World, node: NodeId, group: GroupId) -> Offset {
 }
 
 #[test]
-fn a_clock_that_jumps_lets_nothing_go() {
+fn a_clock_jump_deletes_no_records() {
     let (mut world, group, leader) = an_hour();
     world.node(leader).skew_ms = 8 * 24 * 3_600_000;
     world.run_for(Duration::from_secs(600));
     for node in [N1, N2, N3] {
         assert_eq!(start_on(&mut world, node, group), Offset(0), "{node}");
     }
-    // Set right: a minute later it is trusted again, and what is too old goes in time.
+    // The corrected clock is trusted again after a minute, and retention resumes.
     world.node(leader).skew_ms = 0;
     world.run_for(Duration::from_secs(2 * 3600));
     for node in [N1, N2, N3] {
@@ -264,7 +266,7 @@ fn a_clock_that_jumps_lets_nothing_go() {
 }
 
 #[test]
-fn a_follower_that_starts_with_its_clock_off_lets_nothing_go() {
+fn a_follower_that_starts_with_a_skewed_clock_deletes_no_records() {
     let (mut world, group, leader) = an_hour();
     let follower = [N1, N2, N3].into_iter().find(|node| *node != leader).expect("two of them");
     world.end(follower, crate::world::End::Killed);
@@ -273,13 +275,13 @@ fn a_follower_that_starts_with_its_clock_off_lets_nothing_go() {
     world.run_for(Duration::from_secs(600));
     assert_eq!(start_on(&mut world, follower, group), Offset(0));
     world.run_for(Duration::from_secs(2 * 3600));
-    assert_eq!(start_on(&mut world, leader, group), Offset(3), "in its time");
+    assert_eq!(start_on(&mut world, leader, group), Offset(3), "deleted once expired");
     world.assert_no_alarms();
 }
 
 #[test]
 fn a_fetch_that_waits_on_a_follower_gets_no_records_of_a_later_term() {
-    // The follower becomes the leader, or follows another.
+    // The follower either becomes the leader or follows a new one.
     for heir in [0, 1] {
         let (mut world, group) = World::with_topic();
         world.produce(group, "a").expect("written");

@@ -1,4 +1,4 @@
-//! One shard hangs, or one disk is full: what that shard or node leads goes to others, and nothing else does.
+//! Tests that a hung shard or a full disk loses its own leaderships, and no others.
 
 use crate::node::Node;
 use crate::world::{N1, N2, N3, SHARDS, World};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 const FULL: DiskSpace = DiskSpace::Low { free_bytes: 1, reserve_bytes: 2 };
 
-/// A topic whose groups are on all shards, with one node that leads all of them.
+/// Creates a topic with groups on all shards, and makes one node lead them all.
 fn led_by_one() -> (World, NodeId, Vec<GroupId>) {
     let mut world = World::registered();
     let command = world.topic("wide", Some(6), &[]);
@@ -32,7 +32,7 @@ fn shard(group: GroupId) -> usize {
     usize::try_from(group.get() % u64::from(SHARDS)).expect("few")
 }
 
-/// Who says that it leads the group; `not` is not asked.
+/// Returns a node other than `not` that considers itself the group's leader.
 fn leader_but(world: &World, group: GroupId, not: NodeId) -> Option<NodeId> {
     let leads = |node: &&Node| {
         let process = node.process.as_ref();
@@ -43,7 +43,7 @@ fn leader_but(world: &World, group: GroupId, not: NodeId) -> Option<NodeId> {
 }
 
 #[test]
-fn the_groups_of_a_shard_that_hangs_move_and_no_others() {
+fn only_the_groups_of_a_hung_shard_elect_new_leaders() {
     for hung in 0..SHARDS as usize {
         let (mut world, victim, groups) = led_by_one();
         let began = world.now;
@@ -56,11 +56,11 @@ fn the_groups_of_a_shard_that_hangs_move_and_no_others() {
         assert!(world.now.since(began) < Duration::from_secs(4), "took {:?}", world.now.since(began));
         world.run_for(Duration::from_secs(5));
         for group in groups.iter().filter(|group| shard(**group) != hung) {
-            assert_eq!(leader_but(&world, *group, victim), None, "group {group} is on a shard that goes on");
+            assert_eq!(leader_but(&world, *group, victim), None, "group {group} is on a running shard");
             let request = world.send(victim, *group, "b");
             world.produced(request).expect("acknowledged");
         }
-        // It goes on, and finds out.
+        // The shard resumes, and learns of the new leaders.
         world.node(victim).hung.clear();
         for group in &groups {
             world.produce(*group, "c").expect("acknowledged");
@@ -71,7 +71,7 @@ fn the_groups_of_a_shard_that_hangs_move_and_no_others() {
 }
 
 #[test]
-fn a_disk_that_hangs_counts_as_a_shard_that_does() {
+fn a_node_with_a_hung_disk_loses_its_leaderships() {
     let (mut world, victim, groups) = led_by_one();
     world.node(victim).sync_us = 60_000_000;
     let request = world.send(victim, groups[0], "a");
@@ -84,17 +84,17 @@ fn a_disk_that_hangs_counts_as_a_shard_that_does() {
 }
 
 #[test]
-fn a_full_disk_hands_over_what_it_leads() {
+fn a_node_with_a_full_disk_transfers_its_leaderships() {
     let (mut world, victim, groups) = led_by_one();
     world.node(victim).full = true;
     world.node(N2).full = true;
-    // The others hear of it with the next sign of life.
+    // The other nodes learn of the full disks from the next heartbeat.
     world.run_for(Duration::from_millis(200));
     world.node(victim).submit(Event::DiskSpace(FULL));
     world.node(N2).submit(Event::DiskSpace(FULL));
     let began = world.now;
     for group in groups.iter().copied().chain([GroupId::COORDINATOR]) {
-        world.until("who has room", |world| (world.leader(group) == N3).then_some(()));
+        world.until("the node with disk space leads", |world| (world.leader(group) == N3).then_some(()));
     }
     assert!(world.now.since(began) < Duration::from_secs(2), "took {:?}", world.now.since(began));
     world.produce(groups[0], "a").expect_err("the others cannot write it");
@@ -107,7 +107,7 @@ fn a_full_disk_hands_over_what_it_leads() {
 }
 
 #[test]
-fn nobody_hands_over_where_nobody_has_room() {
+fn leadership_stays_while_all_disks_are_full() {
     let (mut world, victim, groups) = led_by_one();
     for node in [N1, N2, N3] {
         world.node(node).full = true;
@@ -120,10 +120,10 @@ fn nobody_hands_over_where_nobody_has_room() {
     for group in &groups {
         assert_eq!(leader_but(&world, *group, victim), None);
     }
-    // One gets room: it leads.
+    // The node that regains disk space becomes the leader.
     world.node(N3).full = false;
     world.node(N3).submit(Event::DiskSpace(DiskSpace::Enough));
-    world.until("who has room", |world| (world.leader(groups[0]) == N3).then_some(()));
+    world.until("the node with disk space leads", |world| (world.leader(groups[0]) == N3).then_some(()));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Replicas that are damaged, and rebuilt from the others.
+//! Tests the rebuilding of corrupt replicas from the others.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{EntryId, EntryRange, GroupId, NodeId};
@@ -25,7 +25,7 @@ impl World {
 }
 
 #[test]
-fn each_replica_in_turn_is_rebuilt_in_its_place() {
+fn each_corrupt_replica_is_rebuilt_on_the_same_node() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("written");
     let replicas = world.replicas("orders").expect("settled");
@@ -40,7 +40,7 @@ fn each_replica_in_turn_is_rebuilt_in_its_place() {
 }
 
 #[test]
-fn damaged_files_stay_until_the_others_have_settled_without_them() {
+fn corrupt_files_stay_until_the_group_has_removed_the_replica() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("written");
     let replicas = world.replicas("orders").expect("settled");
@@ -54,7 +54,7 @@ fn damaged_files_stay_until_the_others_have_settled_without_them() {
 }
 
 #[test]
-fn a_replica_that_is_closed_for_something_else_is_left_alone() {
+fn a_replica_closed_without_corruption_is_not_rebuilt() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("written");
     world.fail(N2, group, FailureCause::Other);
@@ -63,7 +63,7 @@ fn a_replica_that_is_closed_for_something_else_is_left_alone() {
 }
 
 #[test]
-fn a_report_that_is_heard_twice_does_not_cost_the_new_replica() {
+fn a_duplicate_corruption_report_does_not_remove_the_new_replica() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("written");
     let replicas = world.replicas("orders").expect("settled");
@@ -76,22 +76,22 @@ fn a_report_that_is_heard_twice_does_not_cost_the_new_replica() {
 }
 
 #[test]
-fn a_group_does_not_move_to_where_it_could_decide_nothing() {
+fn a_reassignment_does_not_switch_to_voters_without_a_working_majority() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("written");
     let closed = world.leader(group);
     world.fail(closed, group, FailureCause::Other);
     world.produce(group, "b").expect("written");
     let leader = world.leader(group);
-    world.place(&[closed, leader]).expect("taken");
+    world.place(&[closed, leader]).expect("accepted");
     world.run_for(Duration::from_secs(5));
     world.produce(group, "c").expect("written");
-    world.place(&[]).expect("called off");
+    world.place(&[]).expect("cancelled");
     world.until("three replicas", |world| (world.replicas("orders")?.len() == 3).then_some(()));
 }
 
 #[test]
-fn a_rebuild_is_not_called_off_as_a_move_is() {
+fn a_rebuild_cannot_be_cancelled_like_a_reassignment() {
     let (mut world, group) = World::with_topic();
     let replicas = world.replicas("orders").expect("settled");
     world.fail(N2, group, FailureCause::Damage);
@@ -103,11 +103,11 @@ fn a_rebuild_is_not_called_off_as_a_move_is() {
     world.rebuilt(N2, group, &replicas);
 }
 
-/// The order comes late, or twice.
+/// The install order arrives late, or twice.
 #[test]
-fn shipped_segments_replace_no_entries() {
+fn shipped_segments_never_replace_existing_entries() {
     let (mut world, group) = World::with_topic();
-    world.produce(group, "a").expect("taken");
+    world.produce(group, "a").expect("accepted");
     world.converged(group);
     let from = world.leader(group);
     let follower = world.running().into_iter().find(|node| *node != from).expect("one of two");
@@ -126,7 +126,7 @@ fn shipped_segments_replace_no_entries() {
 }
 
 #[test]
-fn snapshots_on_demand_shorten_the_log_of_the_metadata() {
+fn snapshots_on_demand_trim_the_metadata_log() {
     let (mut world, group) = World::with_topic();
     for _ in 0..2 {
         world.command(CoordinatorCommand::SnapshotMetadata).expect("committed");

@@ -1,4 +1,4 @@
-//! Brokers that come to a cluster which has begun without them.
+//! Tests brokers that join an existing cluster.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
@@ -9,7 +9,7 @@ use std::time::Duration;
 const N4: NodeId = NodeId(4);
 
 impl World {
-    /// Both shards of the node know the topic.
+    /// Waits until both shards of the node know the topic.
     fn knows(&mut self, id: NodeId, topic: &str) {
         self.until("the topic on the new node", |world| {
             let process = world.node(id).process.as_ref()?;
@@ -26,8 +26,8 @@ impl World {
             witness: None,
             pinning: Pinning::Pinned,
         })
-        .expect("taken");
-        self.until("the replicas where they are wanted", |world| {
+        .expect("accepted");
+        self.until("the reassignment completes", |world| {
             let settled = |id: &NodeId| {
                 let image = world.nodes[id].process.as_ref()?.shards[0].image().clone();
                 let partition = image.topics.named(topic)?.partitions[0].clone();
@@ -38,9 +38,9 @@ impl World {
     }
 }
 
-/// Simulator seed 700896: it does not campaign, so that nobody told it.
+/// Found by simulator seed 700896: a learner does not campaign, so nothing told it who the leader was.
 #[test]
-fn who_only_copies_the_metadata_knows_their_leader_again_when_that_is_back() {
+fn a_metadata_learner_rediscovers_its_leader_after_a_disconnect() {
     let mut world = World::registered();
     world.add(N4);
     world.register(N4, Incarnation(4)).expect("registers");
@@ -54,14 +54,14 @@ fn who_only_copies_the_metadata_knows_their_leader_again_when_that_is_back() {
         let process = world.node(N4).process.as_ref()?;
         (process.leaders.get(&GroupId::COORDINATOR)?.1 == Some(leader)).then_some(())
     });
-    // One event after the other.
+    // Let both events be handled, and check that the leader is still known.
     world.run_for(Duration::from_secs(1));
     let known = world.node(N4).process.as_ref().expect("runs").leaders[&GroupId::COORDINATOR];
     assert_eq!(known.1, Some(leader));
 }
 
 #[test]
-fn every_broker_that_there_may_be_has_a_copy_of_the_metadata() {
+fn the_maximum_number_of_brokers_all_replicate_the_metadata() {
     let mut world = World::registered();
     let most = u32::try_from(BROKERS_MAX).expect("few");
     for node in 4..=most {
@@ -77,9 +77,9 @@ fn every_broker_that_there_may_be_has_a_copy_of_the_metadata() {
     world.assert_no_alarms();
 }
 
-/// Whether the metadata's log has all since the beginning, or begins with a snapshot.
+/// Covers both a complete metadata log and one that starts with a snapshot.
 #[test]
-fn who_joins_learns_all_and_takes_its_share() {
+fn a_joining_broker_learns_the_metadata_and_can_hold_replicas() {
     for topics_before in [1, 20] {
         let mut world = World::registered();
         for nth in 0..topics_before {
@@ -93,7 +93,7 @@ fn who_joins_learns_all_and_takes_its_share() {
         world.produce(group, "before").expect("written");
         world.move_to(&last, &[N4, N1]);
         world.produce(group, "after").expect("written");
-        // It votes in its partitions, and never for the coordinator.
+        // The new broker votes in its partitions, but is only a learner in the metadata group.
         world.end(N1, End::PowerCut);
         world.start(N1);
         world.end(N4, End::PowerCut);

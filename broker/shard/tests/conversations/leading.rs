@@ -1,4 +1,4 @@
-//! Who leads: each partition its preferred replica, once that can.
+//! Tests preferred leaders, leader balancing and leader priorities.
 
 use crate::world::{End, N1, N2, N3, World};
 use core::time::Duration;
@@ -6,10 +6,10 @@ use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
 use raftline_shard::types::{Condition, CoordinatorCommand, Event, FailureCause, LivenessChange, Pinning};
 use std::collections::BTreeMap;
 
-/// How long a node has to be well before it leads again.
+/// How long a node must be healthy before leadership returns to it.
 const AFTER: Duration = Duration::from_secs(30);
 
-/// A topic of 30 partitions, whose leaders are spread over the nodes.
+/// Creates a topic of 30 partitions, whose leaders are spread evenly.
 fn wide() -> (World, Vec<GroupId>) {
     let mut world = World::registered();
     let command = world.topic("wide", Some(30), &[]);
@@ -19,7 +19,7 @@ fn wide() -> (World, Vec<GroupId>) {
     (world, groups)
 }
 
-/// How many each node leads.
+/// Returns the number of groups that each node leads.
 fn led(world: &mut World, groups: &[GroupId]) -> [usize; 3] {
     let mut led: BTreeMap<NodeId, usize> = BTreeMap::new();
     for group in groups {
@@ -44,7 +44,7 @@ fn leaders_are_spread_again_after_a_rolling_restart() {
     world.assert_no_alarms();
 }
 
-/// The same topic, made while node 3 is down: that is the last of each partition's replicas.
+/// Creates a topic of 90 partitions while node 3 is down, so that node 3 is every partition's last replica.
 fn lopsided() -> (World, Vec<GroupId>) {
     let mut world = World::registered();
     world.end(N3, End::Killed);
@@ -57,7 +57,7 @@ fn lopsided() -> (World, Vec<GroupId>) {
 }
 
 #[test]
-fn a_broker_that_was_down_when_a_topic_was_made_gets_its_share_of_leaders() {
+fn a_broker_that_was_down_at_topic_creation_gets_its_share_of_leaders() {
     let (mut world, groups) = lopsided();
     world.start(N3);
     let (mut leaders, mut changes) = (groups.iter().map(|group| world.leader(*group)).collect::<Vec<_>>(), 0);
@@ -73,7 +73,7 @@ fn a_broker_that_was_down_when_a_topic_was_made_gets_its_share_of_leaders() {
 }
 
 #[test]
-fn leaders_that_an_operator_has_chosen_stay_until_they_are_unpinned() {
+fn pinned_leaders_are_not_rebalanced_until_they_are_unpinned() {
     let mut world = World::registered();
     let mut command = world.topic("chosen", None, &[]);
     if let CoordinatorCommand::CreateTopic { assignment, .. } = &mut command {
@@ -81,7 +81,7 @@ fn leaders_that_an_operator_has_chosen_stay_until_they_are_unpinned() {
     }
     world.command(command).expect("created");
     let groups: Vec<GroupId> = (0..6).map(|partition| world.group("chosen", partition)).collect();
-    // Whoever leads the coordinator group next knows it from a snapshot.
+    // The next controller learns of the pins from a snapshot.
     for _ in 0..3 {
         world.until("a snapshot", |world| world.command(CoordinatorCommand::SnapshotMetadata).ok());
     }
@@ -96,7 +96,7 @@ fn leaders_that_an_operator_has_chosen_stay_until_they_are_unpinned() {
         let (name, replicas, pinning) = ("chosen".into(), vec![N1, N2, N3], Pinning::Unpinned);
         world
             .command(CoordinatorCommand::PlacePartition { name, index, replicas, witness: None, pinning })
-            .expect("taken");
+            .expect("accepted");
     }
     world.run_for(AFTER * 4);
     assert_eq!(led(&mut world, &groups), [2, 2, 2]);
@@ -104,7 +104,7 @@ fn leaders_that_an_operator_has_chosen_stay_until_they_are_unpinned() {
 }
 
 #[test]
-fn who_comes_and_goes_has_no_leaders_to_lose() {
+fn a_flapping_broker_gets_no_leaderships() {
     let (mut world, groups) = wide();
     for _ in 0..4 {
         world.end(N1, End::Killed);
@@ -118,9 +118,9 @@ fn who_comes_and_goes_has_no_leaders_to_lose() {
     world.assert_no_alarms();
 }
 
-/// Its node is well, so it would be offered the leadership again and again, and records would wait each time.
+/// The replica's node is healthy, so it could be offered leadership repeatedly, blocking produces each time.
 #[test]
-fn nobody_waits_for_a_preferred_replica_that_is_closed() {
+fn leadership_is_not_offered_to_a_closed_preferred_replica() {
     let (mut world, groups) = wide();
     let group = *groups.iter().find(|group| world.leader(**group) == N1).expect("a third of them");
     world.node(N1).submit(Event::Failed {
@@ -129,25 +129,25 @@ fn nobody_waits_for_a_preferred_replica_that_is_closed() {
         reason: "segment 3 is unreadable".to_owned(),
     });
     world.until("another leader", |world| (world.leader(group) != N1).then_some(()));
-    // Often enough to meet a hand-over, which takes up to an election timeout.
+    // Produce often enough to hit any transfer, which takes up to an election timeout.
     for number in 0..300 {
         let asked = world.now;
         world.produce(group, &number.to_string()).expect("two are a majority");
-        assert!(world.now.since(asked) < Duration::from_millis(100), "something holds record {number} up");
+        assert!(world.now.since(asked) < Duration::from_millis(100), "record {number} was delayed");
         world.run_for(Duration::from_millis(300));
     }
 }
 
-/// Hand-overs to a node whose disk is too slow to keep up are tried less and less often. That is no reason for others to wait.
+/// Transfers to a node with a slow disk are retried with backoff, which must not delay other groups' transfers.
 #[test]
-fn who_is_tried_in_vain_holds_up_nobody_else() {
+fn the_backoff_of_one_transfer_does_not_delay_others() {
     let (mut world, groups) = wide();
     let other = *groups.iter().find(|group| world.leader(**group) == N2).expect("a third of them");
     let busy = *groups.iter().find(|group| world.leader(**group) == N1).expect("a third of them");
     world.end(N1, End::Killed);
     world.start(N1);
     world.node(N1).sync_us = 1_500_000;
-    // It never holds all that there is.
+    // Keep writing, so that the slow node never catches up.
     for _ in 0..1200 {
         let leader = world.leader(busy);
         world.send(leader, busy, "x");
@@ -156,17 +156,17 @@ fn who_is_tried_in_vain_holds_up_nobody_else() {
     assert_ne!(world.leader(busy), N1);
     let request = world.ask(N2, |request| Event::Transfer { request, group: Some(other), to: Some(N3) });
     world.shard_answer(request);
-    world.until("it is handed over", |world| (world.leader(other) == N3).then_some(()));
+    world.until("the leadership transfer", |world| (world.leader(other) == N3).then_some(()));
     world.run_for(AFTER + Duration::from_secs(5));
     assert_eq!(world.leader(other), N2);
 }
 
-/// How many each node leads a while after it got its priority.
+/// Sets the nodes' leader priorities, waits, and returns the number of groups that each leads.
 fn led_with(world: &mut World, groups: &[GroupId], priorities: [u32; 3]) -> [usize; 3] {
     for (node, priority) in [N1, N2, N3].into_iter().zip(priorities) {
         let configs = [("leader.priority".to_owned(), Some(priority.to_string()))].into();
         world.command(CoordinatorCommand::AlterBroker { node, configs }).expect("set");
-        // The coordinator may be handed over for it.
+        // The new priority may move the controller.
         world.run_for(Duration::from_secs(1));
     }
     world.run_for(AFTER * 3);
@@ -174,7 +174,7 @@ fn led_with(world: &mut World, groups: &[GroupId], priorities: [u32; 3]) -> [usi
 }
 
 #[test]
-fn priorities_say_who_leads_and_leave_no_group_without_a_leader() {
+fn priorities_choose_leaders_and_leave_no_group_without_one() {
     let (mut world, groups) = wide();
     assert_eq!(led_with(&mut world, &groups, [100, 40, 40]), [30, 0, 0]);
     assert_eq!(led_with(&mut world, &groups, [0, 0, 1]), [0, 0, 30]);
@@ -187,7 +187,7 @@ fn priorities_say_who_leads_and_leave_no_group_without_a_leader() {
 }
 
 #[test]
-fn the_next_priority_leads_when_the_highest_is_taken_out_of_the_group() {
+fn the_next_priority_leads_when_the_highest_is_removed() {
     let (mut world, group) = World::with_topic();
     assert_eq!(led_with(&mut world, &[group], [100, 10, 40]), [1, 0, 0]);
     world.place(&[N2, N3]).expect("possible");
@@ -197,7 +197,7 @@ fn the_next_priority_leads_when_the_highest_is_taken_out_of_the_group() {
 }
 
 #[test]
-fn a_node_with_a_slow_disk_lets_others_lead() {
+fn a_node_with_a_slow_disk_sheds_its_leaderships() {
     let (mut world, groups) = wide();
     let change = LivenessChange::Condition(Condition { slow: true, ..Condition::default() });
     for node in [N1, N2, N3] {
@@ -208,7 +208,7 @@ fn a_node_with_a_slow_disk_lets_others_lead() {
 }
 
 #[test]
-fn a_voter_that_stays_down_gives_its_place_to_another_broker() {
+fn a_metadata_voter_that_stays_down_is_replaced() {
     let (mut world, spare) = (World::registered(), NodeId(4));
     world.add(spare);
     world.register(spare, Incarnation(4)).expect("registered");

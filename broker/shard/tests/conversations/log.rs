@@ -1,4 +1,4 @@
-//! A dumb log and a dumb disk: what is written, and what a crash leaves.
+//! An in-memory log and disk, which track what is written and what survives a power loss.
 
 use raftline_proto::command::TrimReason;
 use raftline_proto::entry::{EntryBody, EntryInfo};
@@ -8,7 +8,7 @@ use raftline_raft::types::LogStart;
 use raftline_shard::types::{CompactionFacts, CompactionRule, Outlived};
 use std::collections::BTreeMap;
 
-/// What a batch says: stands for its bytes.
+/// A string that stands in for a batch's bytes.
 pub type Text = String;
 
 /// An entry with its payload.
@@ -50,7 +50,7 @@ impl Log {
         self.entries.push(stored);
     }
 
-    /// What is too old or too much, of a log whose segments hold one entry each.
+    /// Returns the entries beyond the retention limits, treating each entry as one segment.
     pub fn outlived(
         &self,
         older_than: Option<Timestamp>,
@@ -69,7 +69,7 @@ impl Log {
                 | EntryBody::Gap { .. }
                 | EntryBody::Snapshot(_) => None,
             };
-            // The last one is still being written to; it goes by age alone.
+            // The last segment is still active, so it expires only by age.
             let last = stored.info.header.id == self.last();
             let too_much = bytes_max.is_some_and(|max| bytes > max) && !last;
             let too_old = older_than.is_some_and(|limit| newest < Some(limit));
@@ -83,7 +83,7 @@ impl Log {
         outlived.filter(|outlived| outlived.below > self.start.offset)
     }
 
-    /// Lets entries go that are deleted.
+    /// Removes the leading entries that hold only deleted records, and returns the new start.
     pub fn trim(&mut self, below: Offset, up_to: Index) -> Option<LogStart> {
         let mut gone = None;
         while let [first, _, ..] = &self.entries[..] {
@@ -121,7 +121,7 @@ impl Log {
         starts
     }
 
-    /// The last entry that this log and `other` agree on.
+    /// Returns the last entry that this log and `other` share.
     pub fn common_end(&self, other: &Self) -> EntryId {
         let theirs: BTreeMap<Index, EntryId> =
             other.entries.iter().map(|stored| (stored.info.header.id.index, stored.info.header.id)).collect();
@@ -132,8 +132,7 @@ impl Log {
         self.entries.iter().rev().find(same).map_or(self.start.previous, |stored| stored.info.header.id)
     }
 
-    /// Keeps each key's last record of what is at or below the rule's point. A batch that says `k=v` is one record, one
-    /// that says `k=` deletes its key.
+    /// Keeps each key's last record at or below the rule's point. The text `k=v` is a record, and `k=` is a tombstone.
     pub fn compact(&mut self, rule: CompactionRule) {
         let key = |text: &Text| text.split_once('=').map(|(key, _)| key.to_owned());
         let covered = |stored: &Stored| stored.info.header.id.index <= rule.through;
@@ -180,7 +179,7 @@ impl Log {
         }
     }
 
-    /// What committed batches say, with their offsets.
+    /// Returns the offset and text of every batch.
     pub fn texts(&self) -> Vec<(Offset, Text)> {
         let text = |stored: &Stored| Some((stored.info.header.base_offset, stored.text.clone()?));
         self.entries.iter().filter_map(text).collect()
@@ -195,17 +194,17 @@ pub struct GroupFiles {
     pub commit_hint: Index,
 }
 
-/// A node's disk: what is written, and what would survive a power cut.
+/// A node's disk: the written state, and the state that would survive a power loss.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
     pub live: BTreeMap<GroupId, GroupFiles>,
     pub durable: BTreeMap<GroupId, GroupFiles>,
-    /// The coordinator's entry through which deletions were followed.
+    /// The metadata index through which deletions were carried out.
     pub followed: Index,
 }
 
 impl Disk {
-    /// What was not synced is gone.
+    /// Discards everything that was not fsynced.
     pub fn power_cut(&mut self) {
         self.live = self.durable.clone();
     }

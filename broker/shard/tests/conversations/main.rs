@@ -1,4 +1,4 @@
-//! Conversations with three nodes: whole shards with the real engine, over a dumb executor.
+//! Scenario tests on a small cluster of real shards and real Raft, with an in-memory executor and network.
 
 mod log;
 mod node;

@@ -1,4 +1,4 @@
-//! Partitions whose replicas move.
+//! Tests partition reassignment.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, PartitionIndex};
@@ -13,7 +13,7 @@ const TOPIC: &str = "orders";
 const ALL: [NodeId; 3] = [N1, N2, N3];
 
 impl World {
-    /// A topic whose only partition is on these nodes.
+    /// Creates a topic whose only partition is on these nodes.
     fn placed(replicas: &[NodeId]) -> (Self, GroupId) {
         let mut world = Self::registered();
         let mut command = world.topic(TOPIC, None, &[]);
@@ -36,9 +36,9 @@ impl World {
         })
     }
 
-    /// The partition, as soon as all running nodes take it to be where it is wanted.
+    /// Waits until all running nodes see the reassignment as complete, and returns the partition.
     fn settled(&mut self) -> PartitionRecord {
-        self.until("the replicas where they are wanted", |world| {
+        self.until("the reassignment completes", |world| {
             let mut found = None;
             for process in world.nodes.values().filter_map(|node| node.process.as_ref()) {
                 for shard in &process.shards {
@@ -53,7 +53,7 @@ impl World {
         })
     }
 
-    /// The nodes that have files of the group.
+    /// Returns the nodes that have files of the group.
     fn holders(&self, group: GroupId) -> Vec<NodeId> {
         let holds = |node: &NodeId| self.nodes[node].disk.live.contains_key(&group);
         ALL.into_iter().filter(holds).collect()
@@ -63,7 +63,7 @@ impl World {
         for _ in 0..count {
             let text = format!("record-{}", texts.len());
             let sequence = u32::try_from(texts.len()).expect("few");
-            // Leadership moves, too.
+            // Retry, because leadership moves too.
             while self.produce_with(group, &text, (1, 0, sequence)).is_err() {}
             texts.push(text);
         }
@@ -71,11 +71,11 @@ impl World {
 }
 
 #[test]
-fn a_partition_moves_with_all_that_it_holds() {
+fn a_reassigned_partition_keeps_all_its_records() {
     let (mut world, group) = World::placed(&[N1, N2]);
     let mut texts = Vec::new();
     world.write(group, &mut texts, 20);
-    // Over all of them, and back to those that let it go before.
+    // Move across all nodes, including back to those that deleted their replica.
     for replicas in [[N2, N3], [N3, N1], [N1, N2], [N3, N2]] {
         assert_eq!(world.place(&replicas), Ok(CoordinatorReply::Done));
         world.write(group, &mut texts, 5);
@@ -83,19 +83,19 @@ fn a_partition_moves_with_all_that_it_holds() {
         assert_eq!(partition.replicas, replicas);
         let mut sorted = replicas.to_vec();
         sorted.sort_unstable();
-        world.until("the others without it", |world| (world.holders(group) == sorted).then_some(()));
+        world.until("the old replicas are deleted", |world| (world.holders(group) == sorted).then_some(()));
         assert_eq!(world.read_all(group), texts);
     }
     world.assert_no_alarms();
 }
 
 #[test]
-fn a_move_is_taken_back() {
+fn a_reassignment_can_be_cancelled() {
     let (mut world, group) = World::placed(&[N1, N2]);
     let mut texts = Vec::new();
     world.write(group, &mut texts, 5);
     world.end(N3, End::Killed);
-    world.place(&[N2, N3]).expect("taken");
+    world.place(&[N2, N3]).expect("accepted");
     world.write(group, &mut texts, 5);
     assert_eq!(world.place(&[]), Ok(CoordinatorReply::Done));
     assert_eq!(world.settled().replicas, [N1, N2]);
@@ -103,25 +103,25 @@ fn a_move_is_taken_back() {
     world.write(group, &mut texts, 5);
     assert_eq!(world.read_all(group), texts);
     assert!(matches!(world.place(&[]), Err(CoordinatorError::NothingMoves { .. })));
-    world.until("node 3 without it", |world| (world.holders(group) == [N1, N2]).then_some(()));
+    world.until("node 3 deletes its replica", |world| (world.holders(group) == [N1, N2]).then_some(()));
     world.assert_no_alarms();
 }
 
 #[test]
-fn who_was_away_lets_go_when_it_is_back() {
+fn a_replica_removed_while_its_node_was_down_is_deleted_on_restart() {
     for how in [End::Killed, End::PowerCut] {
         let (mut world, group) = World::placed(&[N1, N2, N3]);
         let mut texts = Vec::new();
         world.write(group, &mut texts, 5);
         world.end(N1, how);
-        world.place(&[N2, N3]).expect("taken");
+        world.place(&[N2, N3]).expect("accepted");
         world.settled();
         world.write(group, &mut texts, 5);
         assert_eq!(world.holders(group), ALL);
         world.start(N1);
-        world.until("node 1 without it", |world| (world.holders(group) == [N2, N3]).then_some(()));
-        // And takes it again.
-        world.place(&[N1, N2, N3]).expect("taken");
+        world.until("node 1 deletes its replica", |world| (world.holders(group) == [N2, N3]).then_some(()));
+        // The node can then get a new replica.
+        world.place(&[N1, N2, N3]).expect("accepted");
         assert_eq!(world.settled().replicas, ALL);
         world.end(N2, how);
         world.write(group, &mut texts, 5);
@@ -130,17 +130,17 @@ fn who_was_away_lets_go_when_it_is_back() {
     }
 }
 
-/// Simulator seed 710339: a start knows the metadata as they were when it was noted last how far they are committed.
+/// Found by simulator seed 710339: a restarted node knows the metadata only up to its last commit hint.
 #[test]
-fn who_has_it_again_does_not_let_it_go_for_old_news() {
+fn stale_metadata_does_not_delete_a_replica_that_was_added_back() {
     let (mut world, group) = World::placed(&[N1, N2]);
     let mut texts = Vec::new();
     world.write(group, &mut texts, 5);
-    world.place(&[N2, N3]).expect("taken");
+    world.place(&[N2, N3]).expect("accepted");
     world.settled();
-    world.until("node 1 without it", |world| (world.holders(group) == [N2, N3]).then_some(()));
+    world.until("node 1 deletes its replica", |world| (world.holders(group) == [N2, N3]).then_some(()));
     world.run_for(Duration::from_secs(3));
-    world.place(&[N1, N2]).expect("taken");
+    world.place(&[N1, N2]).expect("accepted");
     world.settled();
     world.write(group, &mut texts, 5);
     world.isolate(N1);
@@ -155,7 +155,7 @@ fn who_has_it_again_does_not_let_it_go_for_old_news() {
 }
 
 #[test]
-fn three_writers_lose_nothing_while_replicas_wander_over_ten_nodes() {
+fn three_writers_lose_nothing_during_reassignments_over_ten_nodes() {
     let (mut world, group) = World::with_topic();
     for node in (4..=10).map(NodeId) {
         world.add(node);
@@ -165,7 +165,7 @@ fn three_writers_lose_nothing_while_replicas_wander_over_ten_nodes() {
     for round in 0..20 {
         let wanted: Vec<NodeId> =
             (0..[3, 4, 5, 2][round as usize % 4]).map(|nth| NodeId((round * 7 + nth * 3) % 10 + 1)).collect();
-        world.place(&wanted).expect("taken");
+        world.place(&wanted).expect("accepted");
         for _ in 0..60 {
             let leader = world.leader(group);
             let sent = [0, 1, 2].map(|writer| {
@@ -194,12 +194,12 @@ fn three_writers_lose_nothing_while_replicas_wander_over_ten_nodes() {
     world.assert_no_alarms();
 }
 
-/// Simulator seed 1001630: nobody told the heir of the death of a node that was no member any more.
+/// Found by simulator seed 1001630: the followers were not told of the death of a leader that was no longer a member.
 #[test]
-fn a_leader_that_dies_while_it_removes_itself_is_missed() {
+fn followers_notice_a_leader_that_dies_while_removing_itself() {
     let (mut world, group) = World::placed(&ALL);
     world.produce(group, "a").expect("written");
-    world.place(&[N2, N3]).expect("taken");
+    world.place(&[N2, N3]).expect("accepted");
     let is_without = |world: &World, node| {
         let shards = world.nodes[&node].process.iter().flat_map(|process| &process.shards);
         shards
@@ -212,13 +212,13 @@ fn a_leader_that_dies_while_it_removes_itself_is_missed() {
 }
 
 #[test]
-fn a_leader_whose_replica_goes_does_not_deny_what_it_has_appended() {
+fn a_removed_leader_reports_an_unknown_outcome_for_appended_batches() {
     let (mut world, group) = World::placed(&ALL);
     world.produce(group, "a").expect("acknowledged");
     world.converged(group);
     let leader = world.leader(group);
     let others: Vec<NodeId> = ALL.into_iter().filter(|node| *node != leader).collect();
-    // The word of a hand-over that was given up arrives after all, and the leader does not hear that it is deposed.
+    // The `TimeoutNow` of an abandoned transfer arrives late, and the leader does not learn that it is deposed.
     world.shunned = Some((group, leader));
     let message = Message::TimeoutNow { term: world.describe(leader, group).expect("it has one").term };
     world.node(others[0]).submit(Event::Peer {
@@ -229,7 +229,7 @@ fn a_leader_whose_replica_goes_does_not_deny_what_it_has_appended() {
         payload: None,
     });
     let produce = world.send(leader, group, "b");
-    world.place(&others).expect("taken");
+    world.place(&others).expect("accepted");
     assert_eq!(world.produced(produce), Err(ProduceError::LeadershipLost { leader: None }));
-    assert!(world.describe(leader, group).is_none(), "it was answered as the replica went");
+    assert!(world.describe(leader, group).is_none(), "the produce failed when the replica was deleted");
 }

@@ -1,4 +1,4 @@
-//! One node: its shards, and a dumb but complete executor for their effects.
+//! One test node: its shards, and a simple but complete executor for their effects.
 
 use crate::log::{Disk, GroupFiles, Payload, Stored, Text};
 use crate::world::{PeerMessage, SHARDS};
@@ -15,7 +15,7 @@ use raftline_shard::types::{
 use raftline_shard::{Shard, ShardConfig};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// What a client is told: by the shard, or by the executor.
+/// A reply to a client, from the shard or from the executor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     Shard(Box<Reply>),
@@ -24,7 +24,7 @@ pub enum Answer {
     Snapshot(Command),
 }
 
-/// What leaves a node in a turn.
+/// The outputs of a node's turn.
 #[derive(Debug, Default)]
 pub struct Outgoing {
     pub messages: Vec<(NodeId, PeerMessage)>,
@@ -41,11 +41,11 @@ pub struct Process {
     pub inboxes: Vec<VecDeque<Event<Payload>>>,
     pub boot: BootId,
     pub leaders: BTreeMap<GroupId, (Role, Option<NodeId>)>,
-    /// How each group's log was ordered to be stored.
+    /// The storage settings that the shard requested for each log.
     pub log_configs: BTreeMap<GroupId, LogConfig>,
     dirty: BTreeSet<GroupId>,
     saves: Vec<(GroupId, HardState)>,
-    /// The sync under way.
+    /// The sync round in progress.
     round: Option<Round>,
 }
 
@@ -60,21 +60,21 @@ pub struct Node {
     pub id: NodeId,
     pub disk: Disk,
     pub process: Option<Process>,
-    /// How far its wall clock is ahead, in milliseconds.
+    /// How far the node's wall clock is ahead, in milliseconds.
     pub skew_ms: i64,
     /// Shards whose threads hang, and since when.
     pub hung: BTreeMap<usize, Monotonic>,
-    /// Appends are refused: no space is left.
+    /// If true, the disk is full and rejects appends.
     pub full: bool,
-    /// How long a sync takes, in microseconds.
+    /// The duration of a sync round, in microseconds.
     pub sync_us: u64,
-    /// No segment is ever removed.
+    /// If true, no segment is ever removed.
     pub keeps_files: bool,
-    /// Compactions fail.
+    /// If true, every compaction fails.
     pub cannot_compact: bool,
     /// The compactions that were ordered.
     pub compactions: Vec<(GroupId, CompactionRule)>,
-    /// Effects of all kinds carried out, for economy tests.
+    /// The number of effects performed, for tests that bound the amount of work.
     pub effects_done: usize,
 }
 
@@ -127,7 +127,7 @@ impl Node {
         }
     }
 
-    /// Puts an event where it belongs.
+    /// Queues an event for the shard or shards that handle it.
     pub fn submit(&mut self, event: Event<Payload>) {
         let Some(process) = &mut self.process else { return };
         let shard = match &event {
@@ -172,12 +172,12 @@ impl Node {
         process.inboxes[shard].push_back(event);
     }
 
-    /// The world's clocks as they are here.
+    /// Returns the world's time with this node's clock skew applied.
     pub fn clocks(&self, now: Now) -> Now {
         Now { wall: Timestamp(now.wall.get() + self.skew_ms), ..now }
     }
 
-    /// What the pulse is told of.
+    /// Runs `listen` on the heartbeat monitor, and performs the resulting actions.
     pub fn hear(&mut self, listen: impl FnOnce(&mut Pulse, &mut Vec<Beat>)) {
         let Some(process) = &mut self.process else { return };
         let mut beats = Vec::new();
@@ -185,7 +185,7 @@ impl Node {
         self.carry_out(beats, &mut Outgoing::default());
     }
 
-    /// The pulse beats, if it is time: beside the shards.
+    /// Ticks the heartbeat monitor if it is due, even while shards hang.
     fn beat(&mut self, now: Now, out: &mut Outgoing) {
         let Some(process) = &mut self.process else { return };
         if process.pulse.deadline() > now.monotonic {
@@ -217,7 +217,7 @@ impl Node {
         }
     }
 
-    /// When this node wants to run next.
+    /// Returns when this node next needs to run.
     pub fn deadline(&self, now: Monotonic) -> Option<Monotonic> {
         let process = self.process.as_ref()?;
         let goes_on = |shard: &usize| !self.hung.contains_key(shard);
@@ -230,7 +230,7 @@ impl Node {
         shards.chain(round).chain([process.pulse.deadline()]).min().map(|at| at.max(now))
     }
 
-    /// One turn of every shard that has something to do.
+    /// Runs one turn of every shard that has work.
     pub fn turn(&mut self, now: Now, out: &mut Outgoing) {
         let now = self.clocks(now);
         self.finish_round(now);
@@ -351,7 +351,7 @@ impl Node {
                 assert_eq!(skipped, skip_bytes, "whole entries are skipped");
                 let rest: Vec<Stored> = rest.collect();
                 let headers: Vec<_> = rest.iter().map(|stored| stored.info.header).collect();
-                assert_eq!(headers, entries, "the headers name what is appended");
+                assert_eq!(headers, entries, "the headers match the appended entries");
                 self.append(group, rest, failed);
             }
             Effect::Truncate { group, from } => {
@@ -367,7 +367,7 @@ impl Node {
             Effect::Replicate { group, to, from, up_to, bytes_max, message, .. } => {
                 self.replicate(group, to, (from.get(), up_to.get()), bytes_max, message, out);
             }
-            // It would vouch for what the disk refused.
+            // Drop an acknowledgement of entries that the disk rejected.
             Effect::Send {
                 group,
                 message: Message::AppendReply { result: AppendResult::Matched { .. }, .. },
@@ -380,7 +380,7 @@ impl Node {
             Effect::SendSide { group, to, message } => {
                 out.messages.push((to, PeerMessage::Side { group, message }))
             }
-            // There are no bytes here: replicas are rebuilt.
+            // This log has no bytes to repair, so corrupt replicas are rebuilt.
             Effect::Repair { group, .. } => {
                 self.submit(Event::Repaired { group, outcome: RepairOutcome::Failed })
             }
@@ -461,7 +461,7 @@ impl Node {
             Effect::LeaderChanged { group, leader, role, .. } => {
                 process.leaders.insert(group, (role, leader));
             }
-            // For clients and operators.
+            // These effects only inform clients and operators.
             Effect::Closed { .. }
             | Effect::InSync { .. }
             | Effect::FirstCommit { .. }
@@ -508,7 +508,7 @@ impl Node {
         }
         let files = self.disk.live.entry(group).or_default();
         for stored in entries {
-            assert_eq!(stored.info.header.group, group, "an entry says whose it is");
+            assert_eq!(stored.info.header.group, group, "an entry names its group");
             files.log.push(stored);
         }
         if let Some(process) = &mut self.process {
@@ -561,7 +561,7 @@ impl Node {
         }
     }
 
-    /// Says so if more records would go were `up_to` the only limit.
+    /// Sends `TrimHeld` if more records would be removed with `up_to` as the only limit.
     fn tell_if_held(&mut self, group: GroupId, below: Offset, up_to: Index) {
         if self.keeps_files {
             return;
@@ -582,7 +582,7 @@ impl Node {
             return;
         }
         let durable = self.disk.durable[&group].log.last().index;
-        assert!(rule.through <= durable, "only what is durable is compacted");
+        assert!(rule.through <= durable, "only durable entries are compacted");
         self.disk.live.entry(group).or_default().log.compact(rule);
         self.disk.durable.entry(group).or_default().log.compact(rule);
         self.submit(Event::Compacted { group, rule });

@@ -1,4 +1,4 @@
-//! Produce: acknowledgement, durability, idempotence, across failures.
+//! Tests produces: acknowledgement, durability levels and idempotence, including across failures.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, NodeId, Offset, Term};
@@ -15,7 +15,7 @@ fn base_offset(outcome: Result<Produced, ProduceError>) -> Offset {
 }
 
 #[test]
-fn a_cluster_forms_and_takes_records() {
+fn a_cluster_forms_and_accepts_records() {
     let (mut world, group) = World::with_topic();
     assert_eq!(base_offset(world.produce(group, "a b c")), Offset(0));
     assert_eq!(base_offset(world.produce(group, "d")), Offset(3));
@@ -42,7 +42,7 @@ fn the_preferred_leader_leads_a_new_topic_at_once() {
 }
 
 #[test]
-fn acknowledgement_names_the_replicas_that_have_it() {
+fn an_acknowledgement_lists_the_replicas_that_fsynced_the_batch() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let [slow, quick] = others(leader);
@@ -55,7 +55,7 @@ fn acknowledgement_names_the_replicas_that_have_it() {
 }
 
 #[test]
-fn quorum_waits_for_disks_and_the_weaker_levels_do_not() {
+fn only_quorum_durability_waits_for_the_followers_disks() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let [first, second] = others(leader);
@@ -79,13 +79,13 @@ fn quorum_waits_for_disks_and_the_weaker_levels_do_not() {
 }
 
 #[test]
-fn the_leader_dies_with_parked_produces() {
+fn an_isolated_leader_fails_its_parked_produces() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "before").expect("acknowledged");
     let leader = world.leader(group);
     world.isolate(leader);
     let parked = world.send(leader, group, "parked");
-    // Cut off, it notices that it lost its majority and says so, rather than leaving the client to wait.
+    // The leader notices that it lost its majority and fails the produce, instead of letting the client wait.
     let outcome = world.produced(parked);
     assert!(matches!(outcome, Err(ProduceError::LeadershipLost { .. })), "{outcome:?}");
     let next =
@@ -94,12 +94,12 @@ fn the_leader_dies_with_parked_produces() {
     assert_eq!(base_offset(world.produced(request)), Offset(1));
     world.heal();
     let texts: Vec<String> = world.converged(group).into_iter().map(|(_, text)| text).collect();
-    assert_eq!(texts, ["before", "after"], "what was never committed is cut off");
+    assert_eq!(texts, ["before", "after"], "the uncommitted batch is truncated");
     world.assert_no_alarms();
 }
 
 #[test]
-fn a_killed_leader_is_replaced_and_comes_back() {
+fn a_killed_leader_is_replaced_and_rejoins() {
     let (mut world, group) = World::with_topic();
     for text in ["a", "b", "c"] {
         world.produce(group, text).expect("acknowledged");
@@ -116,7 +116,7 @@ fn a_killed_leader_is_replaced_and_comes_back() {
 }
 
 #[test]
-fn a_power_cut_of_all_loses_nothing_acknowledged() {
+fn a_power_loss_on_all_nodes_loses_no_acknowledged_record() {
     let (mut world, group) = World::with_topic();
     for node in [N1, N2, N3] {
         world.node(node).sync_us = 5_000;
@@ -136,19 +136,19 @@ fn a_power_cut_of_all_loses_nothing_acknowledged() {
 }
 
 #[test]
-fn a_retry_is_given_its_first_offset() {
+fn a_retry_returns_the_original_offset() {
     let (mut world, group) = World::with_topic();
     let first = world.produce_with(group, "a b", (7, 0, 0)).expect("acknowledged");
     assert_eq!(base_offset(world.produce_with(group, "c", (7, 0, 2))), Offset(2));
     let again = world.produce_with(group, "a b", (7, 0, 0)).expect("acknowledged");
     assert!(again.duplicate);
     assert_eq!((again.base_offset, again.term), (first.base_offset, first.term));
-    assert_eq!(again.max_timestamp, first.max_timestamp, "its own time is not what the log says");
+    assert_eq!(again.max_timestamp, first.max_timestamp, "a retry returns the original timestamp");
     assert_eq!(world.read_all(group), ["a b", "c"]);
 }
 
 #[test]
-fn a_retry_of_a_waiting_batch_waits_with_it() {
+fn a_retry_of_an_uncommitted_batch_waits_for_the_same_commit() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     for node in others(leader) {
@@ -182,13 +182,13 @@ fn a_retry_after_a_leader_change_and_a_restart_is_recognised() {
     }
     let again = world.produce_with(group, "b", (7, 0, 1)).expect("acknowledged");
     assert_eq!((again.base_offset, again.duplicate), (Offset(1), true), "after a restart of all");
-    assert_eq!(again.max_timestamp, second.max_timestamp, "the log knows when");
+    assert_eq!(again.max_timestamp, second.max_timestamp, "the timestamp comes from the log");
     assert_eq!(base_offset(world.produce_with(group, "c", (7, 0, 2))), Offset(2));
     assert_eq!(world.read_all(group), ["a", "b", "c"]);
 }
 
 #[test]
-fn a_retry_of_a_batch_that_was_cut_off_is_appended_again() {
+fn a_retry_of_a_truncated_batch_is_appended_again() {
     let (mut world, group) = World::with_topic();
     world.produce_with(group, "a", (7, 0, 0)).expect("acknowledged");
     let leader = world.leader(group);
@@ -202,7 +202,7 @@ fn a_retry_of_a_batch_that_was_cut_off_is_appended_again() {
     assert_eq!((again.base_offset, again.duplicate), (Offset(1), false));
     world.heal();
     world.converged(group);
-    // The old leader dropped its own copy, and knows the new one.
+    // The old leader has truncated its own copy of the batch, and knows the new one.
     world.end(next, End::Killed);
     let again = world.produce_with(group, "b", (7, 0, 1)).expect("acknowledged");
     assert_eq!((again.base_offset, again.duplicate), (Offset(1), true));
@@ -210,7 +210,7 @@ fn a_retry_of_a_batch_that_was_cut_off_is_appended_again() {
 }
 
 #[test]
-fn gaps_and_old_epochs_are_refused() {
+fn sequence_gaps_and_old_epochs_are_rejected() {
     let (mut world, group) = World::with_topic();
     world.produce_with(group, "a", (7, 1, 0)).expect("acknowledged");
     assert_eq!(
@@ -231,10 +231,10 @@ fn gaps_and_old_epochs_are_refused() {
 }
 
 #[test]
-fn a_low_disk_refuses_writes_and_resumes() {
+fn produces_are_rejected_while_disk_space_is_low() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
-    // Nobody has room: else another would lead.
+    // Fill all disks, or leadership would move to another node.
     for node in [N1, N2, N3] {
         world.node(node).full = true;
     }
@@ -244,7 +244,7 @@ fn a_low_disk_refuses_writes_and_resumes() {
         world.node(node).submit(Event::DiskSpace(low));
     }
     assert_eq!(world.produce(group, "b"), Err(ProduceError::DiskFull { free_bytes: 10, reserve_bytes: 20 }));
-    assert_eq!(world.read_all(group), ["a"], "reads go on");
+    assert_eq!(world.read_all(group), ["a"], "reads continue");
     for node in [N1, N2, N3] {
         world.node(node).full = false;
         world.node(node).submit(Event::DiskSpace(DiskSpace::Enough));
@@ -253,14 +253,14 @@ fn a_low_disk_refuses_writes_and_resumes() {
 }
 
 #[test]
-fn an_append_that_the_disk_refuses_is_forgotten() {
+fn an_append_that_the_disk_rejects_is_rolled_back() {
     let (mut world, group) = World::with_topic();
     world.produce_with(group, "a", (7, 0, 0)).expect("acknowledged");
     let leader = world.leader(group);
     world.node(leader).full = true;
     let refused = world.send_with(leader, group, "b", (7, 0, 1));
-    assert_eq!(world.produced(refused), Err(ProduceError::Busy), "not appended, and said so");
-    // Another replica has room, and takes over.
+    assert_eq!(world.produced(refused), Err(ProduceError::Busy), "the batch was not appended");
+    // Another replica has disk space, and takes over.
     let next =
         world.until("another leader", |world| Some(world.leader(group)).filter(|next| *next != leader));
     let request = world.send_with(next, group, "b", (7, 0, 1));
@@ -272,13 +272,13 @@ fn an_append_that_the_disk_refuses_is_forgotten() {
 }
 
 #[test]
-fn a_follower_whose_disk_refuses_catches_up_later() {
+fn a_follower_with_a_full_disk_catches_up_later() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let [full, _] = others(leader);
     world.node(full).full = true;
     for text in ["a", "b", "c"] {
-        world.produce(group, text).expect("a majority has room");
+        world.produce(group, text).expect("a majority has disk space");
     }
     world.run_for(Duration::from_secs(1));
     world.node(full).full = false;
@@ -287,7 +287,7 @@ fn a_follower_whose_disk_refuses_catches_up_later() {
 }
 
 #[test]
-fn memory_is_not_acknowledged_by_a_majority_that_refused_to_write() {
+fn memory_durability_does_not_count_a_follower_whose_write_failed() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("acknowledged");
     let leader = world.leader(group);
@@ -307,7 +307,7 @@ fn memory_is_not_acknowledged_by_a_majority_that_refused_to_write() {
 }
 
 #[test]
-fn what_goes_from_the_log_is_recognised_still_by_every_replica() {
+fn every_replica_recognises_retries_of_batches_that_retention_deleted() {
     let mut world = World::registered();
     let command = world.topic("short", Some(1), &[("retention.ms", "1000")]);
     world.command(command).expect("created");
@@ -325,7 +325,7 @@ fn what_goes_from_the_log_is_recognised_still_by_every_replica() {
     world.produce_with(group, "y", (8, 0, 1)).expect("acknowledged");
     let texts: Vec<String> = world.converged(group).into_iter().map(|(_, text)| text).collect();
     assert_eq!(texts, ["y"]);
-    // Whoever leads: the old leader, one that was reset, one that is restarted.
+    // Check each possible leader: the old one, one that was reset, and one that was restarted.
     let known = |world: &mut World, leader: NodeId| {
         assert_eq!(world.leader(group), leader);
         for (text, sequence) in [("a", (7, 0, 0)), ("b", (7, 0, 1)), ("x", (8, 0, 0)), ("y", (8, 0, 1))] {
@@ -346,14 +346,14 @@ fn what_goes_from_the_log_is_recognised_still_by_every_replica() {
         let transfer = |request| Event::Transfer { request, group: Some(group), to: Some(next) };
         let request = world.ask(from, transfer);
         world.shard_answer(request);
-        world.until("the hand-over", |world| (world.leader(group) == next).then_some(()));
+        world.until("the leadership transfer", |world| (world.leader(group) == next).then_some(()));
         known(&mut world, next);
     }
     world.assert_no_alarms();
 }
 
 #[test]
-fn too_large_and_unknown_are_refused() {
+fn oversized_and_misdirected_batches_are_rejected() {
     let mut world = World::registered();
     let command = world.topic("small", Some(1), &[("max.message.bytes", "70")]);
     world.command(command).expect("created");
@@ -366,7 +366,11 @@ fn too_large_and_unknown_are_refused() {
     let request = world.send(N1, GroupId(4711), "x");
     assert_eq!(world.produced(request), Err(ProduceError::UnknownGroup));
     let request = world.send(N1, GroupId::COORDINATOR, "x");
-    assert_eq!(world.produced(request), Err(ProduceError::UnknownGroup), "nobody writes there");
+    assert_eq!(
+        world.produced(request),
+        Err(ProduceError::UnknownGroup),
+        "the metadata group accepts no batches"
+    );
     let leader = world.leader(group);
     let [follower, _] = others(leader);
     let request = world.send(follower, group, "x");
@@ -378,7 +382,7 @@ fn too_large_and_unknown_are_refused() {
 }
 
 #[test]
-fn a_produce_that_finds_no_majority_times_out() {
+fn a_produce_without_a_majority_times_out() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     for node in others(leader) {
@@ -394,7 +398,7 @@ fn a_produce_that_finds_no_majority_times_out() {
 }
 
 #[test]
-fn a_batch_for_another_term_is_refused() {
+fn a_batch_for_another_term_is_rejected() {
     let (mut world, group) = World::with_topic();
     let leader = world.leader(group);
     let term = world.describe(leader, group).expect("a replica").term;
@@ -407,7 +411,7 @@ fn a_batch_for_another_term_is_refused() {
     assert_eq!(base_offset(send(&mut world, term)), Offset(1), "nothing was appended in between");
 }
 
-/// As group coordinators write.
+/// Produces a batch that is tied to a term, as group coordinators do.
 fn produce_in(
     world: &mut World,
     leader: NodeId,
@@ -427,7 +431,7 @@ fn produce_in(
 #[test]
 fn group_coordinators_write_into_the_upper_half_of_the_reserve() {
     let (mut world, group) = World::with_topic();
-    // Nobody has room: else another would lead.
+    // Fill all disks, or leadership would move to another node.
     for node in [N1, N2, N3] {
         world.node(node).full = true;
     }

@@ -1,4 +1,4 @@
-//! Linearizable reads at any replica.
+//! Tests linearizable reads on leaders, followers and learners.
 
 use crate::world::{N1, N2, N3, World};
 use core::time::Duration;
@@ -12,7 +12,7 @@ fn barrier(world: &mut World, node: NodeId, group: GroupId) -> Result<Assurance,
 }
 
 #[test]
-fn each_replica_reads_what_was_acknowledged_before_and_appends_nothing() {
+fn every_replica_reads_acknowledged_records_without_appending() {
     let (mut world, group) = World::with_topic();
     for (written, node) in (1..).zip([N2, N3, N1]) {
         world.produce(group, "a").expect("written");
@@ -25,7 +25,7 @@ fn each_replica_reads_what_was_acknowledged_before_and_appends_nothing() {
 }
 
 #[test]
-fn a_replica_that_is_cut_off_refuses_the_read_and_does_not_hang() {
+fn an_isolated_replica_fails_the_read_instead_of_hanging() {
     for node in [N1, N2] {
         let (mut world, group) = World::with_topic();
         world.produce(group, "a").expect("written");
@@ -35,7 +35,7 @@ fn a_replica_that_is_cut_off_refuses_the_read_and_does_not_hang() {
 }
 
 #[test]
-fn a_learner_reads_what_was_acknowledged_before() {
+fn a_learner_reads_acknowledged_entries() {
     let (mut world, learner, group) = (World::registered(), NodeId(4), GroupId::COORDINATOR);
     world.add(learner);
     world.register(learner, Incarnation(4)).expect("registered");

@@ -1,4 +1,4 @@
-//! Groups that go on without a majority, and the old majority that comes back.
+//! Tests unsafe recovery, including the return of the old majority.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, Offset, PartitionIndex, Term};
@@ -30,19 +30,19 @@ fn recover(world: &mut World, group: GroupId, wish: u64) -> CoordinatorCommand {
     }
 }
 
-/// Five nodes, and a partition that has settled on these.
+/// Creates five nodes, and a partition that has settled on `replicas`.
 fn of_five_nodes_on(replicas: &[NodeId]) -> (World, GroupId) {
     let (mut world, group) = World::with_topic();
     for node in [N4, N5] {
         world.add(node);
         world.register(node, Incarnation(node.0.into())).expect("registered");
     }
-    world.command(place(replicas)).expect("taken");
+    world.command(place(replicas)).expect("accepted");
     world.run_for(Duration::from_secs(10));
     (world, group)
 }
 
-/// A partition that has gone on with node 1, while nodes 4 and 5 are down with a record more.
+/// Returns a partition that was recovered on node 1, while nodes 4 and 5 are down with one more record.
 fn recovered() -> (World, GroupId) {
     let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
     world.produce(group, "kept").expect("written");
@@ -54,7 +54,7 @@ fn recovered() -> (World, GroupId) {
     world.start(N1);
     world.run_for(Duration::from_secs(3));
     let command = recover(&mut world, group, 1);
-    world.command(command.clone()).expect("taken");
+    world.command(command.clone()).expect("accepted");
     world.run_for(Duration::from_secs(1));
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");
@@ -63,7 +63,7 @@ fn recovered() -> (World, GroupId) {
     (world, group)
 }
 
-/// The old majority is back, at first without news of the metadata; in the end it has the survivor's log.
+/// Restarts the old majority, at first with stale metadata, and checks that it ends with the survivor's log.
 fn assert_not_undone(mut world: World, group: GroupId) {
     world.muted.insert(GroupId::COORDINATOR);
     [N4, N5].into_iter().for_each(|node| world.start(node));
@@ -77,7 +77,7 @@ fn assert_not_undone(mut world: World, group: GroupId) {
 }
 
 #[test]
-fn a_recovery_outlasts_a_restart_and_the_old_majority() {
+fn a_recovery_survives_a_restart_and_the_old_majoritys_return() {
     let (mut world, group) = recovered();
     world.end(N1, End::Killed);
     world.start(N1);
@@ -85,14 +85,14 @@ fn a_recovery_outlasts_a_restart_and_the_old_majority() {
 }
 
 #[test]
-fn an_old_replica_that_is_wanted_again_before_it_knows_does_not_join_the_new_epoch() {
+fn an_old_replica_that_is_added_back_does_not_bring_its_log_into_the_new_epoch() {
     let (mut world, group) = recovered();
-    world.command(place(&[N1, N4, N5])).expect("taken");
+    world.command(place(&[N1, N4, N5])).expect("accepted");
     assert_not_undone(world, group);
 }
 
 #[test]
-fn the_metadata_are_recovered_only_without_a_majority() {
+fn metadata_recovery_is_allowed_only_without_a_majority() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "a").expect("written");
     let mut lost = Vec::new();
@@ -110,32 +110,32 @@ fn the_metadata_are_recovered_only_without_a_majority() {
     world.run_for(Duration::from_secs(1));
     world.coordinate(N1, CoordinatorCommand::RecoverCoordinator { lost }).expect("it leads");
     let command = recover(&mut world, group, 2);
-    world.command(command).expect("taken");
+    world.command(command).expect("accepted");
     world.produce(group, "b").expect("written");
     assert_eq!(world.read_all(group), ["a", "b"]);
     world.assert_no_alarms();
 }
 
 #[test]
-fn an_order_to_recover_without_other_disks_is_refused_whatever_a_power_cut_has_left() {
+fn metadata_recovery_rejects_unknown_disks_even_after_a_power_loss() {
     let mut world = World::registered();
     [N1, N2, N3].into_iter().for_each(|node| world.end(node, End::PowerCut));
     world.start(N1);
     world.run_for(Duration::from_secs(5));
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
-    assert!(image.brokers.is_empty(), "it has not noted what is committed");
+    assert!(image.brokers.is_empty(), "no commit hint was saved");
     let without = |disk: fn(NodeId) -> u64| CoordinatorCommand::RecoverCoordinator {
         lost: [N2, N3].map(|node| (node, Incarnation(disk(node)))).to_vec(),
     };
     let refused = world.coordinate(N1, without(|_| 77)).expect_err("those were other disks");
     assert!(refused.to_string().contains("node 2 has no disk"), "{refused}");
-    assert_eq!(world.coordinate(N1, without(|node| node.0.into())), Err(CoordinatorError::Busy), "taken");
+    assert_eq!(world.coordinate(N1, without(|node| node.0.into())), Err(CoordinatorError::Busy), "accepted");
 }
 
 #[test]
-fn the_metadata_are_recovered_after_their_voters_have_changed() {
+fn metadata_recovery_works_after_the_voters_have_changed() {
     let mut world = World::registered();
-    world.command(CoordinatorCommand::CountVoters { wanted: 3 }).expect("taken");
+    world.command(CoordinatorCommand::CountVoters { wanted: 3 }).expect("accepted");
     world.run_for(Duration::from_secs(1));
     [N2, N3].into_iter().for_each(|node| world.end(node, End::Killed));
     world.run_for(Duration::from_secs(5));
@@ -149,7 +149,7 @@ fn the_metadata_are_recovered_after_their_voters_have_changed() {
 }
 
 #[test]
-fn a_recovery_of_the_metadata_is_whole_or_none_wherever_it_is_interrupted() {
+fn an_interrupted_metadata_recovery_is_atomic() {
     let mut outcomes = BTreeSet::new();
     for (micros, how) in (0..1500).step_by(150).flat_map(|at| [(at, End::Killed), (at, End::PowerCut)]) {
         let mut world = World::registered();
@@ -167,7 +167,7 @@ fn a_recovery_of_the_metadata_is_whole_or_none_wherever_it_is_interrupted() {
         world.run_for(Duration::from_micros(micros));
         world.end(N1, how);
 
-        // Nobody asks again, and the old majority is back first.
+        // The command is not repeated, and the old majority returns first.
         [N2, N3].into_iter().for_each(|node| world.start(node));
         world.run_for(Duration::from_secs(3));
         world.start(N1);
@@ -189,10 +189,10 @@ fn a_replica_that_never_had_a_leader_is_recovered() {
     world.run_for(Duration::from_secs(3));
     assert_eq!(world.describe(N1, group).expect("there").last.index.get(), 0);
     let command = recover(&mut world, group, 0);
-    world.command(command).expect("taken");
+    world.command(command).expect("accepted");
     world.run_for(Duration::from_secs(1));
     let sent = world.send(N1, group, "first");
-    world.produced(sent).expect("it needs nobody");
+    world.produced(sent).expect("the survivor commits alone");
     world.muted.clear();
     world.run_for(Duration::from_secs(20));
     world.end(N1, End::Killed);
@@ -200,7 +200,7 @@ fn a_replica_that_never_had_a_leader_is_recovered() {
     world.assert_no_alarms();
 }
 
-/// Node 1 is all that is left, and may not vote in this group yet.
+/// Leaves only node 1 running, with a replica of this group that may not vote yet.
 fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]) {
     world.run_for(Duration::from_secs(3));
     others.iter().chain([&N1]).for_each(|node| world.end(*node, End::Killed));
@@ -209,7 +209,7 @@ fn leave_a_joining_survivor(world: &mut World, group: GroupId, others: &[NodeId]
     world.run_for(Duration::from_secs(5));
 }
 
-/// Ends node 1 as a power cut may: with the entry of the recovery on its disk, and the hard state of before.
+/// Simulates a power loss on node 1 that keeps the recovery's entry but restores the earlier hard state.
 fn interrupt_recovery(world: &mut World, group: GroupId, command: CoordinatorCommand, asked: NodeId) {
     let (before, last) = (world.node(N1).disk.live[&group].hard_state, world.node(N1).last(group));
     world.node(N1).sync_us = 20_000;
@@ -223,7 +223,7 @@ fn interrupt_recovery(world: &mut World, group: GroupId, command: CoordinatorCom
 }
 
 #[test]
-fn a_survivor_without_its_votes_ends_an_interrupted_recovery() {
+fn a_joining_survivor_completes_an_interrupted_recovery() {
     let (mut world, group) = of_five_nodes_on(&[N1, N4, N5]);
     world.produce(group, "kept").expect("written");
     leave_a_joining_survivor(&mut world, group, &[N4, N5]);
@@ -237,13 +237,13 @@ fn a_survivor_without_its_votes_ends_an_interrupted_recovery() {
 }
 
 #[test]
-fn an_interrupted_recovery_of_the_metadata_by_a_survivor_without_its_vote_can_be_ordered_again() {
+fn an_interrupted_metadata_recovery_on_a_joining_survivor_can_be_retried() {
     let mut world = World::registered();
     leave_a_joining_survivor(&mut world, GroupId::COORDINATOR, &[N2, N3]);
     let lost = [N2, N3].map(|node| (node, Incarnation(node.0.into()))).to_vec();
     let recover = CoordinatorCommand::RecoverCoordinator { lost };
     interrupt_recovery(&mut world, GroupId::COORDINATOR, recover.clone(), N1);
-    assert_eq!(world.coordinate(N1, recover.clone()), Err(CoordinatorError::Busy), "taken");
+    assert_eq!(world.coordinate(N1, recover.clone()), Err(CoordinatorError::Busy), "accepted");
     world.run_for(Duration::from_secs(1));
     world.coordinate(N1, recover).expect("it leads");
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
@@ -251,7 +251,7 @@ fn an_interrupted_recovery_of_the_metadata_by_a_survivor_without_its_vote_can_be
 }
 
 #[test]
-fn a_partition_without_any_copy_begins_again_elsewhere_only_if_that_is_asked_for() {
+fn a_partition_without_any_copy_restarts_empty_only_on_request() {
     let (mut world, group) = of_five_nodes_on(&[N4, N5]);
     world.produce(group, "lost").expect("written");
     [N4, N5].into_iter().for_each(|node| world.end(node, End::Killed));
@@ -263,8 +263,8 @@ fn a_partition_without_any_copy_begins_again_elsewhere_only_if_that_is_asked_for
         term,
         wish: 1,
     };
-    world.command(on_the_first(Term(1))).expect_err("the replica that the operator has seen has gone");
-    world.command(on_the_first(Term::ZERO)).expect("taken");
+    world.command(on_the_first(Term(1))).expect_err("node 1 has no replica in that term");
+    world.command(on_the_first(Term::ZERO)).expect("accepted");
     world.run_for(Duration::from_secs(1));
     let sent = world.send(N1, group, "new");
     world.produced(sent).expect("written");

@@ -1,4 +1,4 @@
-//! What goes from the log is not forgotten: snapshots of the producers, by deletion, compaction and retention.
+//! Tests that producer snapshots preserve producer state across deletion, compaction and retention.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::command::Command;
@@ -7,7 +7,7 @@ use raftline_proto::ids::{GroupId, Index, NodeId, Offset};
 use raftline_shard::types::{DeleteUpTo, Event, ProduceError, Reply};
 use std::time::Duration;
 
-/// Longer than the slow timer.
+/// Longer than the retention interval.
 const A_LOOK: Duration = Duration::from_secs(31);
 
 fn topic(configs: &[(&str, &str)]) -> (World, GroupId) {
@@ -28,7 +28,7 @@ fn delete(world: &mut World, group: GroupId, up_to: DeleteUpTo) {
     };
 }
 
-/// Where the snapshots are that a node's log holds, each with how many producers it knows.
+/// Returns the index and producer count of each snapshot in a node's log.
 fn snapshots(world: &World, node: NodeId, group: GroupId) -> Vec<(Index, usize)> {
     let place = |body: &EntryBody, index| match body {
         EntryBody::Command(Command::Producers { producers }) => Some((index, producers.len())),
@@ -72,12 +72,12 @@ fn a_retry_is_recognised_after_its_batch_was_deleted_and_all_were_restarted() {
 }
 
 #[test]
-fn a_deletion_below_the_last_snapshot_needs_no_other() {
+fn a_deletion_below_the_last_snapshot_writes_no_new_one() {
     let (mut world, group) = topic(&[]);
     delete(&mut world, group, DeleteUpTo::HighWatermark);
     world.produce(group, "plain").expect("acknowledged");
     delete(&mut world, group, DeleteUpTo::HighWatermark);
-    assert_eq!(snapshots(&world, N1, group), [], "nobody is known");
+    assert_eq!(snapshots(&world, N1, group), [], "there are no producers");
     for nth in 0..4 {
         world.produce_with(group, "x", (7, 0, nth)).expect("acknowledged");
     }
@@ -96,7 +96,7 @@ fn a_deletion_below_the_last_snapshot_needs_no_other() {
 }
 
 #[test]
-fn an_active_producer_goes_on_after_a_compaction_and_a_restart() {
+fn an_active_producer_continues_after_a_compaction_and_a_restart() {
     let (mut world, group) = topic(&[
         ("cleanup.policy", "compact"),
         ("segment.bytes", "4096"),
@@ -104,7 +104,7 @@ fn an_active_producer_goes_on_after_a_compaction_and_a_restart() {
         ("delete.retention.ms", "0"),
     ]);
     let large = |key: &str| format!("{key}={}", "x".repeat(300));
-    // Its last batch is overwritten by somebody else, an earlier one is not.
+    // Another producer overwrites the key of this producer's last batch, but not of the earlier one.
     world.produce_with(group, &large("mine"), (7, 0, 0)).expect("acknowledged");
     world.produce_with(group, &large("a"), (7, 0, 1)).expect("acknowledged");
     for round in 0..3 {
@@ -128,7 +128,7 @@ fn an_active_producer_goes_on_after_a_compaction_and_a_restart() {
 }
 
 #[test]
-fn retention_waits_for_a_snapshot_and_then_all_is_quiet() {
+fn retention_waits_for_one_snapshot_and_then_writes_nothing_more() {
     for limit in [("retention.ms", "1000"), ("retention.bytes", "150")] {
         let (mut world, group) = topic(&[limit]);
         for nth in 0..3 {
@@ -155,7 +155,7 @@ fn retention_waits_for_a_snapshot_and_then_all_is_quiet() {
 }
 
 #[test]
-fn a_partition_with_nothing_to_let_go_writes_no_snapshot() {
+fn a_partition_with_nothing_to_delete_writes_no_snapshot() {
     let (mut world, group) = topic(&[("retention.ms", "86400000"), ("retention.bytes", "1000000")]);
     world.produce_with(group, "x", (7, 0, 0)).expect("acknowledged");
     world.run_for(Duration::from_secs(3600));
@@ -163,13 +163,13 @@ fn a_partition_with_nothing_to_let_go_writes_no_snapshot() {
 }
 
 #[test]
-fn a_snapshot_that_is_cut_off_says_nothing() {
+fn a_truncated_snapshot_has_no_effect() {
     let (mut world, group) = topic(&[]);
     world.produce_with(group, "a", (7, 0, 0)).expect("acknowledged");
     world.converged(group);
     let old = world.leader(group);
     world.isolate(old);
-    // It appends a batch, a snapshot that knows it, and a deletion. None is ever committed.
+    // The old leader appends a batch, a snapshot that includes it, and a deletion. None of them commits.
     let lost = world.send_with(old, group, "lost", (7, 0, 1));
     let deadline = world.deadline(Duration::from_secs(1));
     let up_to = DeleteUpTo::HighWatermark;
@@ -185,14 +185,14 @@ fn a_snapshot_that_is_cut_off_says_nothing() {
     let from = world.leader(group);
     let request = world.ask(from, |request| Event::Transfer { request, group: Some(group), to: Some(old) });
     world.shard_answer(request);
-    world.until("the hand-over", |world| (world.leader(group) == old).then_some(()));
-    assert!(duplicate(&mut world, group, "b", (7, 0, 1)), "of the log that is");
+    world.until("the leadership transfer", |world| (world.leader(group) == old).then_some(()));
+    assert!(duplicate(&mut world, group, "b", (7, 0, 1)), "recognised from the committed log");
     assert!(duplicate(&mut world, group, "a", (7, 0, 0)));
     world.assert_no_alarms();
 }
 
 #[test]
-fn a_producer_that_has_written_nothing_for_a_day_is_forgotten_with_the_next_snapshot() {
+fn a_producer_idle_for_a_day_is_omitted_from_the_next_snapshot() {
     let (mut world, group) = topic(&[]);
     world.produce_with(group, "a", (7, 0, 0)).expect("acknowledged");
     world.run_for(Duration::from_secs(25 * 3600));
@@ -205,6 +205,9 @@ fn a_producer_that_has_written_nothing_for_a_day_is_forgotten_with_the_next_snap
         assert_eq!(known, [1]);
     }
     assert!(duplicate(&mut world, group, "b", (8, 0, 0)));
-    assert!(!duplicate(&mut world, group, "a", (7, 0, 0)), "it may begin anywhere (KIP-360)");
+    assert!(
+        !duplicate(&mut world, group, "a", (7, 0, 0)),
+        "an expired producer may start anywhere (KIP-360)"
+    );
     world.assert_no_alarms();
 }

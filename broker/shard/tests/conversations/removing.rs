@@ -1,4 +1,4 @@
-//! Brokers that go for good, and those that come back with an empty disk.
+//! Tests the removal of brokers, and their return with an empty disk.
 
 use crate::node::Node;
 use crate::world::{End, N1, N2, N3, World};
@@ -20,17 +20,17 @@ impl World {
         })
     }
 
-    /// The node comes to the cluster with an empty disk.
+    /// Starts the node with an empty disk and registers it.
     fn come(&mut self, id: NodeId, incarnation: Incarnation) {
         self.start_empty(id);
-        self.register(id, incarnation).expect("it may come");
+        self.register(id, incarnation).expect("the broker is admitted");
     }
 
     fn start_empty(&mut self, id: NodeId) {
         let joined = loop {
             match self.command(CoordinatorCommand::AdmitBroker { node: id }) {
                 Ok(CoordinatorReply::Admitted(joined)) => break joined,
-                refused => assert_eq!(refused, Err(CoordinatorError::Busy), "it may not come yet"),
+                refused => assert_eq!(refused, Err(CoordinatorError::Busy), "the broker is not admitted yet"),
             }
             self.run_for(std::time::Duration::from_millis(50));
         };
@@ -54,14 +54,14 @@ impl World {
 }
 
 #[test]
-fn a_broker_whose_disk_is_lost_comes_back_with_an_empty_one() {
+fn a_broker_whose_disk_is_lost_rejoins_with_an_empty_one() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "before").expect("written");
     let refused = world.remove(N3, Removal::Lost).expect_err("it is there");
     assert!(refused.to_string().contains("it answers"), "{refused}");
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
-    world.until("that it is down", |world| world.remove(N3, Removal::Lost).ok());
+    world.until("the broker is seen as down", |world| world.remove(N3, Removal::Lost).ok());
     let too_early = world.command(CoordinatorCommand::AdmitBroker { node: N3 });
     assert_eq!(too_early, Err(CoordinatorError::Busy), "its group counts on the old disk");
     world.until("the others alone", |world| {
@@ -73,10 +73,10 @@ fn a_broker_whose_disk_is_lost_comes_back_with_an_empty_one() {
     assert_eq!(old, Err(CoordinatorError::DiskRemoved { node: N3, incarnation: Incarnation(3) }));
     world.come(N3, Incarnation(33));
     world.until("all its replicas", |world| (world.replicas("orders")? == lost).then_some(()));
-    // What is heard twice does not concern the new one.
+    // A duplicate of the removal does not affect the new disk.
     assert_eq!(world.remove(N3, Removal::Lost), Ok(CoordinatorReply::Done));
     world.until("its vote", |world| (world.coordinators() == [N1, N2, N3]).then_some(()));
-    // What it has again counts: with one of the others it is a majority.
+    // The rebuilt replicas count: they form a majority with one other node.
     world.end(N1, End::PowerCut);
     world.produce(group, "after").expect("written");
     assert_eq!(world.read_all(group), ["before", "between", "after"]);
@@ -85,25 +85,25 @@ fn a_broker_whose_disk_is_lost_comes_back_with_an_empty_one() {
 }
 
 #[test]
-fn an_empty_disk_that_has_the_metadata_before_it_is_registered_gets_its_replicas() {
+fn an_empty_disk_that_receives_metadata_before_registering_gets_its_replicas() {
     let (mut world, _) = World::with_topic();
     let lost = world.replicas("orders").expect("settled");
     world.end(N3, End::Killed);
-    world.until("that it is down", |world| world.remove(N3, Removal::Lost).ok());
+    world.until("the broker is seen as down", |world| world.remove(N3, Removal::Lost).ok());
     world.start_empty(N3);
-    // A leader that has just started sends its log to the brokers of an old image.
+    // A controller that has just started replicates to the brokers of an older image.
     let leader = world.leader(GroupId::COORDINATOR);
     let image = world.node(leader).process.as_ref().expect("it leads").shards[0].image().clone();
     for inbox in &mut world.node(N3).process.as_mut().expect("started").inboxes {
         inbox.push_back(Event::Image(image.clone()));
     }
     world.run_for(std::time::Duration::from_secs(1));
-    world.register(N3, Incarnation(33)).expect("it may come");
+    world.register(N3, Incarnation(33)).expect("the broker is admitted");
     world.until("all its replicas", |world| (world.replicas("orders")? == lost).then_some(()));
 }
 
 #[test]
-fn a_broker_without_replicas_goes_and_another_one_decides_in_its_place() {
+fn a_drained_broker_is_removed_and_another_votes_in_its_place() {
     let (mut world, group) = World::with_topic();
     world.come(N4, Incarnation(4));
     let refused = world.remove(N2, Removal::Drained).expect_err("it has replicas");
@@ -127,7 +127,7 @@ fn a_broker_without_replicas_goes_and_another_one_decides_in_its_place() {
 }
 
 #[test]
-fn a_move_whose_target_is_lost_keeps_the_copy_that_was_to_go() {
+fn a_reassignment_whose_target_is_lost_keeps_the_leaving_replica() {
     let (mut world, group) = World::with_topic();
     world.produce(group, "before").expect("written");
     world.come(N4, Incarnation(4));
@@ -143,7 +143,7 @@ fn a_move_whose_target_is_lost_keeps_the_copy_that_was_to_go() {
 }
 
 #[test]
-fn a_replica_is_rebuilt_though_a_move_waits_for_its_target() {
+fn a_replica_is_rebuilt_while_a_reassignment_waits_for_its_target() {
     for is_disk_lost in [false, true] {
         let (mut world, group) = World::with_topic();
         world.produce(group, "before").expect("written");
@@ -153,7 +153,7 @@ fn a_replica_is_rebuilt_though_a_move_waits_for_its_target() {
         let began = world.now;
         if is_disk_lost {
             world.end(N2, End::Killed);
-            world.until("that it is down", |world| world.remove(N2, Removal::Lost).ok());
+            world.until("the broker is seen as down", |world| world.remove(N2, Removal::Lost).ok());
             world.come(N2, Incarnation(22));
         } else {
             world.fail(N2, group, FailureCause::Damage);
@@ -166,7 +166,7 @@ fn a_replica_is_rebuilt_though_a_move_waits_for_its_target() {
     }
 }
 
-/// A partition on its way to node 4, which is down, and node 2's replica damaged.
+/// Returns a partition that is moving to node 4, which is down, while node 2's replica is corrupt.
 fn damaged_on_the_way(aim: &[NodeId]) -> (World, GroupId) {
     let (mut world, group) = World::with_topic();
     world.produce(group, "before").expect("written");
@@ -180,7 +180,7 @@ fn damaged_on_the_way(aim: &[NodeId]) -> (World, GroupId) {
 }
 
 #[test]
-fn a_move_that_is_in_the_way_of_a_rebuild_is_called_off() {
+fn a_reassignment_that_blocks_a_rebuild_is_cancelled() {
     for aim in [&[N2, N4][..], &[N4], &[N1, N3, N4]] {
         let (mut world, group) = damaged_on_the_way(aim);
         world.rebuilt(N2, group, &[N1, N2, N3]);
@@ -190,13 +190,13 @@ fn a_move_that_is_in_the_way_of_a_rebuild_is_called_off() {
 }
 
 #[test]
-fn a_move_that_a_rebuild_has_held_up_is_told_of_and_can_be_called_off() {
+fn a_reassignment_paused_by_a_rebuild_is_listed_and_can_be_cancelled() {
     let (mut world, group) = damaged_on_the_way(&[N1, N2, N4]);
     world.run_for(std::time::Duration::from_secs(15));
     let image = world.node(N1).process.as_ref().expect("it runs").shards[0].image().clone();
     let partition = &image.topics.named("orders").expect("there").partitions[0];
     assert!(partition.told_as_adding().eq([N4]) && partition.told_as_removing().eq([N3]), "{partition:?}");
-    world.place(&[]).expect("called off");
+    world.place(&[]).expect("cancelled");
     world.start(N4);
     world.run_for(std::time::Duration::from_secs(15));
     assert_eq!(world.replicas("orders").expect("settled"), [N1, N2, N3]);
@@ -204,7 +204,7 @@ fn a_move_that_a_rebuild_has_held_up_is_told_of_and_can_be_called_off() {
 }
 
 #[test]
-fn the_lost_target_of_an_only_copy_is_replaced_once_the_move_is_called_off() {
+fn the_lost_target_of_a_single_replica_can_be_removed_after_cancelling() {
     let (mut world, _) = World::with_topic();
     world.place(&[N1]).expect("possible");
     world.until("one copy", |world| (world.replicas("orders")? == [N1]).then_some(()));
@@ -213,13 +213,13 @@ fn the_lost_target_of_an_only_copy_is_replaced_once_the_move_is_called_off() {
     world.place(&[N3]).expect("possible");
     let refused = world.remove(N3, Removal::Lost).expect_err("it may be the only voter");
     assert!(refused.to_string().contains("cluster cancel 3"), "{refused}");
-    world.place(&[]).expect("called off");
+    world.place(&[]).expect("cancelled");
     world.run_for(std::time::Duration::from_secs(5));
     assert_eq!(world.remove(N3, Removal::Lost), Ok(CoordinatorReply::Done));
 }
 
 #[test]
-fn what_would_leave_nobody_to_decide_is_refused() {
+fn unsafe_or_invalid_removals_and_voter_counts_are_rejected() {
     let mut world = World::registered();
     let leader = world.leader(GroupId::COORDINATOR);
     let mut topic = world.topic("two", None, &[]);
@@ -235,7 +235,7 @@ fn what_would_leave_nobody_to_decide_is_refused() {
     let even = world.command(CoordinatorCommand::CountVoters { wanted: 2 }).expect_err("even");
     assert!(even.to_string().contains("odd"), "{even}");
     assert_eq!(world.command(CoordinatorCommand::CountVoters { wanted: 1 }), Ok(CoordinatorReply::Done));
-    world.until("one that decides alone", |world| (world.coordinators().len() == 1).then_some(()));
+    world.until("a single metadata voter", |world| (world.coordinators().len() == 1).then_some(()));
 }
 
 #[test]
@@ -244,7 +244,7 @@ fn a_cluster_shrinks_to_any_one_of_its_brokers() {
         let mut world = World::registered();
         for node in [first, second] {
             assert_eq!(world.remove(node, Removal::Drained), Ok(CoordinatorReply::Done));
-            // It is shut out at once.
+            // A removed broker is shut out at once.
             world.end(node, End::Killed);
         }
         assert_eq!(world.coordinators(), [last]);
@@ -253,14 +253,14 @@ fn a_cluster_shrinks_to_any_one_of_its_brokers() {
 }
 
 #[test]
-fn a_voter_goes_only_if_most_of_those_that_stay_are_up() {
+fn a_voter_is_removed_only_if_a_majority_of_the_rest_is_up() {
     let mut world = World::registered();
     world.end(N3, End::Killed);
     world.run_for(std::time::Duration::from_secs(3));
     let refused = world.remove(N2, Removal::Drained).expect_err("one of two would be up");
     assert!(refused.to_string().contains("replace node 3"), "{refused}");
     world.come(N4, Incarnation(4));
-    world.until("that the newcomer is up", |world| world.remove(N2, Removal::Drained).ok());
+    world.until("the new broker is seen as up", |world| world.remove(N2, Removal::Drained).ok());
     world.end(N2, End::Killed);
     assert_eq!(world.coordinators(), [N1, N3, N4]);
     assert_eq!(world.command(CoordinatorCommand::CountVoters { wanted: 3 }), Ok(CoordinatorReply::Done));

@@ -1,19 +1,19 @@
-//! A bad wire, and chance.
+//! A model of an unreliable network, and a seeded random number generator.
 
-/// What a bad wire does, by chance.
+/// The random loss, duplication and delay of messages.
 #[derive(Clone, Copy, Debug)]
 pub struct Weather {
     pub rng: Random,
-    /// Of a hundred messages, how many are lost.
+    /// The percentage of messages that are lost.
     pub lost: u64,
-    /// Of a hundred, how many come twice.
+    /// The percentage of messages that arrive twice.
     pub doubled: u64,
-    /// The longest way, in microseconds.
+    /// The maximum random delay, in microseconds.
     pub delay_us_max: u64,
 }
 
 impl Weather {
-    /// How long each copy of a message takes.
+    /// Returns the delay of each delivered copy of a message.
     pub fn delays(&mut self) -> Vec<u64> {
         let copies = match self.rng.below(100) {
             roll if roll < self.lost => 0,
@@ -24,7 +24,7 @@ impl Weather {
     }
 }
 
-/// Chance from a seed (xorshift64*).
+/// A seeded random number generator (xorshift64*).
 #[derive(Clone, Copy, Debug)]
 pub struct Random(u64);
 
@@ -33,7 +33,7 @@ impl Random {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
-    /// A number below `bound`.
+    /// Returns a random number below `bound`.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;

@@ -1,4 +1,4 @@
-//! Two replicas with records, and a witness.
+//! Tests partitions that have a witness replica.
 
 use crate::world::{End, N1, N2, N3, World};
 use raftline_proto::ids::{GroupId, Incarnation, NodeId, PartitionIndex};
@@ -21,14 +21,14 @@ fn witnessed() -> (World, GroupId) {
     let (mut world, group) = World::with_topic();
     world.add(WITNESS);
     world.register(WITNESS, Incarnation(4)).expect("registered");
-    world.command(place(&[N1, N2, WITNESS], Some(WITNESS))).expect("taken");
+    world.command(place(&[N1, N2, WITNESS], Some(WITNESS))).expect("accepted");
     world.run_for(Duration::from_secs(5));
     world.produce(group, "a").expect("written");
     (world, group)
 }
 
 #[test]
-fn nothing_is_committed_on_one_copy_before_the_other_is_a_learner() {
+fn nothing_commits_on_one_copy_until_the_other_is_demoted_to_a_learner() {
     for (gone, left) in [(N1, N2), (N2, N1)] {
         let (mut world, group) = witnessed();
         world.end(gone, End::Killed);
@@ -50,11 +50,11 @@ fn nothing_is_committed_on_one_copy_before_the_other_is_a_learner() {
 }
 
 #[test]
-fn all_copies_are_waited_for_though_the_others_are_a_majority() {
+fn a_commit_waits_for_all_voting_copies_even_if_the_others_are_a_majority() {
     let ((mut world, group), fourth) = (witnessed(), NodeId(5));
     world.add(fourth);
     world.register(fourth, Incarnation(5)).expect("registered");
-    world.command(place(&[N1, N2, N3, fourth, WITNESS], None)).expect("taken");
+    world.command(place(&[N1, N2, N3, fourth, WITNESS], None)).expect("accepted");
     world.run_for(Duration::from_secs(5));
     world.end(fourth, End::Killed);
     let leader = world.leader(group);
@@ -65,7 +65,7 @@ fn all_copies_are_waited_for_though_the_others_are_a_majority() {
 }
 
 #[test]
-fn neither_a_witness_nor_a_copy_that_was_left_behind_is_elected() {
+fn neither_a_witness_nor_a_stale_copy_is_elected() {
     let (mut world, group) = witnessed();
     world.end(N2, End::Killed);
     world.run_for(Duration::from_secs(2));
@@ -78,7 +78,7 @@ fn neither_a_witness_nor_a_copy_that_was_left_behind_is_elected() {
 }
 
 #[test]
-fn a_broker_has_one_role_in_a_partition() {
+fn invalid_witness_assignments_are_rejected() {
     let (mut world, _) = witnessed();
     for wrong in
         [place(&[N1, N2, N3], Some(N3)), place(&[WITNESS, N1, N2], None), place(&[N1, WITNESS], None)]
@@ -88,9 +88,9 @@ fn a_broker_has_one_role_in_a_partition() {
 }
 
 #[test]
-fn a_former_witness_is_not_taken_for_a_copy() {
+fn a_former_witness_cannot_become_a_full_replica() {
     let (mut world, _) = witnessed();
-    world.command(place(&[N1, N2, N3], None)).expect("taken");
+    world.command(place(&[N1, N2, N3], None)).expect("accepted");
     world.run_for(Duration::from_secs(10));
     let refused = world.command(place(&[N1, N2, NodeId(4)], None)).expect_err("it would leave two copies");
     assert!(refused.to_string().contains("has been a witness"), "{refused}");

@@ -1,4 +1,4 @@
-//! Three nodes, the wire between them, and one clock: everything that a shard needs to believe that it is real.
+//! The test cluster: three nodes, the network between them, and a simulated clock.
 
 use crate::log::{Payload, Stored, Text};
 use crate::node::{Answer, Node, Outgoing};
@@ -19,10 +19,10 @@ use raftline_shard::types::{
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Shards of every node: more than one, so that the ways between them are walked too.
+/// The number of shards per node. With more than one, the paths between shards are tested too.
 pub const SHARDS: u32 = 2;
 
-/// What travels between nodes.
+/// A message between two nodes.
 #[derive(Clone, Debug)]
 pub enum PeerMessage {
     Side { group: GroupId, message: SideMessage },
@@ -33,37 +33,37 @@ pub enum PeerMessage {
 pub struct World {
     pub nodes: BTreeMap<NodeId, Node>,
     pub now: Monotonic,
-    /// In flight, by time and number.
+    /// The messages in flight, by delivery time and sequence number.
     wire: BTreeMap<(Monotonic, u64), (NodeId, NodeId, PeerMessage)>,
     sent: u64,
-    /// Directions in which nothing passes.
+    /// The (from, to) pairs between which all messages are lost.
     pub cut: BTreeSet<(NodeId, NodeId)>,
     /// Groups whose messages are all lost.
     pub muted: BTreeSet<GroupId>,
-    /// A replica that neither hears the others nor is heard, while its node is.
+    /// A replica whose Raft messages are lost in both directions, while its node stays reachable.
     pub shunned: Option<(GroupId, NodeId)>,
-    /// A wire that loses, doubles and reorders.
+    /// If set, the network loses, duplicates and reorders messages.
     pub weather: Option<Weather>,
     pub answers: BTreeMap<RequestId, Answer>,
     pub alarms: Vec<(GroupId, ShardAlarm)>,
-    /// What the coordinator is to hear of, once there is one.
+    /// The shards' reports, which are delivered once there is a controller.
     reports: Vec<CoordinatorCommand>,
-    /// Whether those are held back.
+    /// If true, reports are not delivered.
     pub holds_reports: bool,
     pub drained: usize,
     requests: u64,
     boots: u64,
     topics: u128,
-    /// What nodes knew of the cluster when they came to it later.
+    /// The metadata position at which each late node joined.
     pub joined: BTreeMap<NodeId, Joined>,
 }
 
-/// How a node ends.
+/// The way in which a node is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// The process dies; its disk has all that was written. Peers are told by the host.
+    /// The process dies, and its disk keeps all writes. Peers see their connections refused.
     Killed,
-    /// The machine dies: what was not synced is gone. Nobody is told.
+    /// The machine loses power, and with it all unsynced writes. Peers are not notified.
     PowerCut,
 }
 
@@ -72,7 +72,7 @@ pub const N2: NodeId = NodeId(2);
 pub const N3: NodeId = NodeId(3);
 
 impl World {
-    /// Three running nodes.
+    /// Starts three nodes.
     pub fn new() -> Self {
         let mut world = Self {
             nodes: [N1, N2, N3].map(|id| (id, Node::new(id))).into_iter().collect(),
@@ -99,13 +99,13 @@ impl World {
         world
     }
 
-    /// Another node, which the others know nothing of.
+    /// Starts another node, which the others do not know yet.
     pub fn add(&mut self, id: NodeId) {
         self.nodes.insert(id, Node::new(id));
         self.start(id);
     }
 
-    /// Three running, registered nodes.
+    /// Starts and registers three nodes.
     pub fn registered() -> Self {
         let mut world = Self::new();
         for node in [N1, N2, N3] {
@@ -114,7 +114,7 @@ impl World {
         world
     }
 
-    /// The same with a topic of one partition; its group.
+    /// Starts a registered cluster with a one-partition topic, and returns that partition's group too.
     pub fn with_topic() -> (Self, GroupId) {
         let mut world = Self::registered();
         let group = world.create_topic("orders", 1);
@@ -181,7 +181,7 @@ impl World {
         self.nodes.get_mut(&id).expect("one of three")
     }
 
-    /// Nothing passes between `id` and the others, either way.
+    /// Drops all messages between `id` and the other founding nodes, in both directions.
     pub fn isolate(&mut self, id: NodeId) {
         for peer in [N1, N2, N3].into_iter().filter(|peer| *peer != id) {
             self.cut.insert((id, peer));
@@ -199,7 +199,7 @@ impl World {
         self.now = end;
     }
 
-    /// Runs until something is there, at most ten seconds.
+    /// Runs until `look` returns a value. Panics after ten simulated seconds.
     pub fn until<T>(&mut self, what: &str, mut look: impl FnMut(&mut Self) -> Option<T>) -> T {
         let end = self.now + Duration::from_secs(10);
         loop {
@@ -214,7 +214,7 @@ impl World {
         }
     }
 
-    /// Goes to the next thing that happens, unless it is after `end`.
+    /// Advances to the next event. Returns false if there is none by `end`.
     fn advance(&mut self, end: Monotonic) -> bool {
         let wire = self.wire.first_key_value().map(|((at, _), _)| *at);
         let nodes = self.nodes.values().filter_map(|node| node.deadline(self.now));
@@ -319,7 +319,7 @@ impl World {
         self.now + span
     }
 
-    /// The node that leads and is known as the leader by another one, if another one runs.
+    /// Waits for a leader that another node also recognises, if another node is running.
     pub fn leader(&mut self, group: GroupId) -> NodeId {
         self.until("a leader", |world| world.find_leader(group))
     }
@@ -343,11 +343,11 @@ impl World {
         let request = self.ask(node, |request| Event::Coordinate { request, command, deadline });
         match self.shard_answer(request) {
             Reply::Coordinated(outcome) => outcome,
-            other => panic!("not the coordinator's answer: {other:?}"),
+            other => panic!("not the controller's answer: {other:?}"),
         }
     }
 
-    /// The same, of whoever leads.
+    /// Sends a command to the current controller, and waits for the reply.
     pub fn command(&mut self, command: CoordinatorCommand) -> Result<CoordinatorReply, CoordinatorError> {
         let leader = self.leader(GroupId::COORDINATOR);
         self.coordinate(leader, command)
@@ -363,7 +363,7 @@ impl World {
         self.command(CoordinatorCommand::RegisterBroker(broker))
     }
 
-    /// Makes a topic with three replicas; its first group, once the leader has opened it.
+    /// Creates a topic with three replicas, and returns its first group once all running nodes know it.
     pub fn create_topic(&mut self, name: &str, partitions: u32) -> GroupId {
         let command = self.topic(name, Some(partitions), &[]);
         self.command(command).expect("creates the topic");
@@ -394,7 +394,7 @@ impl World {
         assert_eq!(self.command(command), Ok(CoordinatorReply::Done));
     }
 
-    /// A partition's group, once all running nodes know it.
+    /// Returns a partition's group, once all running nodes know it.
     pub fn group(&mut self, name: &str, partition: usize) -> GroupId {
         self.until("the topic on every node", |world| {
             let mut found = None;
@@ -437,7 +437,7 @@ impl World {
         }
     }
 
-    /// Sends a batch of as many records as `text` has words to a node; the answer comes later.
+    /// Sends a node a batch with one record per word of `text`, without waiting for the reply.
     pub fn send(&mut self, node: NodeId, group: GroupId, text: &str) -> RequestId {
         let make = self.produce_event(group, text, None, Durability::Quorum, Duration::from_secs(5));
         self.ask(node, make)
@@ -462,7 +462,7 @@ impl World {
         }
     }
 
-    /// Produces to whoever leads.
+    /// Produces to the current leader, and waits for the reply.
     pub fn produce(&mut self, group: GroupId, text: &str) -> Result<Produced, ProduceError> {
         let leader = self.leader(group);
         let request = self.send(leader, group, text);
@@ -504,7 +504,7 @@ impl World {
         })
     }
 
-    /// What a fetch was given; the executor's or the shard's answer.
+    /// Waits for a fetch's reply, and returns its batches and high watermark.
     pub fn fetched(&mut self, request: RequestId) -> Result<(Vec<Text>, Offset), FetchError> {
         match self.answer(request) {
             Answer::Records { texts, high_watermark } => {
@@ -519,7 +519,7 @@ impl World {
         }
     }
 
-    /// All that can be read, from whoever leads.
+    /// Fetches all committed batches from the current leader.
     pub fn read_all(&mut self, group: GroupId) -> Vec<Text> {
         let leader = self.leader(group);
         let request = self.fetch_from(leader, group, 0, 0, Duration::ZERO);
@@ -534,7 +534,7 @@ impl World {
         }
     }
 
-    /// Waits until all running replicas hold the same log, and gives it.
+    /// Waits until all running replicas hold the same log, and returns its batches.
     pub fn converged(&mut self, group: GroupId) -> Vec<(Offset, Text)> {
         self.until("equal logs", |world| {
             let logs = world.nodes.values().filter(|node| node.process.is_some());
@@ -546,7 +546,7 @@ impl World {
         self.node(node).disk.live[&group].log.texts()
     }
 
-    /// Nothing impossible happened.
+    /// Asserts that no shard reported a broken invariant.
     pub fn assert_no_alarms(&self) {
         assert_eq!(self.alarms, []);
     }

@@ -1,4 +1,4 @@
-//! The table: every config that a topic has, by name.
+//! The definitions of all topic configs.
 
 use super::ConfigDefault::{ReplicasAwaited, Value};
 use super::ConfigKind::{Boolean, Double, Int, List, Long, Text};
@@ -16,7 +16,7 @@ const fn key(
     ConfigKey { name, kind, default, values, documentation }
 }
 
-/// A config that has one value here.
+/// Defines a config that accepts only one value.
 const fn only(
     name: &'static str,
     kind: ConfigKind,
@@ -27,7 +27,6 @@ const fn only(
     key(name, kind, Value(value), Only { value, why }, documentation)
 }
 
-/// How large a batch may be.
 pub(in crate::coordinator) const MAX_MESSAGE_BYTES: ConfigKey = key(
     "max.message.bytes",
     Int,
@@ -36,7 +35,6 @@ pub(in crate::coordinator) const MAX_MESSAGE_BYTES: ConfigKey = key(
     "The maximum size of a record batch, in bytes as sent (compressed).",
 );
 
-/// Whose time records have.
 pub(super) const MESSAGE_TIMESTAMP_TYPE: ConfigKey = key(
     "message.timestamp.type",
     Text,
@@ -45,7 +43,6 @@ pub(super) const MESSAGE_TIMESTAMP_TYPE: ConfigKey = key(
     "Whether record timestamps are set by the producer or by the broker when it appends the batch.",
 );
 
-/// How far ahead a record's time may be.
 pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: ConfigKey = key(
     "message.timestamp.after.max.ms",
     Long,
@@ -55,7 +52,6 @@ pub(super) const MESSAGE_TIMESTAMP_AFTER_MAX_MS: ConfigKey = key(
      rejected. Ignored with message.timestamp.type=LogAppendTime.",
 );
 
-/// How far back a record's time may be.
 pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ConfigKey = key(
     "message.timestamp.before.max.ms",
     Long,
@@ -65,7 +61,6 @@ pub(super) const MESSAGE_TIMESTAMP_BEFORE_MAX_MS: ConfigKey = key(
      rejected. Ignored with message.timestamp.type=LogAppendTime.",
 );
 
-/// What happens to old records.
 pub(in crate::coordinator) const CLEANUP_POLICY: ConfigKey = key(
     "cleanup.policy",
     List,
@@ -74,7 +69,6 @@ pub(in crate::coordinator) const CLEANUP_POLICY: ConfigKey = key(
     "What happens to old records: whole segments are deleted, by retention.ms and retention.bytes (delete), or each key's last record is kept (compact), or both.",
 );
 
-/// How long deletions are kept.
 pub(super) const DELETE_RETENTION_MS: ConfigKey = key(
     "delete.retention.ms",
     Long,
@@ -84,7 +78,6 @@ pub(super) const DELETE_RETENTION_MS: ConfigKey = key(
      compaction. Applies only to compacted topics.",
 );
 
-/// How much of a log is left uncompacted.
 pub(super) const MIN_CLEANABLE_DIRTY_RATIO: ConfigKey = key(
     "min.cleanable.dirty.ratio",
     Double,
@@ -94,7 +87,6 @@ pub(super) const MIN_CLEANABLE_DIRTY_RATIO: ConfigKey = key(
      topics.",
 );
 
-/// The greatest age of what is not compacted.
 pub(super) const MAX_COMPACTION_LAG_MS: ConfigKey = key(
     "max.compaction.lag.ms",
     Long,
@@ -104,7 +96,6 @@ pub(super) const MAX_COMPACTION_LAG_MS: ConfigKey = key(
      the uncompacted fraction. Applies only to compacted topics.",
 );
 
-/// The least age of what is compacted.
 pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
     "min.compaction.lag.ms",
     Long,
@@ -114,7 +105,6 @@ pub(super) const MIN_COMPACTION_LAG_MS: ConfigKey = key(
      compacted topics.",
 );
 
-/// Whether keys have to name their schemas,
 pub(super) const CONFLUENT_KEY_SCHEMA_VALIDATION: ConfigKey = key(
     "confluent.key.schema.validation",
     Boolean,
@@ -124,7 +114,6 @@ pub(super) const CONFLUENT_KEY_SCHEMA_VALIDATION: ConfigKey = key(
      Records without keys are accepted.",
 );
 
-/// and under which subject these are.
 pub(super) const CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: ConfigKey = key(
     "confluent.key.subject.name.strategy",
     Text,
@@ -133,7 +122,6 @@ pub(super) const CONFLUENT_KEY_SUBJECT_NAME_STRATEGY: ConfigKey = key(
     "Which subject the schemas of keys are registered under: the topic's name and `-key`, the name of the record's type, or both names with a dash between them.",
 );
 
-/// Whether values have to name their schemas,
 pub(super) const CONFLUENT_VALUE_SCHEMA_VALIDATION: ConfigKey = key(
     "confluent.value.schema.validation",
     Boolean,
@@ -143,7 +131,6 @@ pub(super) const CONFLUENT_VALUE_SCHEMA_VALIDATION: ConfigKey = key(
      it. Records without values are accepted.",
 );
 
-/// and under which subject these are.
 pub(super) const CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: ConfigKey = key(
     "confluent.value.subject.name.strategy",
     Text,
@@ -154,14 +141,13 @@ pub(super) const CONFLUENT_VALUE_SUBJECT_NAME_STRATEGY: ConfigKey = key(
 
 const TOPIC_NAME_STRATEGY: &str = "io.confluent.kafka.serializers.subject.TopicNameStrategy";
 
-/// The names of Confluent's classes, as its serialisers have them in `value.subject.name.strategy`.
+/// The class names that Confluent's serialisers use in `value.subject.name.strategy`.
 pub(super) const SUBJECT_NAME_STRATEGIES: [&str; 3] = [
     TOPIC_NAME_STRATEGY,
     "io.confluent.kafka.serializers.subject.RecordNameStrategy",
     "io.confluent.kafka.serializers.subject.TopicRecordNameStrategy",
 ];
 
-/// How many replicas `acks=all` waits for.
 pub(super) const MIN_INSYNC_REPLICAS: ConfigKey = key(
     "min.insync.replicas",
     Int,
@@ -172,7 +158,6 @@ pub(super) const MIN_INSYNC_REPLICAS: ConfigKey = key(
      rejected.",
 );
 
-/// What `acks=all` means.
 pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
     "raftline.durability",
     Text,
@@ -181,9 +166,8 @@ pub(super) const RAFTLINE_DURABILITY: ConfigKey = key(
     "When a Kafka producer's acks=all is answered: once a majority has the records on stable storage (quorum) or in memory (memory), once the leader has them on stable storage (leader), or as soon as they have an offset (none).",
 );
 
-/// Whether compressed batches are validated.
-///
-/// It needs no feature level: older brokers ignore unknown stored configs, and never validate compressed batches.
+/// This config needs no feature level: older brokers ignore unknown stored configs, and never validate compressed
+/// batches.
 pub(super) const RAFTLINE_VALIDATE_COMPRESSED: ConfigKey = key(
     "raftline.validate.compressed",
     Boolean,
@@ -192,7 +176,6 @@ pub(super) const RAFTLINE_VALIDATE_COMPRESSED: ConfigKey = key(
     "Whether compressed batches are decompressed and validated before they are appended. Set it to false only for trusted producers: one malformed batch can block the partition's consumers. Batches are still decompressed to check keys, timestamps or schemas if another config requires that.",
 );
 
-/// How much is kept.
 pub(super) const RETENTION_BYTES: ConfigKey = key(
     "retention.bytes",
     Long,
@@ -202,7 +185,6 @@ pub(super) const RETENTION_BYTES: ConfigKey = key(
      means no limit.",
 );
 
-/// How long records are kept.
 pub(super) const RETENTION_MS: ConfigKey = key(
     "retention.ms",
     Long,
@@ -211,7 +193,6 @@ pub(super) const RETENTION_MS: ConfigKey = key(
     "Whole segments whose newest record is older than this many milliseconds are deleted; -1 keeps them for ever.",
 );
 
-/// How large a segment grows.
 pub(super) const SEGMENT_BYTES: ConfigKey = key(
     "segment.bytes",
     Int,
@@ -220,7 +201,6 @@ pub(super) const SEGMENT_BYTES: ConfigKey = key(
     "A segment of a partition's log is sealed once it has this many bytes. Retention deletes whole segments.",
 );
 
-/// How much time a segment covers.
 pub(super) const SEGMENT_MS: ConfigKey = key(
     "segment.ms",
     Long,
@@ -229,7 +209,7 @@ pub(super) const SEGMENT_MS: ConfigKey = key(
     "A segment is sealed before a batch that is more than this many milliseconds younger than the segment's first one, by the records' own times.",
 );
 
-/// All of them, by name.
+/// All topic configs, sorted by name.
 pub const CONFIG_KEYS: [ConfigKey; 39] = [
     CLEANUP_POLICY,
     key(
@@ -388,5 +368,5 @@ pub const CONFIG_KEYS: [ConfigKey; 39] = [
     ),
 ];
 
-// A client that sends back all that it was told is not over the bound.
+// A client that writes back every described config must stay within the limit.
 const _: () = assert!(CONFIG_KEYS.len() <= TOPIC_CONFIGS_MAX);

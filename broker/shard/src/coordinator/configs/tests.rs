@@ -5,18 +5,18 @@ fn configs(entries: &[(&str, &str)]) -> BTreeMap<String, String> {
     entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-/// What is wrong with an entry; `None` for a config that is not known.
+/// Returns why the entry is rejected, or `None` if it is rejected because the config is unknown.
 fn refused(name: &str, value: &str) -> Option<String> {
     fault(&check_config(name, value).expect_err(name)).1
 }
 
 fn refused_together(entries: &[(&str, &str)], replicas: usize) -> String {
     for (name, value) in entries {
-        check_config(name, value).expect("each by itself is right");
+        check_config(name, value).expect("each config is valid on its own");
     }
-    let error = check_together(&configs(entries), replicas).expect_err("they do not go together");
+    let error = check_together(&configs(entries), replicas).expect_err("the configs conflict");
     let (name, why) = fault(&error);
-    format!("{name}: {}", why.expect("it is known"))
+    format!("{name}: {}", why.expect("the config is known"))
 }
 
 fn fault(error: &CoordinatorError) -> (String, Option<String>) {
@@ -28,7 +28,7 @@ fn fault(error: &CoordinatorError) -> (String, Option<String>) {
 }
 
 #[test]
-fn what_is_described_can_be_sent_back() {
+fn described_configs_can_be_written_back() {
     for durability in ["quorum", "memory", "leader", "none"] {
         for replicas in 1..=VOTERS_MAX {
             let set = configs(&[("raftline.durability", durability), ("retention.ms", "-1")]);
@@ -44,7 +44,7 @@ fn what_is_described_can_be_sent_back() {
 }
 
 #[test]
-fn the_table_is_in_order_and_its_numbers_fit_their_types() {
+fn the_table_is_sorted_and_its_ranges_fit_their_types() {
     assert!(CONFIG_KEYS.windows(2).all(|pair| pair[0].name < pair[1].name));
     for key in CONFIG_KEYS {
         if let (ConfigKind::Int, Values::Whole { min, max }) = (key.kind, key.values) {
@@ -54,7 +54,7 @@ fn the_table_is_in_order_and_its_numbers_fit_their_types() {
 }
 
 #[test]
-fn wrong_values_are_named() {
+fn invalid_values_are_rejected_with_the_reason() {
     let cases = [
         ("segment.bytes", "12", "out of range; it must be from 4096 to 1073741824"),
         ("retention.ms", "-2", "out of range; it must be -1 (no limit) or more"),
@@ -92,7 +92,7 @@ fn wrong_values_are_named() {
 }
 
 #[test]
-fn values_may_be_written_as_kafka_reads_them() {
+fn values_are_parsed_as_leniently_as_in_kafka() {
     for (name, value) in [
         ("max.message.bytes", "16777216"),
         ("retention.ms", " 1000 "),
@@ -102,7 +102,7 @@ fn values_may_be_written_as_kafka_reads_them() {
         ("cleanup.policy", " delete"),
         ("message.timestamp.type", "LogAppendTime"),
         ("flush.messages", "9223372036854775807"),
-        // Kafka's defaults of what is kept without effect, and what Connect asks for.
+        // Kafka's defaults for the configs that have no effect, and values that Kafka Connect sets.
         ("file.delete.delay.ms", "60000"),
         ("index.interval.bytes", "4096"),
         ("preallocate", "FALSE"),
@@ -124,7 +124,7 @@ fn values_may_be_written_as_kafka_reads_them() {
 }
 
 #[test]
-fn no_more_replicas_are_promised_than_a_majority() {
+fn min_insync_replicas_cannot_exceed_a_majority() {
     for replicas in 1..=VOTERS_MAX {
         let majority = replicas / 2 + 1;
         for wanted in 1..=VOTERS_MAX {
@@ -142,14 +142,14 @@ fn no_more_replicas_are_promised_than_a_majority() {
     );
     assert_eq!(
         refused_together(&[("min.insync.replicas", "2"), ("raftline.durability", "leader")], 3),
-        "min.insync.replicas: with raftline.durability=leader the leader alone answers: set that to quorum first"
+        "min.insync.replicas: with raftline.durability=leader, acks=all waits for the leader only: set it to quorum first"
     );
     let memory = configs(&[("min.insync.replicas", "2"), ("raftline.durability", "memory")]);
     assert_eq!(check_together(&memory, 3), Ok(()));
 }
 
 #[test]
-fn compaction_lags_go_together() {
+fn min_compaction_lag_cannot_exceed_the_max() {
     assert_eq!(
         refused_together(&[("min.compaction.lag.ms", "6"), ("max.compaction.lag.ms", "5")], 1),
         "min.compaction.lag.ms: over max.compaction.lag.ms"
@@ -157,7 +157,7 @@ fn compaction_lags_go_together() {
 }
 
 #[test]
-fn settings_follow_the_configs() {
+fn settings_are_parsed_from_configs_with_defaults() {
     let settings = Settings::of(&BTreeMap::new());
     assert_eq!(settings.retention_ms, Some(604_800_000));
     assert_eq!(settings.retention_bytes, None);
@@ -183,7 +183,7 @@ fn settings_follow_the_configs() {
 }
 
 #[test]
-fn lists_are_changed_word_by_word() {
+fn list_configs_support_append_and_subtract() {
     let list = ConfigKey::find("cleanup.policy").expect("a key");
     let changed = |value, words, change| changed_list(list, value, words, change).expect("a list");
     assert_eq!(changed("delete", "delete", ListChange::Append), "delete");
@@ -195,7 +195,7 @@ fn lists_are_changed_word_by_word() {
 }
 
 #[test]
-fn the_cleanup_policy_decides_what_applies() {
+fn retention_applies_only_if_the_cleanup_policy_deletes() {
     let settings = |policy| {
         check_config("cleanup.policy", policy).expect(policy);
         let limits = [("retention.ms", "5"), ("retention.bytes", "6"), ("min.cleanable.dirty.ratio", "0.25")];
@@ -218,7 +218,7 @@ fn the_cleanup_policy_decides_what_applies() {
 }
 
 #[test]
-fn the_times_of_records_are_bounded_where_that_is_set() {
+fn timestamps_are_bounded_only_if_a_limit_is_set() {
     let now = Timestamp(1_000_000);
     let taken = |entries: &[(&str, &str)]| {
         timestamps_taken(&configs(entries), now).map(|(first, last)| (first.get(), last.get()))
@@ -233,12 +233,12 @@ fn the_times_of_records_are_bounded_where_that_is_set() {
 }
 
 #[test]
-fn what_older_brokers_would_pass_over_waits_for_its_feature_level() {
+fn schema_validation_configs_require_their_feature_level() {
     let name = "confluent.value.schema.validation";
     assert_eq!(check_config_level(name, "true", SCHEMAS_LEVEL), Ok(()));
     assert_eq!(check_config_level("retention.ms", "1", 1), Ok(()));
-    let refused =
-        check_config_level(name, "true", SCHEMAS_LEVEL - 1).expect_err("older brokers take any record");
-    let why = fault(&refused).1.expect("it says why");
+    let refused = check_config_level(name, "true", SCHEMAS_LEVEL - 1)
+        .expect_err("older brokers would not validate records");
+    let why = fault(&refused).1.expect("the error has a reason");
     assert!(why.contains("cluster upgrade finalize"), "{why}");
 }

@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_acls_of_the_client_are_examined() {
+    fn only_the_clients_own_acls_are_examined() {
         let mut acls = PatternAcls::default();
         for n in 0..1000 {
             acls.insert(&allow_read(&format!("User:{n}"), "*"));
