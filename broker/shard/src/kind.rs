@@ -37,14 +37,14 @@ impl Kind {
 
     pub fn coordinator(&self) -> Option<&Coordinator> {
         match self {
-            Self::Coordinator(coordinator) => Some(coordinator),
+            Self::Coordinator(controller) => Some(controller),
             Self::Partition(_) => None,
         }
     }
 
     pub fn coordinator_mut(&mut self) -> Option<&mut Coordinator> {
         match self {
-            Self::Coordinator(coordinator) => Some(coordinator),
+            Self::Coordinator(controller) => Some(controller),
             Self::Partition(_) => None,
         }
     }
@@ -64,7 +64,7 @@ impl Kind {
     pub fn opened<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.trim_applied(context),
-            Self::Coordinator(coordinator) => coordinator.trim_log(context),
+            Self::Coordinator(controller) => controller.trim_log(context),
         }
     }
 
@@ -90,8 +90,8 @@ impl Kind {
     pub fn refused_by_disk<P>(&mut self, lost: Index, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refused_by_disk(lost, context),
-            Self::Coordinator(coordinator) => {
-                coordinator.refuse_from(lost, &crate::types::CoordinatorError::Busy, context.effects());
+            Self::Coordinator(controller) => {
+                controller.refuse_from(lost, &crate::types::CoordinatorError::Busy, context.effects());
             }
         }
     }
@@ -100,9 +100,9 @@ impl Kind {
     pub fn committed<P>(&mut self, entry: &TailEntry, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.committed(entry, context),
-            Self::Coordinator(coordinator) => {
-                coordinator.committed(entry, context);
-                coordinator.acknowledge(entry, context.effects());
+            Self::Coordinator(controller) => {
+                controller.committed(entry, context);
+                controller.acknowledge(entry, context.effects());
             }
         }
     }
@@ -128,7 +128,7 @@ impl Kind {
     pub fn confirmed<P>(&mut self, through: Round, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.confirmed(through, context),
-            Self::Coordinator(coordinator) => coordinator.confirmed(through, context.effects()),
+            Self::Coordinator(controller) => controller.confirmed(through, context.effects()),
         }
     }
 
@@ -144,7 +144,7 @@ impl Kind {
     pub fn leads(&mut self, tail: &Tail) {
         match self {
             Self::Partition(partition) => partition.leads(),
-            Self::Coordinator(coordinator) => coordinator.begin_leading(tail),
+            Self::Coordinator(controller) => controller.begin_leading(tail),
         }
     }
 
@@ -152,7 +152,7 @@ impl Kind {
     pub fn elected<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(_) => {}
-            Self::Coordinator(coordinator) => coordinator.propose_first_records(context),
+            Self::Coordinator(controller) => controller.propose_first_records(context),
         }
     }
 
@@ -160,7 +160,7 @@ impl Kind {
     pub fn follows<P>(&mut self, leader: Option<NodeId>, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.follows(leader, context),
-            Self::Coordinator(coordinator) => coordinator.stop_leading(context.effects()),
+            Self::Coordinator(controller) => controller.stop_leading(context.effects()),
         }
     }
 
@@ -178,7 +178,7 @@ impl Kind {
         match self {
             // A log performs one trim at a time, and more records may have been deleted during this one.
             Self::Partition(partition) => partition.trim_applied(context),
-            Self::Coordinator(coordinator) => coordinator.trim_log(context),
+            Self::Coordinator(controller) => controller.trim_log(context),
         }
     }
 
@@ -186,7 +186,7 @@ impl Kind {
     pub fn refuse_all<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.refuse_all(context.effects()),
-            Self::Coordinator(coordinator) => coordinator.stop_leading(context.effects()),
+            Self::Coordinator(controller) => controller.stop_leading(context.effects()),
         }
     }
 
@@ -194,8 +194,8 @@ impl Kind {
     pub fn tick<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.time_out(context),
-            Self::Coordinator(coordinator) => {
-                coordinator.time_out(context.now().monotonic, context.effects());
+            Self::Coordinator(controller) => {
+                controller.time_out(context.now().monotonic, context.effects());
             }
         }
     }
@@ -204,12 +204,12 @@ impl Kind {
     pub fn end_turn<P>(&mut self, context: &mut Context<'_, '_, P>) {
         match self {
             Self::Partition(partition) => partition.compact_if_ready(context),
-            Self::Coordinator(coordinator) => {
-                coordinator.propose_first_records(context);
-                coordinator.fill_quorum(context);
-                coordinator.unblock_rebuilds(context);
-                coordinator.balance(context);
-                coordinator.snapshot_if_due(context);
+            Self::Coordinator(controller) => {
+                controller.propose_first_records(context);
+                controller.fill_quorum(context);
+                controller.unblock_rebuilds(context);
+                controller.balance(context);
+                controller.snapshot_if_due(context);
             }
         }
     }
@@ -218,7 +218,7 @@ impl Kind {
     pub fn deadline(&self, group: &Group) -> Option<Monotonic> {
         match self {
             Self::Partition(partition) => partition.deadline(group),
-            Self::Coordinator(coordinator) => coordinator.first_deadline(),
+            Self::Coordinator(controller) => controller.first_deadline(),
         }
     }
 
@@ -272,7 +272,7 @@ impl Kind {
 
     /// Returns the committed metadata image, if this is the metadata group.
     pub fn image(&self) -> Option<&Arc<crate::image::MetadataImage>> {
-        self.coordinator().map(|coordinator| &coordinator.image)
+        self.coordinator().map(|controller| &controller.image)
     }
 
     /// Answers all parked fetches with the available records, before the replica stops.
@@ -287,7 +287,7 @@ impl Kind {
     pub fn has_writers(&self) -> bool {
         match self {
             Self::Partition(partition) => partition.parked_writes() > 0,
-            Self::Coordinator(coordinator) => !coordinator.parked.is_empty(),
+            Self::Coordinator(controller) => !controller.parked.is_empty(),
         }
     }
 
@@ -330,7 +330,7 @@ impl Kind {
     pub fn places(&self) -> usize {
         match self {
             Self::Partition(partition) => partition.places(),
-            Self::Coordinator(coordinator) => coordinator.parked.places() + coordinator.unsure.places(),
+            Self::Coordinator(controller) => controller.parked.places() + controller.unsure.places(),
         }
     }
 }

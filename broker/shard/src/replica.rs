@@ -45,8 +45,8 @@ impl Replica {
         turn: &mut Turn<'_, P>,
         ask: impl FnOnce(&mut Coordinator, &mut Context<'_, '_, P>),
     ) -> bool {
-        let Some(coordinator) = self.kind.coordinator_mut() else { return false };
-        ask(coordinator, &mut Context::new(&mut self.group, turn));
+        let Some(controller) = self.kind.coordinator_mut() else { return false };
+        ask(controller, &mut Context::new(&mut self.group, turn));
         self.settle(None, turn);
         true
     }
@@ -543,9 +543,9 @@ mod tests {
     fn a_command_that_closes_the_group_is_answered() {
         let kind = Kind::Coordinator(Box::default());
         let (replica, effects) = astray(GroupId::COORDINATOR, kind, |replica, turn| {
-            replica.ask_coordinator(turn, |coordinator, context| {
+            replica.ask_coordinator(turn, |controller, context| {
                 let command = CoordinatorCommand::AllocateProducerIds;
-                coordinator.coordinate(REQUEST, &command, Monotonic(1_000_000), context);
+                controller.coordinate(REQUEST, &command, Monotonic(1_000_000), context);
             });
         });
         let refused = CoordinatorError::NotLeader { leader: None };

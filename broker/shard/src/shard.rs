@@ -115,13 +115,13 @@ impl Shard {
         }
     }
 
-    fn open_coordinator<P>(&mut self, coordinator: Coordinator, effects: &mut Vec<Effect<P>>) {
+    fn open_coordinator<P>(&mut self, controller: Coordinator, effects: &mut Vec<Effect<P>>) {
         let log_config = Settings::of(&BTreeMap::new()).log_config();
         let group = GroupId::COORDINATOR;
         let peers = self.config.peers.clone();
-        let mut coordinators = Group::new(group, self.config.node, peers, log_config);
-        coordinators.left = self.config.joined.map(|joined| joined.term);
-        self.add(coordinators, Kind::Coordinator(Box::new(coordinator)));
+        let mut metadata_group = Group::new(group, self.config.node, peers, log_config);
+        metadata_group.left = self.config.joined.map(|joined| joined.term);
+        self.add(metadata_group, Kind::Coordinator(Box::new(controller)));
         effects.push(Effect::Open { group, config: log_config });
     }
 

@@ -85,12 +85,12 @@ impl Shard {
                 }
             }
             Event::Coordinate { request, command, deadline } => {
-                let coordinate = |coordinator: &mut Coordinator, context: &mut Context<'_, '_, P>| {
-                    coordinator.coordinate(request, &command, deadline, context);
+                let handle = |controller: &mut Coordinator, context: &mut Context<'_, '_, P>| {
+                    controller.coordinate(request, &command, deadline, context);
                 };
                 let mut is_here = false;
                 self.touch(now, GroupId::COORDINATOR, effects, |replica, turn| {
-                    is_here = replica.ask_coordinator(turn, coordinate);
+                    is_here = replica.ask_coordinator(turn, handle);
                 });
                 if !is_here {
                     let error = CoordinatorError::NotLeader { leader: None };

@@ -100,8 +100,8 @@ impl Shard {
         self.timers.rearm(id, closed.group.armed, None);
         let image = Arc::clone(&self.image);
         match &closed.kind {
-            Kind::Coordinator(coordinator) => {
-                self.open_coordinator(coordinator.emptied(), effects);
+            Kind::Coordinator(controller) => {
+                self.open_coordinator(controller.emptied(), effects);
                 self.follow_brokers(&image);
             }
             Kind::Partition(partition) => {
