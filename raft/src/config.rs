@@ -1,4 +1,4 @@
-//! What the engine is told once.
+//! The settings that the engine receives at construction.
 
 use crate::limits;
 use core::time::Duration;
@@ -8,53 +8,53 @@ use raftline_proto::ids::{Membership, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     pub node: NodeId,
-    /// The membership while the log holds no membership entry. The same on every replica.
+    /// The membership that applies while the log has no membership entry. Must be the same on every replica.
     pub bootstrap: Membership,
-    /// Where the random election timeouts come from. Must differ between the replicas of a group.
+    /// The seed for random election timeouts. Must differ between the replicas of a group.
     pub seed: u64,
-    /// Which voter is the first to stand when the leader's node is down: any number, the same on every replica. Groups with different ones
-    /// spread their leaders.
+    /// Selects the voter that campaigns first when the leader's node is down. Any number, but the same on every
+    /// replica. Using different numbers for different groups spreads their leaders.
     pub rotation: u64,
-    /// The shortest wait for a leader; for this long after its last sign of life a leader is believed in.
+    /// The minimum election timeout. A leader is considered alive for this long after the last contact.
     pub election_timeout_min: Duration,
-    /// The longest wait for a leader.
+    /// The maximum election timeout, exclusive.
     pub election_timeout_max: Duration,
-    /// How long a leader waits for progress before it asks a follower again.
+    /// How long a leader waits for progress before it probes a follower again.
     pub resend: Duration,
-    /// Sent to one follower and not yet acknowledged.
+    /// The limit on unacknowledged bytes sent to one follower.
     pub in_flight_bytes_max: u64,
-    /// Messages with entries sent to one follower and not yet acknowledged.
+    /// The limit on unacknowledged messages with entries sent to one follower.
     pub in_flight_messages_max: usize,
-    /// Proposed and not yet committed; beyond it proposals are refused as busy. One proposal alone may pass it.
+    /// The limit on uncommitted bytes, above which proposals are rejected as busy. A single proposal may exceed it.
     pub uncommitted_bytes_max: u64,
-    /// Entries proposed and not yet committed.
+    /// The limit on proposed entries that are not committed yet.
     pub uncommitted_entries_max: usize,
-    /// Whether elections are asked about before a term is raised.
+    /// Whether a replica runs a pre-vote before it increments its term.
     pub pre_vote: PreVote,
-    /// Whether this replica is the one to lead a group that never had a leader.
+    /// Whether this replica campaigns immediately in a group that never had a leader.
     pub first_campaign: FirstCampaign,
 }
 
-/// Whether elections are asked about before a term is raised.
+/// Whether a replica runs a pre-vote before it increments its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PreVote {
-    /// The default: a replica cut off from the others never raises its term.
+    /// The default. An isolated replica never increments its term.
     On,
-    /// At once: plain Raft.
+    /// Increments the term immediately, as in basic Raft.
     Off,
 }
 
-/// When a replica of a brand-new group (no term, no entry) asks for its first election.
+/// When a replica of a new group (no term, no entry) starts its first election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstCampaign {
-    /// After a random election timeout, as always.
+    /// After the usual random election timeout.
     AfterTimeout,
-    /// At once, and again and again until somebody answers: the placement's preferred leader.
+    /// Immediately, with quick retries until a peer responds. Meant for the preferred leader.
     AtOnce,
 }
 
 impl Config {
-    /// The default settings.
+    /// Returns the default settings.
     #[must_use]
     pub const fn new(node: NodeId, bootstrap: Membership, seed: u64) -> Self {
         Self {
@@ -74,13 +74,19 @@ impl Config {
         }
     }
 
-    /// Checks the settings against each other, once, at the start.
+    /// Panics if the settings are inconsistent.
     pub(crate) fn check(&self) {
-        assert!(self.election_timeout_min < self.election_timeout_max, "the election timeout needs a range");
-        assert!(self.resend < self.election_timeout_min, "one lost message must not cost an election");
-        assert!(!self.resend.is_zero(), "a resend time of zero would spin");
-        assert!(self.in_flight_bytes_max > 0, "a window of zero bytes sends nothing");
-        assert!(self.in_flight_messages_max > 0, "a window of zero messages sends nothing");
-        assert!(self.uncommitted_entries_max > 0, "a bound of zero entries takes no proposal");
+        assert!(
+            self.election_timeout_min < self.election_timeout_max,
+            "the minimum election timeout must be below the maximum"
+        );
+        assert!(
+            self.resend < self.election_timeout_min,
+            "the resend interval must be below the minimum election timeout"
+        );
+        assert!(!self.resend.is_zero(), "the resend interval must not be zero");
+        assert!(self.in_flight_bytes_max > 0, "the byte window must not be zero");
+        assert!(self.in_flight_messages_max > 0, "the message window must not be zero");
+        assert!(self.uncommitted_entries_max > 0, "the limit on uncommitted entries must not be zero");
     }
 }

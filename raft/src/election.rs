@@ -1,9 +1,10 @@
-//! Elections, asked about beforehand (pre-vote).
+//! Leader election with pre-vote.
 //!
-//! What keeps two leaders out of one term: a vote is given once a term, counted once, and is durable before it is
-//! told, one's own as well. What keeps a group from staying without a leader: whoever has no reason to believe in one
-//! has a timer; a believer who is asked by a doubter begins to doubt ([`Raft::doubt`]), and a leader that hears of
-//! doubt shows itself to all.
+//! Safety: a replica grants one vote per term, and a candidate counts each vote once. Every vote, including a
+//! candidate's own, is durable before it is sent or counted.
+//!
+//! Liveness: a voter without evidence of a live leader runs an election timer. A follower that rejects a campaign
+//! because of its leader also starts a timer ([`Raft::doubt`]). A leader that sees such a campaign contacts all peers.
 
 use crate::config::{FirstCampaign, PreVote};
 use crate::follower::Following;
@@ -14,21 +15,21 @@ use raftline_proto::ids::{EntryId, HardState, NodeId, Term};
 use raftline_proto::limits::TERM_MAX;
 use raftline_proto::time::Monotonic;
 
-/// Who has said yes, and how the question is asked.
+/// The votes or pre-votes collected in one election round.
 #[derive(Debug)]
 pub(crate) struct Ballot {
-    /// Each once.
+    /// The nodes that granted their vote, without duplicates.
     granted: Vec<NodeId>,
-    /// Whether the old leader asked for this election.
+    /// Whether the previous leader requested this election.
     transfer: Transfer,
 }
 
-/// Whether the old leader asked for an election.
+/// Whether an election is part of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Transfer {
-    /// It did: believers in it need not protect it.
+    /// The leader requested the election, so its followers may vote although it is alive.
     Asked,
-    /// A timeout did.
+    /// A timeout started the election.
     None,
 }
 
@@ -45,16 +46,16 @@ impl Ballot {
 }
 
 impl Raft {
-    /// The wait for a leader, or for answers, is over.
+    /// Handles the expiry of the wait for a leader or for votes.
     pub(crate) fn on_election_timeout(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         if self.owes_notice() {
             self.tell_stepped_down(self.hard_state.term, outputs);
             self.arm_election(now);
             return;
         }
-        assert!(self.is_voter(), "only voters wait for elections");
+        assert!(self.is_voter(), "only voters run an election timer");
         if self.is_witness() {
-            // Its doubt was not dispelled: it may vote for another.
+            // A witness never campaigns. It forgets the silent leader so that it may vote for another.
             (self.leader, self.election) = (None, None);
             self.announce(outputs);
             return;
@@ -69,7 +70,7 @@ impl Raft {
             return;
         }
         match self.config.pre_vote {
-            // A candidate whose round timed out asks first again, too: it may have been cut off meanwhile.
+            // A candidate whose round timed out also repeats the pre-vote, because it may be isolated by now.
             PreVote::On => self.ask_beforehand(now, outputs),
             PreVote::Off if self.may_elect(now, self.log.last()) => {
                 self.campaign(now, Transfer::None, outputs)
@@ -78,12 +79,12 @@ impl Raft {
         }
     }
 
-    /// Whether there is a term to ask for. Peers take none above the bound, and refuse the connection that brings it.
+    /// Returns whether the term can be incremented. Peers close a connection that carries a term above `TERM_MAX`.
     const fn has_term_left(&self) -> bool {
         self.hard_state.term.get() < TERM_MAX
     }
 
-    /// Stays what it is. A peer that lies must not stop the process, but somebody should know.
+    /// Keeps the current role and raises an alarm. A faulty peer that exhausts the terms must not stop the process.
     fn refuse_to_campaign(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         self.arm_election(now);
         self.announce(outputs);
@@ -100,7 +101,7 @@ impl Raft {
         if let (true, FirstCampaign::AtOnce, Some(timer)) =
             (eager, self.config.first_campaign, &mut self.election)
         {
-            // The other replicas of a group made just now may not be there yet: they will be in a moment.
+            // Retry quickly: the other replicas of a new group may not exist yet, but soon will.
             timer.deadline = now + self.first_wait;
             self.first_wait = (self.first_wait * 2).min(self.config.resend);
         }
@@ -118,7 +119,8 @@ impl Raft {
         }
     }
 
-    /// Raises the term and votes for itself. Nobody hears of it before that is durable ([`Self::on_saved`]).
+    /// Increments the term and votes for this replica. Vote requests are sent once that is durable
+    /// ([`Self::on_saved`]).
     pub(crate) fn campaign(&mut self, now: Monotonic, transfer: Transfer, outputs: &mut Vec<Output>) {
         assert!(self.is_voter() && !self.hard_state.joining, "only voters campaign");
         if !self.has_term_left() {
@@ -131,20 +133,21 @@ impl Raft {
         self.leader = None;
         self.term_leader = None;
         self.state = RoleState::Candidate(Ballot::new(transfer));
-        // The round's time runs from when its requests leave: a disk slower than the timeout would otherwise keep
-        // it from ever asking. Until then others elect without it.
+        // The timer starts when the requests are sent. Otherwise a disk slower than the timeout would prevent the
+        // candidate from ever sending them. Meanwhile the other replicas can elect a leader without it.
         self.election = None;
         self.announce(outputs);
     }
 
-    /// Term and vote, as they are now, are durable.
+    /// Sends the vote requests or the vote grant that waited for the hard state to become durable.
     pub(crate) fn on_saved(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        assert!(self.is_saved(), "the hard state is on its way still");
+        assert!(self.is_saved(), "the hard state is not durable yet");
         match &mut self.state {
             RoleState::Candidate(ballot) => {
-                // Before this point the request must not leave, nor may its own vote count:
-                // 1. it asks for term 5 and wins with B's vote; 2. it crashes, its term 5 was never durable;
-                // 3. restarted in term 4 it votes for C in term 5: B's and its own votes made two leaders.
+                // The request must not be sent earlier, and the candidate's own vote must not count earlier. Otherwise:
+                // 1. The candidate requests term 5 and wins with B's vote.
+                // 2. It crashes before term 5 is durable.
+                // 3. It restarts in term 4 and votes for C in term 5, which then has a second leader.
                 let transfer = ballot.transfer == Transfer::Asked;
                 ballot.add(self.config.node);
                 let message = Message::Vote { term: self.hard_state.term, last: self.log.last(), transfer };
@@ -173,7 +176,7 @@ impl Raft {
         }
     }
 
-    /// Somebody asks whether it could win `term`.
+    /// Handles a pre-vote request, which asks whether `from` could win `term`.
     pub(crate) fn on_pre_vote(
         &mut self,
         now: Monotonic,
@@ -200,7 +203,7 @@ impl Raft {
         }
     }
 
-    /// The answer to such a question. A refusal may teach a newer term; grants for another term are old.
+    /// Handles a pre-vote reply. A rejection may carry a newer term. Grants for another term are stale.
     pub(crate) fn on_pre_vote_reply(
         &mut self,
         now: Monotonic,
@@ -222,7 +225,7 @@ impl Raft {
         }
     }
 
-    /// Somebody asks for this replica's vote (RequestVote).
+    /// Handles a vote request (RequestVote).
     pub(crate) fn on_vote(
         &mut self,
         now: Monotonic,
@@ -243,9 +246,9 @@ impl Raft {
             return;
         }
         if !transfer {
-            // Neither the vote nor the term is taken while a leader is alive: a node that cannot hear it would depose
-            // it again and again. If it is a member, the leader finds out by its own appends that the term was
-            // passed, and gives way once, so that the node is not locked out.
+            // While a leader is alive, neither grant the vote nor adopt the term: a node that cannot hear the leader
+            // would depose it repeatedly. If that node is a member, the leader learns the higher term from its append
+            // replies and steps down once, so the node is not locked out.
             if term > self.hard_state.term && self.believed_leader(now).is_some() {
                 self.doubt(now, from);
                 return;
@@ -258,7 +261,7 @@ impl Raft {
             self.become_follower(now, term, None, outputs);
         }
         let free = self.hard_state.voted_for.is_none_or(|candidate| candidate == from);
-        // Its log must hold all that ours may have helped commit: last term first, then length.
+        // The candidate's log must hold every entry that we may have helped commit: compare last term, then length.
         if !free || self.term_leader.is_some() || last < self.log.last() {
             self.refuse_vote(from, outputs);
             return;
@@ -266,23 +269,24 @@ impl Raft {
         self.hard_state.voted_for = Some(from);
         self.grant = Grant::Due;
         if self.is_saved() {
-            // The same candidate asked again: the first answer was lost.
+            // The same candidate asked again, so the first reply was lost.
             self.tell_grant(outputs);
         } else {
-            // Told once it is durable:
-            // 1. we tell A that we voted for it in term 5; 2. we crash, and the vote was not durable;
-            // 3. restarted we vote for B in term 5: A and B both lead it.
+            // The grant is sent once the vote is durable. Otherwise:
+            // 1. We grant A our vote in term 5.
+            // 2. We crash before the vote is durable.
+            // 3. We restart and vote for B in term 5, so both A and B lead it.
             self.arm_election(now);
         }
     }
 
-    /// A refusal promises nothing, so it waits for nothing.
+    /// Sends a rejection immediately. It promises nothing, so it need not wait for the disk.
     fn refuse_vote(&self, to: NodeId, outputs: &mut Vec<Output>) {
         let message = Message::VoteReply { term: self.hard_state.term, granted: false };
         outputs.push(Output::Send { to, message });
     }
 
-    /// The answer to a vote request. Votes for another term are old.
+    /// Handles a vote reply. Votes for another term are stale.
     pub(crate) fn on_vote_reply(
         &mut self,
         now: Monotonic,
@@ -297,7 +301,7 @@ impl Raft {
             }
             return;
         }
-        // Before the term is durable nobody was asked: whoever answers nevertheless is not believed.
+        // No request is sent before the term is durable, so ignore any reply that arrives earlier.
         let counts = granted && term == self.hard_state.term && self.is_saved();
         if let (RoleState::Candidate(ballot), true) = (&mut self.state, counts) {
             ballot.add(from);
@@ -305,7 +309,7 @@ impl Raft {
         }
     }
 
-    /// The old leader says that it leads no more.
+    /// Handles a leader's announcement that it has stepped down.
     pub(crate) fn on_stepped_down(
         &mut self,
         now: Monotonic,
@@ -320,41 +324,42 @@ impl Raft {
         }
     }
 
-    /// A node that asks about a newer term does not lead ours any more, whatever we believed: it may have lost
-    /// leadership without our hearing of it.
+    /// Forgets the leader if it campaigns for a newer term, which shows that it lost leadership without our noticing.
     ///
-    /// Only newer terms say so: the request by which the leader won *this* term may arrive late or twice.
+    /// Only a newer term proves this: the request that won the *current* term may arrive late or twice.
     fn hear_of_ambition(&mut self, now: Monotonic, from: NodeId, term: Term, outputs: &mut Vec<Output>) {
         if self.leader == Some(from) && term > self.hard_state.term && from != self.config.node {
             self.forget_leader(now, outputs);
         }
     }
 
-    /// An entry of a later term shows that our leader has had a successor. A replica that takes itself for a learner has no timer to find
-    /// that out by, and may have become a voter that nobody can be elected without.
+    /// Forgets the leader if a candidate's log has an entry of a later term, which proves that it had a successor. A
+    /// replica that considers itself a learner has no timer to detect this, yet it may have become a voter that every
+    /// election needs.
     fn hear_of_successor(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
         if last.term > self.hard_state.term && self.leader.is_some_and(|leader| leader != self.config.node) {
             self.forget_leader(now, outputs);
         }
     }
 
-    /// The leader, if there is reason to believe that it is alive: it is ourselves, or its node answers, or it was
-    /// heard of within the shortest election timeout.
+    /// Returns the leader if it is considered alive: it is this replica, its node is up, or it made contact within the
+    /// minimum election timeout.
     pub(crate) fn believed_leader(&self, now: Monotonic) -> Option<NodeId> {
         let fresh = self.election.is_none_or(|timer| now < timer.since + self.config.election_timeout_min);
         self.leader.filter(|_| fresh)
     }
 
-    /// `from` was refused on the ground that a leader lives. It may know better, or not be able to hear it:
+    /// Makes the leader prove that it is alive, after a campaign by `from` was rejected because of that leader.
+    /// Otherwise:
     ///
-    /// 1. the leader's replica of this group dies while its node lives;
-    /// 2. all followers have no timer, as the node answers;
-    /// 3. a restarted follower asks, and everyone refuses because of the leader, for ever.
+    /// 1. The leader's replica of this group fails while its node stays up.
+    /// 2. No follower runs a timer, because the node still sends heartbeats.
+    /// 3. A restarted follower campaigns, and the others reject it forever.
     ///
-    /// So a believer lets the leader prove itself within an election timeout, and the leader does so at once.
+    /// A follower therefore starts its election timer, and a leader contacts its peers immediately.
     fn doubt(&mut self, now: Monotonic, from: NodeId) {
         if !self.membership().contains(from) {
-            // A removed node may ask as long as it likes.
+            // Campaigns of a removed node must not disturb the group.
             return;
         }
         match &mut self.state {
@@ -364,7 +369,7 @@ impl Raft {
         }
     }
 
-    /// Follows `leader`, or nobody yet, in `term`.
+    /// Becomes a follower in `term`. `leader` is `None` if the leader is not known yet.
     pub(crate) fn become_follower(
         &mut self,
         now: Monotonic,
@@ -372,8 +377,8 @@ impl Raft {
         leader: Option<NodeId>,
         outputs: &mut Vec<Output>,
     ) {
-        assert!(term >= self.hard_state.term, "back to term {term}");
-        assert!(leader != Some(self.config.node), "following itself");
+        assert!(term >= self.hard_state.term, "the term must not decrease to {term}");
+        assert!(leader != Some(self.config.node), "a replica cannot follow itself");
         let led = matches!(self.state, RoleState::Leader(_)).then_some(self.hard_state.term);
         self.keep_vouched();
         if term > self.hard_state.term {
@@ -387,15 +392,18 @@ impl Raft {
             self.term_leader = leader;
         }
         self.arm_election(now);
-        // The step ends with an order to save the term, together with the vote if one is given in it.
+        // The term is saved at the end of the step, together with any vote granted in that step.
         self.announce(outputs);
         if let Some(term) = led {
             self.tell_stepped_down(term, outputs);
         }
     }
 
-    /// All followers hear at the same moment that the leader's node is down. Two that stand within one sync of each other split the vote
-    /// (section 9.2 of Ongaro's thesis), so each draws from a part of the timeout's range of its own, with as much between the parts.
+    /// Starts a staggered election timer after the leader's node went down.
+    ///
+    /// All followers see the failure at the same moment, and two that campaign within one fsync of each other split the
+    /// vote (section 9.2 of Ongaro's thesis). Each therefore draws its timeout from its own slice of the range, with
+    /// equally wide gaps between the slices.
     pub(crate) fn await_turn(&mut self, now: Monotonic, down: NodeId) {
         let heirs: Vec<NodeId> = self.membership().data_voters().filter(|voter| *voter != down).collect();
         let place = heirs.iter().position(|voter| *voter == self.config.node);
@@ -408,11 +416,11 @@ impl Raft {
         self.election = Some(ElectionTimer { since: now, deadline: now + self.rng.span(from, from + part) });
     }
 
-    /// Believes in no leader any more and waits for one.
+    /// Clears the known leader and makes sure that a voter's election timer runs.
     pub(crate) fn forget_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        assert!(matches!(self.state, RoleState::Follower(_)), "only followers follow");
+        assert!(matches!(self.state, RoleState::Follower(_)), "only a follower can forget its leader");
         self.leader = None;
-        // A timer that runs already was started by an earlier doubt.
+        // Keep a timer that is already running, for example after an earlier challenge.
         if self.election.is_none() {
             self.arm_election(now);
         }
@@ -442,12 +450,12 @@ mod tests {
     }
 
     #[test]
-    fn nobody_asks_for_a_term_above_the_last() {
+    fn no_campaign_starts_above_the_maximum_term() {
         let alarm = Output::Alarm(Alarm::NoTermLeft { term: Term(TERM_MAX) });
         for pre_vote in [PreVote::On, PreVote::Off] {
             let mut raft = at_the_last_term(pre_vote);
             for _ in 0..3 {
-                let now = raft.deadline().expect("it goes on waiting");
+                let now = raft.deadline().expect("the timer keeps running");
                 let mut outputs = Vec::new();
                 raft.step(now, Input::Tick, &mut outputs);
                 raft.flush(now, &mut outputs);
@@ -459,7 +467,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hand_over_in_the_last_term_leaves_the_leader_in_place() {
+    fn transfer_in_the_maximum_term_keeps_the_leader() {
         let mut raft = at_the_last_term(PreVote::On);
         let (now, term, leader) = (Monotonic::ZERO, Term(TERM_MAX), NodeId(2));
         let (previous, commit) = (EntryId::ZERO, raftline_proto::ids::Index::ZERO);

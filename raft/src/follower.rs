@@ -1,4 +1,4 @@
-//! Following a leader: taking its entries, and telling it what is held here, once it is.
+//! The follower role: accepts the leader's entries and acknowledges them once they are durable.
 
 use crate::raft::{Raft, RoleState};
 use crate::types::{AckWanted, Alarm, AppendResult, Entry, LogStart, Message, Output, Round, Urgency};
@@ -7,30 +7,31 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
 
-/// What a follower knows of its leader's log, in one term.
+/// A follower's knowledge of its leader's log, valid for one term.
 ///
-/// Invariants: `verified <= log.last().index`; everything through `verified` is the same in the leader's log.
+/// Invariants: `verified <= log.last().index`, and all entries through `verified` match the leader's log.
 #[derive(Debug)]
 pub(crate) struct Following {
-    /// Our log agrees with the leader's through here.
+    /// The last index at which our log is known to match the leader's.
     verified: Index,
-    /// The leader's commit index, as far as it told.
+    /// The highest commit index that the leader has sent.
     leader_commit: Index,
-    /// What it told when our logs first agreed. By then it had learnt what this replica has lost, so no later commit rests on that.
+    /// The leader's commit index when our logs first matched. By then the leader knew which entries this replica had
+    /// lost, so no later commit relies on them.
     first_commit: Option<Index>,
-    /// The durable index last told.
+    /// The durable index in the last acknowledgement.
     told: Index,
-    /// The leader's latest question whether it still leads.
+    /// The latest leadership confirmation round received from the leader.
     round: Round,
-    /// The round last told.
+    /// The round in the last acknowledgement.
     round_told: Round,
-    /// The answer that is due at the end of the batch.
+    /// The urgency of the acknowledgement to send at the end of the batch, if one is due.
     answer: Option<Urgency>,
 }
 
 impl Following {
-    /// At the beginning of a term, or of belief in its leader. What is committed is in every later leader's log
-    /// (Leader Completeness); what comes after it is not known to be.
+    /// Creates the state for a new term or leader. Committed entries are in every later leader's log (Leader
+    /// Completeness), so they count as verified. Later entries do not.
     pub(crate) const fn new(commit: Index) -> Self {
         Self {
             verified: commit,
@@ -48,20 +49,20 @@ impl Following {
         self.first_commit.get_or_insert(commit);
     }
 
-    /// The leader is to hear from this replica again, whatever it has heard.
+    /// Schedules an acknowledgement even if no index has changed.
     pub(crate) fn tell_again(&mut self) {
         self.answer = Some(Urgency::Now);
     }
 
-    /// The log could not keep what comes after `last`.
+    /// Records that the log failed to store the entries after `last`.
     pub(crate) fn log_ends_at(&mut self, last: Index) {
         self.verified = self.verified.min(last);
     }
 }
 
-/// An append as it came in.
+/// A received AppendEntries request.
 pub(crate) struct Append<'a> {
-    /// Who leads, if it is true.
+    /// The sender, which claims to be the leader.
     pub(crate) from: NodeId,
     /// The leader's term.
     pub(crate) term: Term,
@@ -69,16 +70,16 @@ pub(crate) struct Append<'a> {
     pub(crate) previous: EntryId,
     /// The leader's commit index.
     pub(crate) commit: Index,
-    /// Which acknowledgements are wanted.
+    /// Whether the leader also wants an acknowledgement before the fsync.
     pub(crate) ack: AckWanted,
-    /// The leader's latest question whether it still leads.
+    /// The leader's latest leadership confirmation round.
     pub(crate) round: Round,
-    /// What to append.
+    /// The entries to append, in index order.
     pub(crate) entries: &'a [Entry],
 }
 
 impl Raft {
-    /// The leader sends entries, or asks where we are, or tells its commit index (AppendEntries).
+    /// Handles AppendEntries, which carries entries, probes the log, or announces the commit index.
     pub(crate) fn on_append(&mut self, now: Monotonic, append: &Append<'_>, outputs: &mut Vec<Output>) {
         if !self.hear_leader(now, append.from, append.term, append.previous.index, outputs) {
             return;
@@ -106,7 +107,7 @@ impl Raft {
         }
     }
 
-    /// Whether `from` may be followed in `term`; if so, it is.
+    /// Follows `from` as the leader of `term`. Returns false if the term is stale or already has another leader.
     fn hear_leader(
         &mut self,
         now: Monotonic,
@@ -116,7 +117,7 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) -> bool {
         if term < self.hard_state.term {
-            // It was deposed and does not know yet.
+            // The sender was deposed and does not know yet.
             let result = AppendResult::Rejected { previous, hint: self.log.last() };
             self.answer(from, result, outputs);
             return false;
@@ -138,7 +139,7 @@ impl Raft {
             self.announce(outputs);
         }
         if self.is_up(from) {
-            // As long as its node answers, silence means that there is nothing to say.
+            // While the leader's node sends heartbeats, silence only means that the group is idle.
             self.election = None;
         } else {
             self.arm_election(now);
@@ -146,18 +147,18 @@ impl Raft {
         true
     }
 
-    /// Whether our log holds `previous` (the consistency check).
+    /// Runs Raft's consistency check: does our log hold `previous`?
     fn compare(&self, previous: EntryId) -> Agreement {
         let start = self.log.start().previous;
         if previous.index < start.index {
-            // Trimmed away, so committed, so the same there.
+            // Trimmed entries are committed, so they match the leader's.
             return Agreement::Holds;
         }
         match self.log.id_at(previous.index) {
             Some(ours) if ours == previous => Agreement::Holds,
             Some(_) if previous.index <= self.commit => Agreement::Impossible,
             Some(_) | None => {
-                // Nothing at or after `previous` agrees; nor does anything before it of a later term than its.
+                // No entry at or after `previous` can match, and neither can an earlier entry with a higher term.
                 let below = Index(previous.index.get() - 1);
                 let floor = self.log.floor(below, previous.term).unwrap_or(start);
                 let committed = self.log.id_at(self.commit).unwrap_or(start);
@@ -166,11 +167,11 @@ impl Raft {
         }
     }
 
-    /// Our log holds what comes before the entries: takes those that it does not hold.
+    /// Appends the entries that our log lacks, after the consistency check has passed.
     fn accept(&mut self, now: Monotonic, append: &Append<'_>, outputs: &mut Vec<Output>) {
         let start = self.log.start().previous.index;
-        // Only a true conflict cuts. An append that comes late or twice carries entries that are held already, and
-        // cutting after them would throw away what was acknowledged since.
+        // Truncate only on a real conflict. A late or duplicate append carries entries that we already hold, and
+        // truncating after them would discard entries acknowledged since.
         let held = |entry: &Entry| entry.id.index <= start || self.log.contains(entry.id);
         let skip = append.entries.iter().take_while(|entry| held(entry)).count();
         let fresh = &append.entries[skip..];
@@ -193,9 +194,9 @@ impl Raft {
         }
         let through = append.entries.last().map_or(append.previous.index, |entry| entry.id.index);
         let RoleState::Follower(following) = &mut self.state else {
-            unreachable!("it was heard as the leader")
+            unreachable!("accepting a leader makes this replica a follower")
         };
-        // Appends of one term may overtake each other: an older one verifies less.
+        // Appends of one term may be reordered, and an older one verifies fewer entries.
         following.verified = following.verified.max(through);
         let is_notice = append.entries.is_empty() && append.commit > following.leader_commit;
         following.hear_commit(append.commit);
@@ -208,16 +209,19 @@ impl Raft {
         self.advance_follower_commit(outputs);
     }
 
-    /// Cuts the log before `first`, which differs from ours. Returns whether it could be.
+    /// Truncates the log at `first`, which conflicts with our entry. Raises an alarm and returns false if that is
+    /// unsafe.
     fn truncate(&mut self, now: Monotonic, from: NodeId, first: EntryId, outputs: &mut Vec<Output>) -> bool {
         if first.index <= self.commit {
             let alarm = Alarm::TruncateCommitted { from: first.index, commit: self.commit };
             outputs.push(Output::Alarm(alarm));
             return false;
         }
-        let RoleState::Follower(following) = &self.state else { unreachable!("it was heard as the leader") };
+        let RoleState::Follower(following) = &self.state else {
+            unreachable!("accepting a leader implies following")
+        };
         if first.index <= following.verified {
-            // A leader never changes its own log (Leader Append-Only): it sent another entry under this index.
+            // The leader sent two different entries for this index, which violates Leader Append-Only.
             outputs.push(Output::Alarm(Alarm::MalformedAppend { from, entry: first }));
             return false;
         }
@@ -228,11 +232,15 @@ impl Raft {
         true
     }
 
-    /// The commit index follows the leader's, as far as our log is known to agree with its, and is durable here.
+    /// Advances the commit index to the leader's, capped at the entries that are both verified and durable here.
     ///
-    /// Why not past `verified`: 1. our log has an old leader's entry 8; 2. the new leader's empty append confirms
-    /// entry 5 and says that 9 is committed; 3. our 8 is not the 8 that was committed.
-    /// Why not past what is durable: a full disk may refuse what was accepted, and what is committed must not vanish.
+    /// Without the cap at `verified`:
+    /// 1. Our log has entry 8 from an old leader.
+    /// 2. The new leader's empty append verifies entry 5 and reports commit index 9.
+    /// 3. We commit our entry 8, which differs from the committed one.
+    ///
+    /// The cap at the durable index is needed because a full disk may reject accepted entries, and committed entries
+    /// must not vanish.
     pub(crate) fn advance_follower_commit(&mut self, outputs: &mut Vec<Output>) {
         let durable = self.log.durable();
         let RoleState::Follower(following) = &mut self.state else { return };
@@ -242,17 +250,19 @@ impl Raft {
         let through = following.leader_commit.min(following.verified).min(durable);
         let holds_all = through == following.leader_commit;
         if self.log.id_at(through).is_some_and(|id| id.term == self.hard_state.term) {
-            // A leader that commits in its own term has committed all before: whatever was decided in earlier ones is here.
+            // Committing an entry of the leader's term commits all earlier ones, so we hold every decision of earlier
+            // terms.
             self.hard_state.joining &= following.first_commit > Some(through);
             if holds_all {
-                // And whatever this replica had vouched for.
+                // We also hold every entry that this replica acknowledged before its tail was torn.
                 self.waits_torn = None;
             }
         }
         self.advance_commit(through, outputs);
     }
 
-    /// The leader's log starts after the end of ours, or disagrees with ours where it starts.
+    /// Handles a reset, which the leader sends if its log starts after the end of ours or conflicts with ours at its
+    /// start.
     pub(crate) fn on_reset(
         &mut self,
         now: Monotonic,
@@ -278,11 +288,11 @@ impl Raft {
             if self.log.reset(start, membership.map(|membership| *membership)) {
                 self.membership_changed(now, outputs);
             }
-            // A leader trims only what is committed.
+            // A leader trims only committed entries.
             self.advance_commit(first.index, outputs);
         }
         let RoleState::Follower(following) = &mut self.state else {
-            unreachable!("it was heard as the leader")
+            unreachable!("accepting a leader makes this replica a follower")
         };
         following.verified = following.verified.max(first.index);
         following.hear_commit(commit);
@@ -290,12 +300,12 @@ impl Raft {
         self.advance_follower_commit(outputs);
     }
 
-    /// The leader heard this replica vouch for an entry, and was told since that it is not there.
+    /// Checks the leader's claim that this replica acknowledged `entry` and later denied holding it.
     ///
-    /// What is acknowledged in a term is never cut in that term: the leader's log only grows, and what it asks to replace is
-    /// not what was matched. Of earlier terms it names what is committed alone. So if the entry is not here, the disk has lost
-    /// it. Where damage was found behind the log's end at the start, that was it, and as much as the disk may lose of what was
-    /// acknowledged last: the leader has it still.
+    /// An entry acknowledged in a term is never truncated in that term: the leader's log only grows, and the leader
+    /// never replaces matched entries. From earlier terms, the leader names only committed entries. A missing entry
+    /// therefore means that the disk lost it. A torn tail found at startup explains the loss, which then affects only
+    /// the most recently acknowledged entries. The leader still has them.
     pub(crate) fn on_vouched(&self, from: NodeId, term: Term, entry: EntryId, outputs: &mut Vec<Output>) {
         let is_of_leader = term == self.hard_state.term && self.term_leader == Some(from);
         let held = entry.index <= self.log.start().previous.index || self.log.contains(entry);
@@ -304,7 +314,7 @@ impl Raft {
         }
         let (leader, vouched, last) = (from, entry, self.log.last());
         if self.hard_state.joining {
-            // The one that this node had before did.
+            // The acknowledgement came from an earlier replica on this node.
             self.answer(from, AppendResult::Torn { last }, outputs);
         } else if self.torn {
             outputs.push(Output::Alarm(Alarm::Torn { leader, vouched, last }));
@@ -314,11 +324,12 @@ impl Raft {
         }
     }
 
-    /// Tells the leader what is held here, if that is due and may be told.
+    /// Sends the pending acknowledgement, if there is one and the term is durable.
     pub(crate) fn flush_follower(&mut self, outputs: &mut Vec<Output>) {
-        // The term must be durable before anything is acknowledged in it:
-        // 1. in term 5 we acknowledge entry (5, 9), durable, but our term is not; 2. we crash and are in term 4 again;
-        // 3. the deposed leader of term 4 has us replace entry 9: the acknowledged one is gone.
+        // The term must be durable before any entry is acknowledged in it. Otherwise:
+        // 1. In term 5 we acknowledge entry (5, 9), which is durable although our term is not.
+        // 2. We crash and restart in term 4.
+        // 3. The deposed leader of term 4 replaces entry 9, so the acknowledged entry is lost.
         if self.saved.term != self.hard_state.term {
             return;
         }
@@ -327,11 +338,11 @@ impl Raft {
         let (Some(urgency), Some(leader)) = (following.answer, self.leader) else { return };
         following.answer = None;
         let received = following.verified;
-        // What is durable past `verified` may be an older leader's: the present one must not count it as its own.
+        // Durable entries after `verified` may be from an older leader, so the current leader must not count them.
         let durable = durable.min(received);
         following.told = durable;
         following.round_told = following.round;
-        // Nobody counts on its vote before that is durable: it would forget that it had joined.
+        // Report having joined only once that is durable, because a crash would otherwise undo it.
         let joining = self.saved.joining || self.hard_state.joining;
         let message = self.reply(AppendResult::Matched { durable, received, commit: self.commit, joining });
         outputs.push(match urgency {
@@ -345,7 +356,7 @@ impl Raft {
     }
 
     fn reply(&self, result: AppendResult) -> Message {
-        // A rejection leaves at once and may be of a term that is not durable yet: it confirms nobody.
+        // A rejection is sent immediately, possibly in a term that is not durable yet, so it must not confirm a round.
         let round = match (&self.state, result) {
             (RoleState::Follower(following), AppendResult::Matched { .. }) => following.round,
             (RoleState::Follower(_), AppendResult::Rejected { .. } | AppendResult::Torn { .. })
@@ -355,20 +366,20 @@ impl Raft {
     }
 }
 
-/// What the consistency check found.
+/// The result of the consistency check.
 enum Agreement {
     /// Our log holds the entry.
     Holds,
-    /// It does not; it agrees with the leader's on nothing after `hint`.
+    /// Our log lacks the entry, and matches the leader's at no entry after `hint`.
     Fails {
         /// See [`AppendResult::Rejected`].
         hint: EntryId,
     },
-    /// It holds another one, and that is committed.
+    /// Our log has a different, committed entry at that index.
     Impossible,
 }
 
-/// The first entry that does not follow the one before it, or whose term passes the leader's.
+/// Returns the first entry that does not follow its predecessor, or whose term exceeds the leader's.
 fn malformed(append: &Append<'_>) -> Option<EntryId> {
     let mut before = append.previous;
     if before.term > append.term {

@@ -1,4 +1,4 @@
-//! Leading: proposals, replication, commit, and giving it up (check-quorum).
+//! The leader role: proposals, replication, commit, and stepping down (check-quorum).
 
 use crate::election::Transfer;
 use crate::follower::Following;
@@ -15,13 +15,14 @@ use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
 
 impl Raft {
-    /// Appends an entry as the leader; [`Output::Append`] names it. It leaves with the next [`Self::flush`].
+    /// Appends an entry as the leader and emits [`Output::Append`]. The next [`Self::flush`] replicates it.
     ///
-    /// A proposed membership is what the group is to have in the end. If its voters are others than those in force, the entry names both,
-    /// and once it is committed the leader appends one that names the new ones alone.
+    /// A proposed membership is the final target. If it changes the voters, this entry holds the joint membership. Once
+    /// that is committed, the leader appends a second entry with only the new voters.
     ///
     /// # Errors
-    /// If this replica does not lead, is handing over, has too much waiting, or the voters are being changed already.
+    /// Fails if this replica is not the leader, is transferring leadership, has too many uncommitted entries or bytes,
+    /// or cannot start a membership change yet.
     pub fn propose(
         &mut self,
         now: Monotonic,
@@ -42,36 +43,37 @@ impl Raft {
         Ok(self.append_own(now, entry_bytes, membership, outputs))
     }
 
-    /// Asks the other replicas whether this one still leads, without an entry (the heart of ReadIndex).
-    /// [`Output::Confirmed`] names the round that is returned here, or a later one, once a majority has answered; if
-    /// leadership goes before, it never comes. What is asked between two flushes is asked together.
+    /// Starts a round that confirms leadership without writing an entry (the core of ReadIndex).
+    ///
+    /// Once a majority has replied, [`Output::Confirmed`] reports the returned round or a later one. It is never
+    /// emitted if leadership is lost first. All calls between two flushes share one round.
     ///
     /// # Errors
-    /// If this replica does not lead.
+    /// Fails if this replica is not the leader.
     pub fn confirm(&mut self, outputs: &mut Vec<Output>) -> Result<Round, ProposeError> {
         let RoleState::Leader(leading) = &mut self.state else {
             return Err(ProposeError::NotLeader { leader: self.leader });
         };
         let round = leading.ask_all();
         if round <= leading.confirmed {
-            // The only voter has been asked since the last flush. That was told before this question came.
+            // A sole voter already confirmed this round earlier in the batch. Report it again for this caller.
             outputs.push(Output::Confirmed { through: round });
         }
-        // It may be the only voter.
+        // A sole voter needs no replies.
         self.advance_confirmed(outputs);
         Ok(round)
     }
 
-    /// Whether this replica leads and an entry of its own term is committed: before that a leader does not know how much
-    /// of what its predecessors acknowledged is committed.
+    /// Returns whether this replica leads and has committed an entry of its own term. Until then, a leader does not
+    /// know the true commit index.
     #[must_use]
     pub fn knows_commit(&self) -> bool {
         matches!(self.state, RoleState::Leader(_))
             && self.log.id_at(self.commit).is_some_and(|id| id.term == self.hard_state.term)
     }
 
-    /// Whether this replica leads and a majority of the voters is up and answers, as far as it knows: without, another one may
-    /// lead by now.
+    /// Returns whether this replica leads and, as far as it knows, a majority of the voters is up and responding.
+    /// Without a majority, another leader may already exist.
     #[must_use]
     pub fn has_quorum(&self) -> bool {
         matches!(&self.state, RoleState::Leader(leading) if leading.has_quorum())
@@ -107,10 +109,10 @@ impl Raft {
         id
     }
 
-    /// Won: leads the current term.
+    /// Becomes the leader of the current term after winning the election.
     pub(crate) fn lead(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
-        assert!(matches!(self.state, RoleState::Candidate(_)), "only a candidate wins");
-        assert!(self.is_saved(), "a candidate wins after its own vote is durable");
+        assert!(matches!(self.state, RoleState::Candidate(_)), "only a candidate can become the leader");
+        assert!(self.is_saved(), "the winner's own vote must be durable");
         let own = self.config.node;
         let mut leading = Leading::new(self.log.last().index.next(), self.commit);
         leading.adopt(self.log.membership(), own, &self.log, &self.up);
@@ -121,8 +123,8 @@ impl Raft {
         self.term_leader = Some(own);
         self.election = None;
         self.announce(outputs);
-        // An entry of the own term has to be committed before anything older counts as committed. The very
-        // first one records the membership that the group began with.
+        // Older entries count as committed only once an entry of this term is committed, so append one. The first entry
+        // of a log also records the group's initial membership.
         let from_the_start = self.log.start().previous == EntryId::ZERO;
         let membership =
             (from_the_start && !self.log.has_membership_entry()).then(|| self.membership().clone());
@@ -130,7 +132,7 @@ impl Raft {
         self.append_own(now, entry_bytes, membership, outputs);
     }
 
-    /// Leads no more, in the same term.
+    /// Becomes a follower without changing the term.
     pub(crate) fn step_down(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         assert!(matches!(self.state, RoleState::Leader(_)), "only a leader steps down");
         self.keep_vouched();
@@ -141,7 +143,7 @@ impl Raft {
         self.tell_stepped_down(self.hard_state.term, outputs);
     }
 
-    /// Remembers what the peers hold, for when this replica leads again.
+    /// Saves the committed index that each peer has acknowledged, for the next time this replica leads.
     pub(crate) fn keep_vouched(&mut self) {
         let RoleState::Leader(leading) = &self.state else { return };
         for progress in leading.peers().iter().filter(|progress| progress.matched > Index::ZERO) {
@@ -150,28 +152,28 @@ impl Raft {
         }
     }
 
-    /// Who is no member may forget what it holds, and come back without.
+    /// Forgets the progress of removed members, which may rejoin with an empty log.
     pub(crate) fn forget_vouched(&mut self) {
         let membership = self.log.membership();
         self.vouched.retain(|node, _| membership.contains(*node));
     }
 
-    /// The followers of an idle leader have no timer: they must hear that it leads no more.
+    /// Announces the step-down to all peers, because the followers of an idle leader run no election timer.
     pub(crate) fn tell_stepped_down(&self, term: Term, outputs: &mut Vec<Output>) {
         for to in self.others() {
             outputs.push(Output::Send { to, message: Message::SteppedDown { term } });
         }
     }
 
-    /// Gives leadership up at once, to nobody in particular: something else than the log failed here.
-    /// Without effect on a replica that does not lead.
+    /// Steps down immediately without choosing a successor, after a local failure outside the log. Does nothing if this
+    /// replica is not the leader.
     pub fn resign(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         if matches!(self.state, RoleState::Leader(_)) {
             self.step_down(now, outputs);
         }
     }
 
-    /// Time has passed.
+    /// Runs the leader's expired timers, and steps down if the quorum is lost.
     pub(crate) fn tick_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         let RoleState::Leader(leading) = &mut self.state else { return };
         let quorum = leading.tick(now, self.log.membership(), &self.config);
@@ -181,7 +183,7 @@ impl Raft {
         self.make_way(now, outputs);
     }
 
-    /// A follower's answer.
+    /// Handles a follower's reply to an append.
     pub(crate) fn on_append_reply(
         &mut self,
         now: Monotonic,
@@ -192,9 +194,10 @@ impl Raft {
         outputs: &mut Vec<Output>,
     ) {
         if term > self.hard_state.term {
-            // A member passed our term. Ignoring it would lock it out: it takes no append of ours.
+            // A member has a higher term. Ignoring that would lock it out, because it rejects all our appends.
             if self.membership().contains(from) {
-                // An empty replica that comes back begins in the next term, where nobody leads: the group need not wait for a timeout.
+                // An empty replica rejoins in the next term, which has no leader. Campaign now instead of waiting for a
+                // timeout.
                 let is_empty = matches!(result, AppendResult::Rejected { hint: EntryId::ZERO, .. });
                 let goes_on =
                     is_empty && term == self.hard_state.term.next() && self.knows_commit() && self.is_voter();
@@ -206,12 +209,12 @@ impl Raft {
             return;
         }
         if term < self.hard_state.term {
-            // What it held then it may have replaced since.
+            // The follower may since have replaced the entries that it held in that term.
             return;
         }
         let RoleState::Leader(leading) = &mut self.state else {
-            // An acknowledgement goes to the leader of its term, which was this replica and is not any more: it said
-            // so, and was not heard. (A rejection may answer an append of an older term, and says nothing.)
+            // This replica led the term and stepped down, but the follower missed the announcement. (A rejection proves
+            // nothing, because it may answer an append of an older term.)
             if matches!(result, AppendResult::Matched { .. }) {
                 outputs.push(Output::Send { to: from, message: Message::SteppedDown { term } });
             }
@@ -249,7 +252,7 @@ impl Raft {
         }
     }
 
-    /// A follower's log does not hold `previous`: goes back to where the logs may agree.
+    /// Handles a follower whose log lacks `previous`, by probing at the last index where the logs may match.
     fn on_rejected(
         &mut self,
         now: Monotonic,
@@ -263,14 +266,14 @@ impl Raft {
         let RoleState::Leader(leading) = &mut self.state else { return };
         let Some(progress) = leading.progress_mut(from) else { return };
         if previous <= progress.matched {
-            // It has said in this term that it holds this, durable. Either this is an answer of before that, or its disk has
-            // lost what it vouched for: it can tell.
+            // The follower acknowledged this entry as durable in this term. Either the rejection is older than that, or
+            // its disk lost the entry. Only the follower can determine which.
             if let Some(entry) = self.log.id_at(progress.matched) {
                 outputs.push(Output::Send { to: from, message: Message::Vouched { term, entry } });
             }
             return;
         }
-        // Or it said so when this replica led before, and the entry is committed.
+        // The same applies to a committed entry that it acknowledged during our earlier leadership.
         let earlier = self.vouched.get(&from).filter(|vouched| hint.index < **vouched);
         if let Some(entry) = earlier.and_then(|vouched| self.log.id_at(*vouched)) {
             outputs.push(Output::Send { to: from, message: Message::Vouched { term, entry } });
@@ -280,8 +283,8 @@ impl Raft {
             return;
         }
         progress.count_error();
-        // Above the hint nothing agrees; nor does an entry of ours whose term is later than the hint's, as the
-        // follower's log up to the hint has no such term. So each round trip passes at least one whole term.
+        // No entry after the hint matches. Neither does one of ours with a higher term than the hint's, because the
+        // follower has no such term up to the hint. Each round trip therefore skips at least one whole term.
         let below = Index(previous.get() - 1);
         match self.log.floor(hint.index.min(below), hint.term) {
             Some(floor) => {
@@ -289,8 +292,8 @@ impl Raft {
                 progress.probe(next, Phase::Probe { carry: ProbeContent::Entries, sent: Sent::No });
             }
             None => {
-                // Where the logs agree, ours was trimmed. Everything before our start is committed, so the follower
-                // can begin there.
+                // The last matching entry was trimmed from our log. All entries before our start are committed, so the
+                // follower can restart there.
                 let next = start.previous.index.max(progress.matched).next();
                 progress.probe(next, Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::Yes });
                 let membership = Some(self.log.start_membership().clone().into());
@@ -301,25 +304,27 @@ impl Raft {
         progress.rearm(true, self.log.last().index, self.commit, now, &self.config);
     }
 
-    /// Moves the commit index to what a majority of voters has on stable storage.
+    /// Advances the commit index to the last entry that is durable on a majority of the voters.
     pub(crate) fn advance_leader_commit(&mut self, outputs: &mut Vec<Output>) {
         let own = self.config.node;
         let membership = self.log.membership();
         let RoleState::Leader(leading) = &mut self.state else { return };
-        // The leader counts itself by what is durable, like any other:
-        // 1. it counts its entry 7, not synced, and B's; 2. it tells the client; 3. it crashes, and so does B;
-        // 4. it comes back without 7, is elected with C: the acknowledged entry is gone.
+        // Like any other voter, the leader counts only its durable entries. Otherwise:
+        // 1. It counts its own unsynced entry 7 and B's copy, and acknowledges the write.
+        // 2. The leader and B crash.
+        // 3. It restarts without entry 7 and is elected with C's vote, so the acknowledged entry is lost.
         let durable = quorum::majority_reached(membership, |voter| {
             if voter == own { self.log.durable() } else { leading.counted(voter, |peer| peer.matched) }
         });
         let received = quorum::majority_reached(membership, |voter| {
             if voter == own { self.log.last().index } else { leading.counted(voter, |peer| peer.received) }
         });
-        // What was proposed in this batch is not written yet, and the disk may refuse it. Followers have none of it.
+        // Entries proposed in this batch are not written or sent yet, and the disk may still reject them.
         let received = received.min(leading.held);
-        // Only entries of the own term count; older ones are committed with them:
-        // 1. (2, 2) is on S1 and S2; S5 leads term 3 and has (3, 2) of its own; 2. S1 leads term 4 and brings (2, 2) to
-        // S3: a majority has it; 3. S1 crashes; S5 wins with its later last term, and replaces (2, 2) everywhere.
+        // Only entries of the current term are counted. Older entries commit with them. Otherwise:
+        // 1. (2, 2) is on S1 and S2. S5 leads term 3 and appends (3, 2).
+        // 2. S1 leads term 4 and replicates (2, 2) to S3, which makes a majority.
+        // 3. S1 crashes. S5 wins with its higher last term and replaces (2, 2) everywhere.
         let in_term = |index: Index| self.log.id_at(index).is_some_and(|id| id.term == self.hard_state.term);
         if in_term(durable) {
             leading.agreed = durable;
@@ -337,14 +342,17 @@ impl Raft {
         }
     }
 
-    /// An order was carried out.
+    /// Records the outcome of an `Output::Replicate`.
     pub(crate) fn on_replicated(&mut self, now: Monotonic, replicated: Replicated) {
         let Replicated { to, term, from, up_to, bytes, outcome } = replicated;
         if term != self.hard_state.term {
             return;
         }
         let RoleState::Leader(leading) = &mut self.state else { return };
-        assert!(from <= up_to && up_to <= self.log.last().index.next(), "more left than there is: {up_to}");
+        assert!(
+            from <= up_to && up_to <= self.log.last().index.next(),
+            "the replicated range up to {up_to} is not in the log"
+        );
         let Some(progress) = leading.progress_mut(to) else { return };
         match outcome {
             ReplicateOutcome::Sent => progress.ordered_sent(from, up_to, bytes, now, &self.config),
@@ -353,7 +361,7 @@ impl Raft {
         }
     }
 
-    /// Orders what is to be sent to each peer.
+    /// Emits an `Output::Replicate` for each peer that is due an append.
     pub(crate) fn flush_leader(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         let (term, ack_wanted) = (self.hard_state.term, self.ack_wanted);
         let witnessed = self.await_data_voters(now, outputs);
@@ -369,7 +377,7 @@ impl Raft {
             let previous =
                 self.log.id_at(before).expect("the next entry to send is in the log or follows it");
             let ack = match progress.phase {
-                // The pipeline opens with the answer: it should not wait for a sync.
+                // The reply to a probe starts the pipeline, so it should not wait for an fsync.
                 Phase::Probe { .. } => AckWanted::Memory,
                 Phase::Stream => ack_wanted,
             };
@@ -398,7 +406,7 @@ mod tests {
     use raftline_proto::ids::HardState;
 
     #[test]
-    fn what_is_proposed_in_a_batch_is_not_held_in_it() {
+    fn unflushed_proposal_does_not_count_as_received() {
         let config = Config::new(NodeId(1), Membership::of_voters(vec![NodeId(1)]), 1);
         let now = Monotonic::ZERO;
         let mut raft = Raft::new(config, Recovered::default(), now);
@@ -409,7 +417,7 @@ mod tests {
         let second = raft.propose(now, 100, None, &mut outputs).expect("leads");
         raft.flush(now, &mut outputs);
         outputs.clear();
-        // A batch with a proposal, before which the news of an earlier sync should have come, and did not.
+        // In this batch, the completion of an earlier fsync arrives after a new proposal instead of before it.
         raft.propose(now, 100, None, &mut outputs).expect("leads");
         raft.step(now, Input::LogDurable { last: second }, &mut outputs);
         assert_eq!((raft.commit(), raft.received()), (Index(2), Index(2)));

@@ -1,4 +1,4 @@
-//! What a leader keeps in mind, in its term.
+//! The state that a leader keeps during its term.
 
 use crate::config::Config;
 use crate::lease::Lease;
@@ -14,55 +14,56 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{Index, Membership, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// What a leader knows, in its term.
+/// A leader's view of its peers, uncommitted entries and timers, valid for one term.
 #[derive(Debug)]
 pub(crate) struct Leading {
-    /// The other replicas, sorted by node.
+    /// The progress of the other replicas, sorted by node id.
     pub(crate) peers: Vec<Progress>,
     /// Sizes of the entries `[uncommitted_from, last]`, proposed in this term.
     uncommitted: VecDeque<u64>,
     uncommitted_from: Index,
     uncommitted_bytes: u64,
-    /// A majority holds entries through here at least in memory.
+    /// The last index that a majority holds, at least in memory.
     pub(crate) received: Index,
-    /// This replica itself holds entries through here at least in memory: what was appended before the last flush.
-    /// What the disk refused of them is told before anything else ([`crate::types::Input::AppendFailed`]).
+    /// The last index appended before the last flush, which this replica holds at least in memory. The driver reports a
+    /// failed write before any other input ([`crate::types::Input::AppendFailed`]).
     pub(crate) held: Index,
-    /// The latest round of asking whether this replica still leads, and whether it has left already.
+    /// The latest leadership confirmation round, and whether it has been sent.
     round: (Round, RoundStage),
-    /// The latest round that a majority has answered.
+    /// The latest round that a majority has acknowledged.
     pub(crate) confirmed: Round,
     pub(crate) lease: Lease,
-    /// A majority holds this entry of this term; zero before any. The commit index, unless a witness votes.
+    /// The last entry of this term that is durable on a majority, or zero. Equals the commit index unless a witness
+    /// votes.
     pub(crate) agreed: Index,
     pub(crate) lag: Option<Lag>,
-    /// A hand-over under way.
+    /// The leadership transfer in progress.
     pub(crate) hand_over: Option<HandOver>,
-    /// By when the live voters must be a majority, if they are not yet: it was elected by nodes that are not known to
-    /// be up here.
+    /// The deadline by which a majority of the voters must be up, if it is not yet. For example, the votes may have
+    /// come from nodes whose heartbeats have not arrived here.
     quorum_by: Option<Monotonic>,
 }
 
 /// Whether the live voters are a majority.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Quorum {
-    /// They are, or there is still time.
+    /// A majority is alive, or the deadline has not passed yet.
     Held,
-    /// They are not.
+    /// Too few voters are alive.
     Lost,
 }
 
-/// How far a round of asking is.
+/// Whether a confirmation round has been sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RoundStage {
-    /// It leaves with the next flush: whoever asks until then may join it.
+    /// The next flush sends the round. Requests until then share it.
     Gathering,
-    /// Whoever asks now needs another one.
+    /// The round was sent, so a new request needs a new round.
     Left,
 }
 
 impl Leading {
-    /// At the beginning of a term of leadership: `first` will be its first entry.
+    /// Creates the state for a new term, whose first entry will have index `first`.
     pub(crate) fn new(first: Index, commit: Index) -> Self {
         Self {
             peers: Vec::new(),
@@ -81,22 +82,19 @@ impl Leading {
         }
     }
 
-    /// What is known of all peers.
     pub(crate) fn peers(&self) -> &[Progress] {
         &self.peers
     }
 
-    /// What is known of one peer.
     pub(crate) fn progress(&self, node: NodeId) -> Option<&Progress> {
         self.peers.iter().find(|progress| progress.node == node)
     }
 
-    /// The same, to be changed.
     pub(crate) fn progress_mut(&mut self, node: NodeId) -> Option<&mut Progress> {
         self.peers.iter_mut().find(|progress| progress.node == node)
     }
 
-    /// Follows a change of the membership: new peers are probed from the log's end.
+    /// Applies a membership change. New peers are probed from the end of the log.
     pub(crate) fn adopt(&mut self, membership: &Membership, own: NodeId, log: &LogView, up: &[NodeId]) {
         self.lease.end();
         self.peers.retain(|progress| membership.contains(progress.node));
@@ -110,14 +108,14 @@ impl Leading {
         self.peers.sort_unstable_by_key(|progress| progress.node);
     }
 
-    /// The earliest time at which something is to be done.
+    /// Returns the earliest expiry of the leader's timers.
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         let peers = self.peers.iter().filter_map(Progress::deadline);
         let hand_over = self.hand_over.map(|hand_over| hand_over.deadline);
         peers.chain(hand_over).chain(self.quorum_by).chain(self.lag.and_then(|lag| lag.deadline)).min()
     }
 
-    /// Asks all peers whether they still follow, with the next flush; returns the round.
+    /// Schedules a confirmation request to all peers for the next flush, and returns its round.
     pub(crate) fn ask_all(&mut self) -> Round {
         if let (Round(last), RoundStage::Left) = self.round {
             self.round = (Round(last + 1), RoundStage::Gathering);
@@ -129,7 +127,7 @@ impl Leading {
         round
     }
 
-    /// The latest round, which leaves now.
+    /// Marks the latest round as sent at `now`, and returns it.
     pub(crate) fn round_leaves(&mut self, now: Monotonic) -> Round {
         if self.round.1 == RoundStage::Gathering {
             self.lease.round_leaves(self.round.0, now);
@@ -138,7 +136,7 @@ impl Leading {
         self.round.0
     }
 
-    /// The latest round that a majority has answered, if that is news.
+    /// Returns the latest round that a majority has acknowledged, if it has advanced.
     pub(crate) fn newly_confirmed(&mut self, membership: &Membership, own: NodeId) -> Option<Round> {
         let (latest, _) = self.round;
         let confirmed = quorum::majority_reached(membership, |voter| match voter == own {
@@ -151,7 +149,7 @@ impl Leading {
         news.then_some(confirmed)
     }
 
-    /// Somebody doubts that we lead: everyone is to hear from us, and first of all the doubter, be its node up or not.
+    /// Schedules an empty append to every live peer, and to `doubter` even if its node appears to be down.
     pub(crate) fn show_itself(&mut self, doubter: NodeId) {
         for progress in &mut self.peers {
             if progress.alive || progress.node == doubter {
@@ -160,7 +158,7 @@ impl Leading {
         }
     }
 
-    /// A peer's node answers, or is another process now.
+    /// Restarts probing a peer whose node came up or restarted.
     pub(crate) fn peer_up(&mut self, now: Monotonic, node: NodeId, start: Index, config: &Config) {
         if let Some(progress) = self.progress_mut(node) {
             progress.alive = true;
@@ -168,7 +166,7 @@ impl Leading {
         }
     }
 
-    /// A peer's node is down.
+    /// Pauses a peer whose node is down, and returns whether the quorum still holds.
     pub(crate) fn peer_down(
         &mut self,
         now: Monotonic,
@@ -183,13 +181,13 @@ impl Leading {
             self.hand_over = None;
         }
         match self.quorum_by {
-            // It is being waited for anyway.
+            // The pending quorum deadline decides.
             Some(_) => Quorum::Held,
             None => self.count_alive(now, membership, config),
         }
     }
 
-    /// Waits for a live majority, or stops waiting.
+    /// Starts the quorum deadline if no majority is alive, and clears it otherwise.
     pub(crate) fn check_quorum(&mut self, now: Monotonic, membership: &Membership, config: &Config) {
         match self.count_alive(now, membership, config) {
             Quorum::Held => self.quorum_by = None,
@@ -199,12 +197,12 @@ impl Leading {
         }
     }
 
-    /// Whether a majority was there when that was looked at last.
+    /// Returns whether a majority was alive at the last check.
     pub(crate) fn has_quorum(&self) -> bool {
         self.quorum_by.is_none()
     }
 
-    /// Whether a majority of voters has a live node and answers what it is asked.
+    /// Checks whether a majority of the voters is up and replies to appends.
     fn count_alive(&self, now: Monotonic, membership: &Membership, config: &Config) -> Quorum {
         let silence = config.election_timeout_max * limits::SILENCE_TIMEOUTS;
         let answers = |progress: &Progress| progress.alive && !progress.is_silent(now, silence);
@@ -213,24 +211,24 @@ impl Leading {
         if held { Quorum::Held } else { Quorum::Lost }
     }
 
-    /// Time has passed. Returns whether a majority still answers.
+    /// Runs the expired timers, and returns whether a majority still responds.
     pub(crate) fn tick(&mut self, now: Monotonic, membership: &Membership, config: &Config) -> Quorum {
         for progress in &mut self.peers {
             progress.due(now, config);
         }
         if self.hand_over.is_some_and(|hand_over| hand_over.deadline <= now) {
-            // It did not take over: this replica goes on leading.
+            // The target did not take over, so this replica keeps leading.
             self.hand_over = None;
         }
         if self.quorum_by.is_some_and(|by| now < by) {
             return Quorum::Held;
         }
-        // Over: kept, it would be a deadline that has passed, for ever.
+        // Clear the expired deadline, or it would fire forever.
         self.quorum_by = None;
         self.count_alive(now, membership, config)
     }
 
-    /// The log begins later now: what comes before cannot be sent any more.
+    /// Restarts probing the peers whose next entry was trimmed and can no longer be sent.
     pub(crate) fn trimmed(&mut self, start: Index, now: Monotonic, config: &Config) {
         for progress in &mut self.peers {
             if progress.next <= start {
@@ -240,25 +238,26 @@ impl Leading {
         }
     }
 
-    /// Known durable on `node` through here.
+    /// Returns the last index known to be durable on `node`.
     pub(crate) fn matched(&self, node: NodeId) -> Index {
         self.progress(node).map_or(Index::ZERO, |progress| progress.matched)
     }
 
-    /// What a peer adds to a majority. Nothing, until it has joined:
-    /// 1. of five, B votes for C in term 9 and loses its votes; 2. this leader of term 6 commits an entry with A and B;
+    /// Returns a peer's contribution to a majority, which is zero until the peer has joined. Otherwise:
+    /// 1. In a group of five, B votes for C in term 9 and then loses its votes.
+    /// 2. This leader of term 6 commits an entry with A and B.
     /// 3. D's vote elects C, which lacks the entry.
     pub(crate) fn counted<T: Default>(&self, node: NodeId, reached: impl Fn(&Progress) -> T) -> T {
         self.progress(node).filter(|progress| progress.joined).map(reached).unwrap_or_default()
     }
 
-    /// An entry was appended.
+    /// Adds an appended entry to the uncommitted total.
     pub(crate) fn note_proposed(&mut self, entry_bytes: u64) {
         self.uncommitted.push_back(entry_bytes);
         self.uncommitted_bytes += entry_bytes;
     }
 
-    /// Entries were committed.
+    /// Removes the entries through `through` from the uncommitted total.
     pub(crate) fn note_committed(&mut self, through: Index) {
         while self.uncommitted_from <= through {
             let Some(bytes) = self.uncommitted.pop_front() else { break };
@@ -267,7 +266,7 @@ impl Leading {
         }
     }
 
-    /// Whether another proposal may wait.
+    /// Returns whether another proposal fits within the limits on uncommitted entries and bytes.
     pub(crate) fn has_room(&self, entry_bytes: u64, config: &Config) -> bool {
         let alone = self.uncommitted.is_empty();
         let bytes = self.uncommitted_bytes.saturating_add(entry_bytes);
@@ -284,7 +283,7 @@ mod tests {
     use core::time::Duration;
 
     #[test]
-    fn a_wait_for_a_live_majority_ends_with_its_time() {
+    fn quorum_deadline_is_cleared_when_it_expires() {
         let at = |ms| Monotonic::ZERO + Duration::from_millis(ms);
         let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
         let membership = Membership::of_voters(nodes.clone());
@@ -292,7 +291,7 @@ mod tests {
         let log = LogView::recovered(crate::types::Recovered::default(), &membership);
         let mut leading = Leading::new(Index(1), Index::ZERO);
         leading.adopt(&membership, NodeId(1), &log, &[NodeId(2)]);
-        // Node 2 was asked and does not answer; node 3 comes up, and these are too few.
+        // Node 2 was probed and does not reply. Node 3 comes up, but that is not a majority.
         for progress in &mut leading.peers {
             let _asked = progress.order(Index::ZERO, (Index::ZERO, Round(0)), &config);
             progress.ordered_sent(Index(1), Index(1), 0, at(0), &config);
@@ -300,7 +299,7 @@ mod tests {
         leading.peer_up(at(2000), NodeId(3), Index::ZERO, &config);
         leading.check_quorum(at(2000), &membership, &config);
         assert_eq!(leading.quorum_by, Some(at(2900)));
-        // It answers in time, so the majority is held; then nothing is waited for any more.
+        // Node 2 replies in time, so the quorum holds and the deadline is cleared.
         leading.progress_mut(NodeId(2)).unwrap().heard();
         assert_eq!(leading.tick(at(2900), &membership, &config), Quorum::Held);
         assert!(leading.deadline().is_none_or(|deadline| deadline > at(2900)), "{:?}", leading.deadline());

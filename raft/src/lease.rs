@@ -1,19 +1,21 @@
-//! Leases (section 6.4.1 of Ongaro's thesis): for a while after a majority has confirmed it, a leader knows without asking that there is no other.
+//! Leader leases (section 6.4.1 of Ongaro's thesis). For a short time after a majority has confirmed it, a leader knows
+//! without asking that no other leader exists.
 //!
-//! A follower that hears of a new round grants no vote for the shortest election timeout, nor does one that has just started. The leader counts
-//! from when the round *left*, so a pause or a slow answer only shortens the lease. Votes in a hand-over are exempt from the promise, and the
-//! request for them may arrive at any time: after one the term has no lease any more.
+//! A follower grants no vote for the minimum election timeout after it receives a new round or restarts. The leader
+//! counts from the time the round was *sent*, so a pause or a slow reply only shortens the lease. Votes in a leadership
+//! transfer are exempt, and their request may arrive at any time, so a transfer disables leases for the rest of the
+//! term.
 
 use crate::raft::{Raft, RoleState};
 use crate::types::Round;
 use raftline_proto::time::Monotonic;
 
-/// What a leader knows of its followers' promises.
+/// The leader's record of its followers' promises not to vote.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
-    /// A round that is not confirmed yet, and when it left.
+    /// An unconfirmed round and its send time.
     timed: Option<(Round, Monotonic)>,
-    /// When the last such round left that is confirmed.
+    /// The send time of the last timed round that was confirmed.
     since: Option<Monotonic>,
     is_forfeited: bool,
 }
@@ -29,20 +31,22 @@ impl Lease {
         }
     }
 
-    /// The voters are others, who have promised nothing.
+    /// Ends the lease after a membership change, because new voters have promised nothing.
     pub(crate) fn end(&mut self) {
         self.since = None;
     }
 
-    /// Another replica was asked to take over.
+    /// Disables leases for this term, because another replica was asked to take over.
     pub(crate) fn forfeit(&mut self) {
         self.is_forfeited = true;
     }
 }
 
 impl Raft {
-    /// Whether this replica leads, and nobody else can have been elected by `now`. True only if no replica's monotonic clock runs faster than this
-    /// one's by more than `drift_percent`, all have the same shortest election timeout, and each reads its clock after it has taken its input.
+    /// Returns whether this replica leads and no other leader can have been elected by `now`.
+    ///
+    /// This assumes that no replica's monotonic clock runs more than `drift_percent` faster than this one's, that all
+    /// replicas have the same minimum election timeout, and that each reads its clock after taking its input.
     #[must_use]
     pub fn has_lease(&self, now: Monotonic, drift_percent: u8) -> bool {
         let RoleState::Leader(leading) = &self.state else { return false };
@@ -51,7 +55,7 @@ impl Raft {
         is_running && !leading.lease.is_forfeited && self.knows_commit()
     }
 
-    /// The latest round of [`Raft::confirm`] that a majority has answered; `None` if this replica does not lead.
+    /// Returns the latest round of [`Raft::confirm`] that a majority has acknowledged, or `None` on a non-leader.
     #[must_use]
     pub const fn confirmed(&self) -> Option<Round> {
         if let RoleState::Leader(leading) = &self.state { Some(leading.confirmed) } else { None }

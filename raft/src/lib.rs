@@ -1,18 +1,19 @@
-//! Raftline's Raft engine: one group's protocol state as a pure function of what happens to it.
+//! Raftline's Raft engine: one replica of one group, as a pure state machine.
 //!
-//! [`Raft`] never does I/O, never reads a clock and never sees payload bytes: it sees term, index, size and kind.
-//! Drive it like this:
+//! [`Raft`] performs no I/O, reads no clock and never sees payload bytes. It sees an entry's term, index, size and
+//! kind. The caller, called the driver, uses it as follows:
 //!
-//! 1. feed what happened through [`Raft::step`] (or [`Raft::propose`]); carry out the [`Output`](types::Output)s in order;
-//! 2. after a batch of inputs, call [`Raft::flush`] once: replication and commit news of the whole batch leave in it;
-//! 3. call `step` with [`Input::Tick`](types::Input::Tick) when [`Raft::deadline`] has passed.
+//! 1. Pass each event to [`Raft::step`] or [`Raft::propose`], and perform the [`Output`](types::Output)s in order.
+//! 2. Call [`Raft::flush`] once after a batch of inputs. It emits the appends and acknowledgements of the whole batch.
+//! 3. Call `step` with [`Input::Tick`](types::Input::Tick) when [`Raft::deadline`] has passed.
 //!
-//! Nothing has to be waited for: whatever must follow a disk write is withheld here until the matching
-//! [`Input::LogDurable`](types::Input::LogDurable) or [`Input::HardStateDurable`](types::Input::HardStateDurable) has come.
+//! The driver never has to wait for the disk. The engine withholds any output that depends on a write until it receives
+//! the matching [`Input::LogDurable`](types::Input::LogDurable) or
+//! [`Input::HardStateDurable`](types::Input::HardStateDurable).
 //!
-//! In reading order: [`types`] (inputs, outputs, messages), [`config`], `raft` (state, the way in, the clock),
-//! `election`, `leader` with `leading`, `progress` and `quorum`, `follower`, `transfer`, `membership`, `log` with `term_map`,
-//! `views`, [`limits`].
+//! Reading order: [`types`] (inputs, outputs, messages), [`config`], `raft` (state, input dispatch, timers),
+//! `election`, `leader` with `leading`, `progress` and `quorum`, `follower`, `transfer`, `membership`, `log` with
+//! `term_map`, `views`, [`limits`].
 #![no_std]
 #![forbid(unsafe_code)]
 #![deny(clippy::wildcard_enum_match_arm)]

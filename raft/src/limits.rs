@@ -1,55 +1,55 @@
-//! Every bound of the engine, by name.
+//! The engine's limits and default timeouts.
 
 use core::time::Duration;
 use raftline_proto::limits::{REPLICAS_MAX, VOTERS_MAX};
 
-/// Sent to one follower and not yet acknowledged, by default: the byte window.
+/// The default limit on unacknowledged bytes sent to one follower (the byte window).
 pub const IN_FLIGHT_BYTES_MAX: u64 = 8 << 20;
 
-/// Messages with entries sent to one follower and not yet acknowledged, by default: the count window.
+/// The default limit on unacknowledged messages with entries sent to one follower (the message window).
 pub const IN_FLIGHT_MESSAGES_MAX: usize = 64;
 
-/// Proposed and not yet committed, by default. One proposal may pass it where nothing else waits.
+/// The default limit on uncommitted bytes. A proposal may exceed it if no other entry is uncommitted.
 pub const UNCOMMITTED_BYTES_MAX: u64 = 64 << 20;
 
-/// Entries proposed and not yet committed, by default.
+/// The default limit on proposed entries that are not committed yet.
 pub const UNCOMMITTED_ENTRIES_MAX: usize = 1 << 16;
 
-/// What a probe carries at most. It is sent before the follower's log is known, so it may be in vain.
+/// The size limit of a probe's entries. A probe is sent before the follower's log is known, so it may be wasted.
 pub const PROBE_BYTES_MAX: u64 = 64 << 10;
 
-/// The shortest wait for a leader, by default.
+/// The default lower bound of the election timeout.
 pub const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(300);
 
-/// The longest wait for a leader, by default.
+/// The default upper bound of the election timeout.
 pub const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(900);
 
-/// How long a leader waits for progress before it asks a follower again, by default.
+/// The default time that a leader waits for progress before it probes a follower again.
 pub const RESEND: Duration = Duration::from_millis(200);
 
-/// How long the preferred leader of a new group waits for answers before it asks again; then twice as long, and so on up to
-/// the resend time. The others hear of the group by the same entry of the coordinator, a few milliseconds later.
+/// The first retry delay of a new group's preferred leader. It doubles up to the resend interval. The other brokers
+/// learn of the group from the same metadata entry, a few milliseconds later.
 pub const FIRST_WAIT: Duration = Duration::from_millis(10);
 
-/// How long a replica that found damage behind its log's end waits for voters that it has not heard of, before it helps to
-/// elect a leader: machines that lost power together are not back in the same moment.
+/// How long a replica with a torn tail waits for voters that are down before it helps to elect a leader. Machines that
+/// lost power together do not all restart at the same moment.
 pub const TORN_WAIT: Duration = Duration::from_secs(10);
 
-/// The same where the voter's node answers: its replica would have asked for votes by now, or it is closed.
+/// The corresponding wait for a voter whose node is up. By then its replica has either campaigned or is closed.
 pub const SILENT_WAIT: Duration = Duration::from_secs(3);
 
-/// A full transport queue is tried again after this fraction of the resend time, then after twice as long, and so on.
+/// The first retry of a full transport queue waits for the resend interval divided by this. The delay then doubles.
 pub const BUSY_RETRY_FRACTION: u32 = 8;
 
-/// The longest wait before a full transport queue is tried again.
+/// The longest delay before a full transport queue is retried.
 pub const BUSY_RETRY_MAX: Duration = Duration::from_secs(1);
 
-/// A follower whose node answers but which itself leaves this many of the longest election timeouts of asking
-/// unanswered counts as dead (check-quorum).
+/// The number of maximum election timeouts after which a follower that does not reply counts as dead for check-quorum,
+/// even if its node is up.
 pub const SILENCE_TIMEOUTS: u32 = 2;
 
 const _: () = assert!(ELECTION_TIMEOUT_MIN.as_micros() < ELECTION_TIMEOUT_MAX.as_micros());
-const _: () = assert!(RESEND.as_micros() < ELECTION_TIMEOUT_MIN.as_micros(), "one loss costs no election");
+const _: () = assert!(RESEND.as_micros() < ELECTION_TIMEOUT_MIN.as_micros(), "resend before elections");
 const _: () = assert!(RESEND.as_micros() / (BUSY_RETRY_FRACTION as u128) < BUSY_RETRY_MAX.as_micros());
 const _: () = assert!(PROBE_BYTES_MAX <= IN_FLIGHT_BYTES_MAX);
 const _: () = assert!(VOTERS_MAX <= REPLICAS_MAX);

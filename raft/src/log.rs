@@ -1,4 +1,4 @@
-//! What the engine knows of its log: the names of its entries, how far it is durable, and the memberships in it.
+//! The engine's view of its log: entry ids, the durable index, and the membership entries.
 
 use crate::term_map::TermMap;
 use crate::types::{Entry, LogStart, Recovered};
@@ -6,10 +6,10 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index, Membership, Term};
 use raftline_proto::limits::{REPLICAS_MAX, VOTERS_MAX};
 
-/// The log as the engine sees it.
+/// The log's metadata, without payloads.
 ///
-/// Invariants: `durable <= last().index`; `memberships` ascends and lies within the log, but for the first one,
-/// which is in force where the log begins.
+/// Invariants: `durable <= last().index`. `memberships` is sorted by index and lies within the log, except for the
+/// first element, which is in force at the start of the log.
 #[derive(Clone, Debug)]
 pub(crate) struct LogView {
     terms: TermMap,
@@ -19,7 +19,7 @@ pub(crate) struct LogView {
 }
 
 impl LogView {
-    /// From what was found at start; all of it is durable.
+    /// Builds the view from the state found at startup, all of which is durable.
     pub(crate) fn recovered(recovered: Recovered, bootstrap: &Membership) -> Self {
         let Recovered { start, start_membership, term_starts, last, memberships, .. } = recovered;
         let mut log = Self {
@@ -37,43 +37,42 @@ impl LogView {
         log
     }
 
-    /// Where it starts.
     pub(crate) const fn start(&self) -> LogStart {
         self.start
     }
 
-    /// Its last entry, or what comes before its first if it is empty.
+    /// Returns the last entry, or the entry before the start if the log is empty.
     pub(crate) fn last(&self) -> EntryId {
         self.terms.last()
     }
 
-    /// On stable storage here through this entry.
+    /// Returns the last index that is fsynced on this replica.
     pub(crate) const fn durable(&self) -> Index {
         self.durable
     }
 
-    /// The membership in force: the last one in the log, committed or not.
+    /// Returns the membership in force: the last one in the log, committed or not.
     pub(crate) fn membership(&self) -> &Membership {
         &self.memberships[self.memberships.len() - 1].1
     }
 
-    /// Which entry the membership in force is from; zero for the one that the group began with.
+    /// Returns the index of the membership in force, or zero for the bootstrap membership.
     pub(crate) fn membership_index(&self) -> Index {
         self.memberships[self.memberships.len() - 1].0
     }
 
-    /// The one that was in force before.
+    /// Returns the membership that preceded the one in force.
     pub(crate) fn membership_before(&self) -> Option<&Membership> {
         self.memberships.iter().rev().nth(1).map(|(_, membership)| membership)
     }
 
-    /// The membership that was in force once the entry at `index` was appended, or the first one that is known.
+    /// Returns the membership in force once the entry at `index` was appended, or else the oldest known one.
     pub(crate) fn membership_at(&self, index: Index) -> &Membership {
         let through = self.memberships.partition_point(|(from, _)| *from <= index);
         &self.memberships[through.saturating_sub(1)].1
     }
 
-    /// Whether any entry recorded a membership, as far back as is known.
+    /// Returns whether any known entry, trimmed or not, recorded a membership.
     pub(crate) fn has_membership_entry(&self) -> bool {
         self.memberships.len() > 1
     }
@@ -93,12 +92,12 @@ impl LogView {
         self.terms.floor(index, term)
     }
 
-    /// How many terms have entries in the log.
+    /// Returns the number of terms that have entries in the log.
     pub(crate) fn term_count(&self) -> usize {
         self.terms.runs()
     }
 
-    /// Adds an entry, not durable yet. Returns whether the membership in force changed.
+    /// Adds an entry that is not durable yet. Returns whether the membership in force changed.
     pub(crate) fn push(&mut self, entry: &Entry) -> bool {
         self.terms.push(entry.id);
         match &entry.membership {
@@ -111,7 +110,7 @@ impl LogView {
         }
     }
 
-    /// Drops `from` and all after it. Returns whether the membership in force changed.
+    /// Removes the entries from `from` onwards. Returns whether the membership in force changed.
     pub(crate) fn truncate(&mut self, from: Index) -> bool {
         let before = self.memberships.len();
         self.terms.truncate(from);
@@ -122,7 +121,7 @@ impl LogView {
         self.memberships.len() < before
     }
 
-    /// Begins anew at `start`; nothing of it is durable. Returns whether the membership in force changed.
+    /// Restarts the log at `start`, with nothing durable. Returns whether the membership in force changed.
     pub(crate) fn reset(&mut self, start: LogStart, membership: Option<Membership>) -> bool {
         let before = self.membership().clone();
         self.terms.reset(start.previous);
@@ -139,34 +138,32 @@ impl LogView {
         }
     }
 
-    /// The membership in force where the log starts.
+    /// Returns the membership in force at the start of the log.
     pub(crate) fn start_membership(&self) -> &Membership {
         let start = self.start.previous.index;
         let before = self.memberships.iter().take_while(|(index, _)| *index <= start);
         before.last().map_or_else(|| self.membership(), |(_, membership)| membership)
     }
 
-    /// Forgets the entries before `start`; the membership that they left in force stays.
+    /// Forgets the entries before `start`, but keeps the membership in force there.
     pub(crate) fn trim(&mut self, start: LogStart) {
         self.terms.trim(start.previous);
         self.start = start;
         let gone = self.memberships.iter().filter(|(index, _)| *index <= start.previous.index).count();
-        // The newest of those that go is in force at the new start. The bootstrap's own place is kept, so that
-        // "has one" stays true of a log that had one.
+        // The newest trimmed membership is in force at the new start. The bootstrap membership also stays, so that
+        // `has_membership_entry` remains true.
         if gone > 2 {
             self.memberships.drain(1..gone - 1);
         }
     }
 
-    /// A sync finished: durable through `last`, in the log's present view.
+    /// Records that an fsync made the log durable through `last`. Returns whether the durable index advanced.
     ///
-    /// An id that is not in the log is ignored:
-    /// 1. a follower appends (term 1, index 10) and its sync begins;
-    /// 2. the leader of term 2 has it replaced by (2, 10);
-    /// 3. the completion for (1, 10) arrives: taken by its index alone it would vouch for (2, 10), which is in no
-    ///    sync yet; a crash would lose an entry that was acknowledged.
-    ///
-    /// Returns whether it moved.
+    /// An id that is no longer in the log is ignored. Otherwise:
+    /// 1. A follower appends (term 1, index 10) and starts an fsync.
+    /// 2. The leader of term 2 replaces the entry with (2, 10).
+    /// 3. The completion for (1, 10) arrives, and its index marks the unsynced (2, 10) as durable. A crash would then
+    ///    lose an acknowledged entry.
     pub(crate) fn durable_through(&mut self, last: EntryId) -> bool {
         if !self.terms.contains(last) || last.index <= self.durable {
             return false;
@@ -178,23 +175,29 @@ impl LogView {
     fn note_membership(&mut self, index: Index, membership: Membership) {
         check_membership(&membership);
         let newest = self.memberships[self.memberships.len() - 1].0;
-        assert!(index > newest, "membership entries at {newest} and then {index}");
+        assert!(index > newest, "membership entry {index} does not come after {newest}");
         self.memberships.reserve_exact(1);
         self.memberships.push((index, membership));
     }
 }
 
-/// Memberships are decoded into this shape at the edge; a quorum over anything else means nothing.
+/// Panics on a malformed membership, for which quorums would be meaningless. Decoding has already validated it.
 fn check_membership(membership: &Membership) {
     assert!(
         membership.voters.len().max(membership.outgoing.len()) <= VOTERS_MAX,
         "too many voters: {membership:?}"
     );
-    assert!(membership.voters.len() + membership.learners.len() <= REPLICAS_MAX, "too many: {membership:?}");
+    assert!(
+        membership.voters.len() + membership.learners.len() <= REPLICAS_MAX,
+        "too many members: {membership:?}"
+    );
     assert!(membership.voters.is_sorted_by(|a, b| a < b), "voters out of order: {membership:?}");
     assert!(membership.learners.is_sorted_by(|a, b| a < b), "learners out of order: {membership:?}");
     assert!(membership.outgoing.is_sorted_by(|a, b| a < b), "old voters out of order: {membership:?}");
-    assert!(!membership.learners.iter().any(|node| membership.voters.contains(node)), "both: {membership:?}");
+    assert!(
+        !membership.learners.iter().any(|node| membership.voters.contains(node)),
+        "a learner is also a voter: {membership:?}"
+    );
 }
 
 #[cfg(test)]
@@ -238,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_completion_vouches_for_nothing_else() {
+    fn stale_fsync_completion_does_not_cover_a_replaced_entry() {
         let mut log = log();
         assert!(log.durable_through(EntryId::new(Term(1), Index(2))));
         log.truncate(Index(3));

@@ -1,9 +1,9 @@
-//! Changing who votes, by joint consensus (docs/decisions/0016).
+//! Membership changes by joint consensus (docs/decisions/0016).
 //!
-//! A change takes two entries. The first names the voters of before and those to come, and from when a replica has it on, committed or
-//! not, whatever needs a majority needs one of each: so neither can decide anything alone. Once it is committed every later leader has
-//! it, and whoever leads appends the second one, which names those to come alone. A leader that is not among them goes on until that is
-//! committed, and then lets another one lead.
+//! A change takes two entries. The first lists both the old and the new voters. Once a replica has appended it,
+//! committed or not, every decision needs a majority of both sets. After it is committed, every later leader has it,
+//! and the current leader appends the second entry, which lists only the new voters. A leader that is not among them
+//! keeps leading until that entry is committed, and then transfers leadership.
 
 use crate::election::Transfer;
 use crate::raft::{Raft, RoleState};
@@ -13,32 +13,33 @@ use raftline_proto::entry::HEADER_BYTES;
 use raftline_proto::ids::{Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
 
-/// How far a group is on the way to its members.
+/// A group's progress towards a target membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pursuit {
-    /// It has these members, one that votes leads, and that is committed.
+    /// The target membership is committed, and the leader is one of its voters.
     Settled,
-    /// They do not yet, or this replica cannot tell.
+    /// The target has not been reached, or this replica cannot determine that it has.
     UnderWay,
 }
 
 impl Raft {
-    /// Goes the next step towards `target`, which is not joint, if this replica leads and the step can be taken. Call it again after whatever
-    /// happens: all that it needs to know is in the log, so that any later leader goes on where this one was.
+    /// Takes the next step towards `target`, which must not be joint, if this replica leads and the step is possible.
+    /// Call it again after every event. All progress is in the log, so a later leader resumes the change.
     ///
-    /// Who did not vote before first follows as a learner, and votes once it keeps up. So the group commits at any time with voters
-    /// that have what it takes, and whoever was a member before, and forgot it, has learnt what it may not contradict.
+    /// A new voter first joins as a learner and is promoted once it keeps up. The group can therefore always commit,
+    /// and a former member that lost its state first learns the decisions that it must not contradict.
     pub fn pursue(&mut self, now: Monotonic, target: &Membership, outputs: &mut Vec<Output>) -> Pursuit {
         if self.settled_membership().is_none() {
             return Pursuit::UnderWay;
         }
         let current = self.log.membership();
         if target.wish < current.wish {
-            // Somebody has known better before.
+            // The group has already adopted a newer assignment epoch.
             return Pursuit::UnderWay;
         }
         if current == target {
-            // A leader that is to go hands over first: were it gone, its followers would wait for it, as its node is up.
+            // A departing leader must first transfer leadership. If its replica were deleted, its followers would keep
+            // waiting for it, because its node is up.
             return if target.is_voter(self.config.node) { Pursuit::Settled } else { Pursuit::UnderWay };
         }
         let is_new = |node: &NodeId| !current.voters.contains(node);
@@ -55,7 +56,8 @@ impl Raft {
         let next = if learners != current.learners {
             Membership { voters: current.voters.clone(), learners, ..target.clone() }
         } else {
-            // There is no way back from the joint membership without a majority of those to come, be they new or not.
+            // Leaving the joint membership needs a majority of the target voters, new or not, so that majority must be
+            // ready.
             let ready: Vec<NodeId> = target.voters.iter().copied().filter(keeps_up).collect();
             let can_decide =
                 target.voters == current.voters || target.is_majority(|node| ready.contains(&node));
@@ -64,16 +66,18 @@ impl Raft {
             }
             target.clone()
         };
-        // Refused while too much waits, or another one is to lead: then later.
+        // The proposal fails while the leader is busy or transferring leadership. A later call retries it.
         let _ = self.propose(now, HEADER_BYTES as u64, Some(next), outputs);
         Pursuit::UnderWay
     }
 
-    /// **Not safe.** Appends a membership in which this replica alone votes, in `term` or the next one after its own, and campaigns. What others have
-    /// committed without it is lost. The caller sees to it that no other replica has used the term, and that none with another log is heard again.
-    /// Without effect while a campaign is under way.
+    /// **Unsafe recovery.** Appends a membership with this replica as the only voter, and campaigns. The entry's term
+    /// is `term` or the current term plus one, whichever is higher. Entries committed without this replica are lost.
+    ///
+    /// The caller must ensure that no other replica has used the term, and that no replica with a different log is ever
+    /// heard from again. Does nothing during a campaign.
     pub fn recover(&mut self, now: Monotonic, term: Term, membership: Membership, outputs: &mut Vec<Output>) {
-        assert!(membership.electors().eq([self.config.node]), "others would have to agree: {membership:?}");
+        assert!(membership.electors().eq([self.config.node]), "other voters remain: {membership:?}");
         if matches!(self.state, RoleState::Candidate(_)) {
             return;
         }
@@ -83,15 +87,15 @@ impl Raft {
         self.campaign(now, Transfer::None, outputs);
     }
 
-    /// The members, if this replica leads, they are committed, and nobody is on the way in or out.
+    /// Returns the membership if this replica leads, the membership is committed, and no change is in progress.
     #[must_use]
     pub fn settled_membership(&self) -> Option<&Membership> {
         let is_pending = self.log.membership_index() > self.commit || !self.knows_commit();
         Some(self.log.membership()).filter(|current| !is_pending && !current.is_joint())
     }
 
-    /// While the voters change: those of before; else none. A majority of them may be needed until the second entry is committed, though
-    /// this replica has it: others may not.
+    /// Returns the previous voters during a change of voters, and an empty slice otherwise. A majority of them may be
+    /// needed until the second entry is committed, because other replicas may not have that entry yet.
     #[must_use]
     pub fn voters_before(&self) -> &[NodeId] {
         let committed = self.log.membership_at(self.commit);
@@ -102,7 +106,7 @@ impl Raft {
         }
     }
 
-    /// What to append on the way from the membership in force to `target`.
+    /// Returns the next membership to append on the way to `target`.
     pub(crate) fn first_step(&self, target: Membership) -> Result<Membership, ProposeError> {
         let current = self.membership();
         let target = Membership { outgoing: Vec::new(), ..target };
@@ -112,14 +116,15 @@ impl Raft {
         if target.voters == current.voters {
             return Ok(target);
         }
-        // One that is not committed may yet be replaced by another leader's, and the voters of that need not overlap with `target`.
+        // Another leader may still replace an uncommitted membership with one whose voters do not overlap with
+        // `target`.
         if self.log.membership_index() > self.commit || !self.knows_commit() {
             return Err(ProposeError::ChangeUnderWay);
         }
         Ok(Membership { outgoing: current.voters.clone(), ..target })
     }
 
-    /// More is committed: if the membership in force is, what follows from it.
+    /// Continues a membership change after the commit index has advanced, if the membership in force is committed.
     pub(crate) fn settle_membership(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         if self.log.membership_index() > self.commit {
             return;
@@ -128,7 +133,7 @@ impl Raft {
             self.election = None;
         }
         if !self.knows_commit() {
-            // It does not lead, or not for long enough.
+            // This replica is not the leader, or has not committed an entry of its term yet.
             return;
         }
         let membership = self.membership();
@@ -140,8 +145,9 @@ impl Raft {
         }
     }
 
-    /// A leader that votes no more lets another one lead. It goes on until that has taken over, and asks again whenever it did not: were
-    /// it to step down instead, and not be heard, nobody would campaign, as its node is up.
+    /// Starts a leadership transfer if this leader is no longer a voter. It keeps leading and retries until a transfer
+    /// succeeds. If it stepped down instead and the announcement were lost, no follower would campaign, because its
+    /// node is up.
     pub(crate) fn make_way(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         if matches!(self.state, RoleState::Leader(_)) && !self.is_voter() {
             self.on_transfer(now, None, outputs);

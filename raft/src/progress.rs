@@ -1,4 +1,4 @@
-//! The leader's view of one peer, and what to send it next.
+//! The leader's replication state for one peer, and the choice of the next append.
 
 use crate::config::Config;
 use crate::limits;
@@ -15,113 +15,112 @@ use raftline_proto::time::Monotonic;
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) node: NodeId,
-    /// Whether its node answers. A peer that is down is paused: no message, no timer.
+    /// Whether the peer's node is up. A peer that is down is paused: it has no messages and no timer.
     pub(crate) alive: bool,
-    /// Known durable there, and the same as here. Never falls, as replies may come late or twice, unless it says that it was lost.
+    /// The last index known to match our log and be durable on the peer. Late or duplicate replies never lower it; only
+    /// a reported loss does.
     pub(crate) matched: Index,
-    /// Known to be held there at least in memory, and the same as here. Falls with a reset.
+    /// The last index known to match our log and be at least in the peer's memory. A reset lowers it.
     pub(crate) received: Index,
-    /// The commit index that it last told.
+    /// The commit index that the peer last reported.
     pub(crate) commit: Index,
-    /// Whether it has said that it may vote, if it should come to that.
+    /// Whether the peer has reported that it finished joining, and so may count as a voter.
     pub(crate) joined: bool,
-    /// Where our log ended when it was looked last whether it keeps up, and when that was.
+    /// Our last index and the time at the start of the current catch-up round.
     mark: Option<(Index, Monotonic)>,
     /// The next entry to send.
     pub(crate) next: Index,
-    /// How it is sent to.
+    /// Whether the peer is being probed or streamed to.
     pub(crate) phase: Phase,
-    /// One past the last entry sent before the stream was last broken off: see [`Self::rejects_fresh`].
+    /// One past the last entry sent before the stream was last interrupted. See [`Self::rejects_fresh`].
     broken_at: Index,
-    /// The entry before `next` when it was last asked what has become of the stream.
+    /// The entry before `next` when the last resend timeout queried the stream.
     asked: Option<Index>,
-    /// Whether a bare append is due, whatever else is: it asked whether we lead, or is asked what it has.
+    /// Whether an empty append is due in any case, to assert leadership or to query the peer's log.
     pub(crate) notice: BareAppend,
-    /// The latest round that it has answered: it followed us after that had begun.
+    /// The latest round that the peer acknowledged. It still followed us after that round began.
     pub(crate) confirmed: Round,
-    /// The round that it is to answer, whatever else it holds.
+    /// The round that the peer must acknowledge, even if it holds all entries.
     wanted: Round,
-    /// The round last handed to the transport for it.
+    /// The last round handed to the transport for this peer.
     sent_round: Round,
-    /// The commit index last handed to the transport for it.
+    /// The last commit index handed to the transport for this peer.
     sent_commit: Index,
-    /// An order that was not answered by `Replicated` yet.
+    /// The append that was ordered and for which no `Replicated` input has arrived yet.
     ordered: Option<NextAppend>,
-    /// One past the last entry and the bytes of each message sent and not acknowledged, oldest first.
+    /// The exclusive end index and size in bytes of each unacknowledged message, oldest first.
     in_flight: VecDeque<(Index, u64)>,
     in_flight_bytes: u64,
-    /// When to ask again if nothing moves. Invariant: set while alive, asked and not at rest.
+    /// When to probe again if there is no progress. Invariant: set while the peer is alive, contacted and not idle.
     resend_at: Option<Monotonic>,
-    /// When to try a full transport queue again. Until then nothing else is due for it.
+    /// When to retry a full transport queue. The peer's other timer is suspended until then.
     busy_until: Option<Monotonic>,
-    /// How long was waited for that last: it doubles until the peer gives a sign of life. One whose node we hear and
-    /// cannot reach (a link broken in one direction) would otherwise be tried at the full rate, for each group.
+    /// The last retry delay for a full queue, which doubles until the peer replies. Otherwise every group would retry
+    /// at full rate over a link that is broken in one direction.
     busy_wait: Option<Duration>,
-    /// Since when it has been asked without any answer.
+    /// The send time of the oldest append since the peer's last reply.
     pub(crate) asked_since: Option<Monotonic>,
-    /// Rejections, and waits that ran out, since it last acknowledged something new.
+    /// The number of rejections and resend timeouts since the peer last made progress.
     pub(crate) errors: u16,
 }
 
-/// How a peer is sent to.
+/// The replication mode for a peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// Where its log agrees with ours is being found out: one message at a time, `next` stays put.
+    /// The leader is searching for the last matching entry. It sends one message at a time and does not advance `next`.
     Probe {
-        /// What the probe brings along.
+        /// Whether the probe includes entries.
         carry: ProbeContent,
-        /// Whether it has left.
+        /// Whether the probe has been sent.
         sent: Sent,
     },
     /// Entries are sent ahead of acknowledgements, within the windows.
     Stream,
 }
 
-/// What a probe brings along.
+/// Whether a probe includes entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ProbeContent {
-    /// Entries, as it will probably match.
+    /// Includes entries, because the probe will probably match.
     Entries,
-    /// Nothing: the peer may have it all already.
+    /// Includes no entries, because the peer may already have them all.
     Nothing,
 }
 
-/// Whether something has left.
+/// Whether a probe has been handed to the transport.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sent {
-    /// Waiting for the answer.
+    /// The probe awaits a reply.
     Yes,
-    /// To be sent.
+    /// The probe still has to be sent.
     No,
 }
 
-/// Whether a bare append is due.
+/// Whether an append without entries must be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BareAppend {
-    /// Yes.
     Due,
-    /// No.
     None,
 }
 
-/// What to send now.
+/// The append to send to a peer now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct NextAppend {
-    /// The first entry.
+    /// The first entry to send.
     pub(crate) from: Index,
-    /// One past the last one.
+    /// One past the last entry to send.
     pub(crate) up_to: Index,
-    /// How much of it.
+    /// The size limit of the entries.
     pub(crate) bytes_max: u64,
-    /// The commit index told with it.
+    /// The commit index to include.
     pub(crate) commit: Index,
-    /// The round told with it.
+    /// The confirmation round to include.
     pub(crate) round: Round,
     pub(crate) urgency: Urgency,
 }
 
 impl Progress {
-    /// A peer of which a new leader knows nothing: its log probably ends where ours does.
+    /// Creates the state for an unknown peer, on the guess that its log ends where ours does.
     pub(crate) const fn new(node: NodeId, alive: bool, next: Index) -> Self {
         Self {
             node,
@@ -151,8 +150,8 @@ impl Progress {
         }
     }
 
-    /// Whether it may vote without holding anything up: it has joined, is up, and holds all that our log ended with at some moment not longer ago than
-    /// `within` (section 4.2.1 of Ongaro's thesis; its rounds follow each other without a pause).
+    /// Returns whether the peer could vote without delaying commits. It must have joined, be up, and hold our whole log
+    /// as of some moment at most `within` ago (section 4.2.1 of Ongaro's thesis, with back-to-back rounds).
     pub(crate) fn keeps_up(&mut self, now: Monotonic, last: Index, within: Duration) -> bool {
         let (end, since) = *self.mark.get_or_insert((last, now));
         let holds_mark = self.matched >= end;
@@ -162,12 +161,12 @@ impl Progress {
         self.alive && self.joined && (self.matched >= last || holds_mark && now <= since + within)
     }
 
-    /// Bytes sent and not acknowledged.
+    /// Returns the bytes sent and not yet acknowledged.
     pub(crate) const fn in_flight_bytes(&self) -> u64 {
         self.in_flight_bytes
     }
 
-    /// Whether it has all that we have, knows it committed and was asked nothing: nothing to send, nothing to wait for.
+    /// Returns whether the peer has acknowledged all entries, the commit index and the wanted round.
     pub(crate) fn at_rest(&self, last: Index, commit: Index) -> bool {
         self.phase == Phase::Stream
             && self.joined
@@ -176,12 +175,12 @@ impl Progress {
             && self.confirmed >= self.wanted
     }
 
-    /// Whether it leaves us without any answer for `span`.
+    /// Returns whether the peer has not replied to any append for `span`.
     pub(crate) fn is_silent(&self, now: Monotonic, span: core::time::Duration) -> bool {
         self.asked_since.is_some_and(|since| now >= since + span)
     }
 
-    /// When something is to be done for it.
+    /// Returns when this peer's next timer expires.
     pub(crate) fn deadline(&self) -> Option<Monotonic> {
         if !self.alive {
             return None;
@@ -189,7 +188,7 @@ impl Progress {
         self.busy_until.or(self.resend_at)
     }
 
-    /// What to send now, if anything; it counts as ordered until it has left.
+    /// Returns the append to send now, if any. No other append is ordered until its outcome is reported.
     pub(crate) fn order(
         &mut self,
         last: Index,
@@ -201,8 +200,8 @@ impl Progress {
         }
         let order = self.next_order(last, (commit, round), config)?;
         assert!(self.matched < order.from, "{}: entry {} is matched already", self.node, order.from);
-        assert!(order.from <= order.up_to, "an order ends before it begins");
-        assert!(order.up_to <= last.next(), "an order passes the log's end");
+        assert!(order.from <= order.up_to, "an append ends before it begins");
+        assert!(order.up_to <= last.next(), "an append extends past the end of the log");
         self.ordered = Some(order);
         self.notice = BareAppend::None;
         Some(order)
@@ -245,7 +244,7 @@ impl Progress {
         }
     }
 
-    /// An order left, through `up_to`.
+    /// Records that the ordered append was sent with the entries `[from, up_to)`.
     pub(crate) fn ordered_sent(
         &mut self,
         from: Index,
@@ -256,7 +255,7 @@ impl Progress {
     ) {
         let Some(order) = self.ordered.take() else { return };
         if up_to == from && order.up_to > order.from {
-            // Entries were ordered and none left: the log could not give them now.
+            // Entries were ordered but none were sent, because the log could not supply them right now.
             self.wait_busy(now, config);
             return;
         }
@@ -265,7 +264,7 @@ impl Progress {
         self.asked_since.get_or_insert(now);
         self.resend_at.get_or_insert(now + config.resend);
         if from != self.next {
-            // A reply moved `next` while the order was out; what left is extra.
+            // A reply changed `next` while the order was pending, so do not track these entries.
             return;
         }
         match self.phase {
@@ -279,13 +278,13 @@ impl Progress {
         }
     }
 
-    /// The transport's queue was full.
+    /// Backs off because the transport's queue was full.
     pub(crate) fn ordered_busy(&mut self, now: Monotonic, config: &Config) {
         self.ordered = None;
         self.wait_busy(now, config);
     }
 
-    /// The log no longer has the first entry asked for; the news of where it starts now is on its way here.
+    /// Records that the first ordered entry was trimmed. An `Input::Trimmed` with the new start will follow.
     pub(crate) fn ordered_trimmed(&mut self, now: Monotonic, config: &Config) {
         self.ordered = None;
         self.probe(self.next, Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::Yes });
@@ -299,7 +298,7 @@ impl Progress {
         self.busy_until = Some(now + wait);
     }
 
-    /// It is asked whether it still follows.
+    /// Requires the peer to acknowledge the confirmation round `round`.
     pub(crate) fn ask(&mut self, round: Round) {
         self.wanted = round;
     }
@@ -308,22 +307,23 @@ impl Progress {
         self.errors = self.errors.saturating_add(1);
     }
 
-    /// Any answer to anything.
+    /// Records that the peer sent a reply of any kind.
     pub(crate) fn heard(&mut self) {
         self.asked_since = None;
         self.not_busy();
     }
 
-    /// It gave a sign of life, or is another process: its queue may be tried at once.
+    /// Clears the backoff for a full queue, so that the next append is tried immediately.
     fn not_busy(&mut self) {
         self.busy_until = None;
         self.busy_wait = None;
     }
 
-    /// It holds our log through `received`, on stable storage through `matched`.
+    /// Records that the peer holds our log through `received`, and durably through `matched`. Returns whether any index
+    /// advanced.
     ///
-    /// Neither lowers `matched`: replies overtake each other, and an older one is still true.
-    /// `start` is where our log begins: nothing before it can be sent.
+    /// Indexes never decrease here, because replies may be reordered. `start` is the index before our first entry;
+    /// nothing up to it can be sent.
     pub(crate) fn acknowledged(
         &mut self,
         matched: Index,
@@ -354,7 +354,7 @@ impl Progress {
         moved
     }
 
-    /// Sets the time to ask again: from now if something moved, none at rest.
+    /// Updates the resend timer: restarts it after progress, and stops it if the peer is idle.
     pub(crate) fn rearm(&mut self, moved: bool, last: Index, commit: Index, now: Monotonic, config: &Config) {
         if self.at_rest(last, commit) {
             self.in_flight.shrink_to_fit();
@@ -365,27 +365,27 @@ impl Progress {
         }
     }
 
-    /// Whether a rejection of `previous` answers what was sent last, and not something older.
+    /// Returns whether a rejection of `previous` answers the latest append rather than an older one.
     ///
-    /// A late one taken for fresh moves `next` back for nothing; worse, it multiplies:
-    /// 1. a stream of 64 messages arrives out of order, and 30 of them are rejected;
-    /// 2. the first rejection breaks the stream off, any older acknowledgement opens it again: 64 messages leave;
-    /// 3. the second rejection does the same: 30 streams for one, and the next round 900.
+    /// Acting on stale rejections would move `next` back needlessly, and would multiply the traffic:
+    /// 1. A stream of 64 messages arrives out of order, and 30 of them are rejected.
+    /// 2. The first rejection interrupts the stream, and any older acknowledgement restarts it with 64 messages.
+    /// 3. Each further rejection does the same, which gives 30 streams, and 900 in the next round.
     ///
-    /// So a rejection breaks the stream off only if what it rejects was first sent after the last break. If what was
-    /// sent again is lost as well, the next question finds it.
+    /// A rejection therefore interrupts the stream only if its entry was first sent after the last interruption. If a
+    /// resent entry is lost too, the next resend timeout detects it.
     pub(crate) fn rejects_fresh(&self, previous: Index) -> bool {
         match self.phase {
             Phase::Probe { .. } => previous.next() == self.next,
-            // What it had in memory may be gone.
+            // The peer may have lost entries that it held only in memory.
             Phase::Stream if self.asked == Some(previous) => true,
             Phase::Stream => previous >= self.broken_at && previous > self.received && previous < self.next,
         }
     }
 
-    /// Finds out anew where the logs agree, from `next` on.
+    /// Discards the in-flight state and restarts replication at `next` in `phase`.
     pub(crate) fn probe(&mut self, next: Index, phase: Phase) {
-        assert!(next > self.matched, "{}: probing below what is matched", self.node);
+        assert!(next > self.matched, "{}: probing below the matched index", self.node);
         if self.phase == Phase::Stream {
             self.broken_at = self.next;
         }
@@ -397,17 +397,17 @@ impl Progress {
         self.in_flight_bytes = 0;
     }
 
-    /// It lost what it had vouched for: it counts for nothing until it vouches again. What is committed stays so.
+    /// Resets the progress of a peer that lost acknowledged entries. The group's commit index does not change.
     pub(crate) fn forget(&mut self, next: Index) {
         (self.matched, self.received, self.commit) = (Index::ZERO, Index::ZERO, Index::ZERO);
         self.probe(next, Phase::Probe { carry: ProbeContent::Entries, sent: Sent::No });
     }
 
-    /// Nothing moved for long: asks what has become of it. An entry may be lost, its sync may be slow, or the link; in the
-    /// last two cases sending it all again would make matters worse. A link that takes longer for an entry than the resend
-    /// time would get the whole window once more with each entry that arrives, and carry the same ones over and over.
+    /// Queries the peer's log with an empty append after a resend timeout.
     ///
-    /// So a stream goes on, and the question travels behind it: whoever gets it and lacks an entry says so.
+    /// An entry may be lost, or the fsync or the link may be slow. In the last two cases, resending would make things
+    /// worse: a link that needs longer than the resend interval per entry would carry the same window again and again.
+    /// The stream therefore continues and the query follows it. A peer that lacks an entry rejects the query.
     pub(crate) fn ask_again(&mut self, now: Monotonic, config: &Config) {
         match self.phase {
             Phase::Stream => {
@@ -421,8 +421,8 @@ impl Progress {
         self.resend_at = Some(now + config.resend);
     }
 
-    /// Its node restarted, came back or has a new connection: what it had in memory only may be gone, and what was
-    /// in flight as well.
+    /// Restarts probing after the peer's node restarted, came back or reconnected. Messages in flight and entries held
+    /// only in its memory may be lost.
     pub(crate) fn reset(&mut self, now: Monotonic, start: Index, config: &Config) {
         let next = if self.matched > Index::ZERO { self.matched.next() } else { self.next };
         self.probe(next.max(start.next()), Phase::Probe { carry: ProbeContent::Nothing, sent: Sent::No });
@@ -433,7 +433,7 @@ impl Progress {
         self.resend_at = Some(now + config.resend);
     }
 
-    /// Its node is down.
+    /// Stops messages and timers, because the peer's node is down.
     pub(crate) fn pause(&mut self) {
         self.alive = false;
         self.resend_at = None;
@@ -441,7 +441,7 @@ impl Progress {
         self.asked_since = None;
     }
 
-    /// Whether it is time to ask again, or to try a full queue again.
+    /// Runs the peer's resend and busy timers if they have expired.
     pub(crate) fn due(&mut self, now: Monotonic, config: &Config) {
         if !self.alive {
             return;
@@ -463,7 +463,7 @@ mod tests {
     use raftline_proto::ids::Membership;
 
     #[test]
-    fn errors_add_up_until_something_new_is_acknowledged() {
+    fn errors_accumulate_until_the_peer_makes_progress() {
         let config = Config::new(NodeId(1), Membership::of_voters(alloc::vec![NodeId(1), NodeId(2)]), 1);
         let mut progress = Progress::new(NodeId(2), true, Index(1));
         progress.reset(Monotonic::ZERO, Index::ZERO, &config);

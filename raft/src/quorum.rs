@@ -1,10 +1,10 @@
-//! What a majority has reached.
+//! Computes the highest value, such as an index or a round, that a majority has reached.
 
 use raftline_proto::ids::{Membership, NodeId};
 use raftline_proto::limits::VOTERS_MAX;
 
-/// The greatest value that a majority of the voters has reached, and while these change a majority of those of before, too; each
-/// voter's own given by `reached`. The default where nobody votes. Learners do not count.
+/// Returns the highest value that a majority of the voters has reached, given each voter's value from `reached`. A
+/// joint membership needs both majorities. Learners do not count. Returns the default if there are no voters.
 pub(crate) fn majority_reached<T: Copy + Default + Ord>(
     membership: &Membership,
     mut reached: impl FnMut(NodeId) -> T,
@@ -13,20 +13,20 @@ pub(crate) fn majority_reached<T: Copy + Default + Ord>(
     if membership.is_joint() { incoming.min(median(&membership.outgoing, &mut reached)) } else { incoming }
 }
 
-/// What a majority of these has reached.
+/// Returns the highest value that a majority of `voters` has reached.
 fn median<T: Copy + Default + Ord>(voters: &[NodeId], reached: &mut impl FnMut(NodeId) -> T) -> T {
     let count = voters.len();
     if count == 0 {
         return T::default();
     }
-    assert!(count <= VOTERS_MAX, "memberships are checked when they come in");
+    assert!(count <= VOTERS_MAX, "the number of voters was validated on input");
     let mut values = [T::default(); VOTERS_MAX];
     for (slot, voter) in values.iter_mut().zip(voters) {
         *slot = reached(*voter);
     }
     let values = &mut values[..count];
     values.sort_unstable();
-    // Ascending: half of them and one more are at or above this place.
+    // In ascending order, a majority of the values is at or after this position.
     values[(count - 1) / 2]
 }
 
@@ -46,13 +46,13 @@ mod tests {
         assert_eq!(majority_reached(membership, index), Index(expected), "{reached:?}");
         for bar in 0..12 {
             let holds = membership.is_majority(|node| index(node) >= Index(bar));
-            // The dumb twin: an index is reached by a majority exactly if that many are at or above it.
+            // Cross-check by counting: a majority has reached an index exactly if enough voters are at or above it.
             assert_eq!(holds, Index(bar) <= majority_reached(membership, index) && !reached.is_empty());
         }
     }
 
     #[test]
-    fn majorities_of_all_sizes() {
+    fn majority_is_correct_for_groups_of_up_to_five() {
         check(&[], 0);
         check(&[7], 7);
         check(&[7, 3], 3);
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn while_voters_change_both_majorities_count() {
+    fn joint_membership_needs_both_majorities() {
         let nodes = |nodes: &[u32]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
         let joint = |voters: &[u32], outgoing: &[u32]| Membership {
             outgoing: nodes(outgoing),

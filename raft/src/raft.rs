@@ -1,6 +1,6 @@
-//! The engine itself: its state, the way in ([`Raft::step`]), the clock, and what can be seen from outside.
+//! The engine's state, its input dispatch ([`Raft::step`]) and its timers.
 //!
-//! The protocol is in `election`, `follower`, `leader` and `transfer`; each adds methods to [`Raft`].
+//! The protocol is in `election`, `follower`, `leader` and `transfer`, which each add methods to [`Raft`].
 
 use crate::config::{Config, FirstCampaign};
 use crate::election::Ballot;
@@ -18,10 +18,13 @@ use core::time::Duration;
 use raftline_proto::ids::{EntryId, HardState, Index, NodeId, Term};
 use raftline_proto::time::Monotonic;
 
-/// One replica of one group.
+/// One replica of one Raft group.
 ///
-/// Invariants: `saved <= hard_state`, in the order (term, whether it voted); `commit <= log.last().index` and it
-/// never falls; a leader's hard state is saved and names itself; `leader` is `Some(self)` exactly in that role.
+/// Invariants:
+/// - `saved <= hard_state`, ordered by term and then by whether a vote was cast.
+/// - `commit <= log.last().index`, and `commit` never decreases.
+/// - A leader's hard state is durable and holds a vote for itself.
+/// - `leader` is this node exactly when the role is leader.
 #[derive(Debug)]
 pub struct Raft {
     pub(crate) config: Config,
@@ -30,80 +33,80 @@ pub struct Raft {
     pub(crate) commit: Index,
     /// The current term and vote.
     pub(crate) hard_state: HardState,
-    /// The latest one known to be on stable storage. Whatever promises something waits for it.
+    /// The latest hard state known to be durable. Votes and acknowledgements wait for it.
     pub(crate) saved: HardState,
-    /// The latest one handed out to be saved.
+    /// The latest hard state passed to the driver for saving.
     ordered: HardState,
     pub(crate) state: RoleState,
-    /// Who leads, as far as is believed.
+    /// The node that this replica currently considers the leader.
     pub(crate) leader: Option<NodeId>,
-    /// Who led this term, even if it is not believed in any more: nobody else can.
+    /// The leader of this term, even if it has since been forgotten. No other node can lead this term.
     pub(crate) term_leader: Option<NodeId>,
-    /// When to campaign; none while the leader's node is up, and for those who do not vote.
+    /// The election timer. `None` while the leader's node is up, and on non-voters.
     pub(crate) election: Option<ElectionTimer>,
-    /// A vote given in this term is told once it is durable.
+    /// Whether a vote granted in this term must be sent once it is durable.
     pub(crate) grant: Grant,
-    /// No vote is given before this: a leader's lease may run.
+    /// No vote is granted before this time, because a leader's lease may be running.
     pub(crate) grants_from: Monotonic,
-    /// Nodes that answer, sorted.
+    /// The peer nodes that are up, sorted.
     pub(crate) up: Vec<NodeId>,
     pub(crate) ack_wanted: AckWanted,
     /// See [`Recovered::torn`].
     pub(crate) torn: bool,
-    /// Until this replica holds again what it may have vouched for.
+    /// Set after a torn tail, until this replica again holds every entry that it may have acknowledged.
     pub(crate) waits_torn: Option<Box<Torn>>,
-    /// How long the first replica of a new group waits for answers before it asks again.
+    /// The next retry delay of a new group's preferred leader.
     pub(crate) first_wait: Duration,
-    /// What other replicas held durable when this one led last, of what is committed: that is never replaced, so whoever lacks
-    /// it has lost it.
+    /// The committed index that each peer had acknowledged as durable when this replica last led. Committed entries are
+    /// never replaced, so a peer that lacks one has lost data.
     pub(crate) vouched: BTreeMap<NodeId, Index>,
-    /// The last `RoleChanged`.
+    /// The contents of the last `RoleChanged` output.
     announced: (Role, Term, Option<NodeId>),
 }
 
-/// What the role needs to know.
+/// The current role, with the state that is specific to it.
 #[derive(Debug)]
 pub(crate) enum RoleState {
-    /// Follows, or waits for a leader.
+    /// Follows a leader, or waits for one.
     Follower(Following),
-    /// Asks whether it could win the next term.
+    /// Collects pre-votes for the next term.
     PreCandidate(Ballot),
-    /// Asks for votes in this term.
+    /// Collects votes in this term.
     Candidate(Ballot),
     /// Leads this term.
     Leader(Box<Leading>),
 }
 
-/// When to campaign.
+/// The timer that starts an election.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ElectionTimer {
-    /// Since when there has been no sign of the leader. Until the shortest timeout after it, it is believed in.
+    /// The last evidence of a live leader. The leader counts as alive for the minimum election timeout after it.
     pub(crate) since: Monotonic,
-    /// When the wait is over.
+    /// When the timer expires.
     pub(crate) deadline: Monotonic,
 }
 
 /// Whether a candidate waits for our vote to be durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Grant {
-    /// It does.
+    /// The grant must be sent once the vote is durable.
     Due,
-    /// None does.
+    /// No grant is pending.
     None,
 }
 
 impl Raft {
-    /// A replica as it was found on disk. Every peer's node counts as down until `Input::PeerUp`.
+    /// Creates a replica from the state found on disk. Every peer's node counts as down until `Input::PeerUp`.
     ///
-    /// Panics if what was found contradicts itself.
+    /// Panics if the recovered state is inconsistent.
     #[must_use]
     pub fn new(config: Config, recovered: Recovered, now: Monotonic) -> Self {
         config.check();
         let saved = recovered.hard_state;
         let (commit_hint, torn, left) = (recovered.commit_hint, recovered.torn, recovered.left);
         let log = LogView::recovered(recovered, &config.bootstrap);
-        // The log may be durable in a term that the hard state is not yet, after a crash between the two. A vote
-        // in that term would be in the hard state, so there was none.
+        // After a crash between the two writes, the log may have a higher term than the hard state. No vote was sent in
+        // that term, or it would be in the hard state.
         let returns = left.filter(|_| saved == HardState::default());
         let begun = returns.map_or(saved, |left| HardState { term: left.next(), joining: true, ..saved });
         let hard_state = if log.last().term > begun.term {
@@ -111,12 +114,13 @@ impl Raft {
         } else {
             begun
         };
-        // A leader may commit before its own sync, so that a hint can pass the log's durable end.
+        // A leader may commit before its own fsync, so the hint can exceed the durable end of the log.
         let commit = commit_hint.min(log.last().index).max(log.start().previous.index);
         let brand_new = hard_state == HardState::default() && log.last() == EntryId::ZERO;
-        // A replica that restarts may have believed in a leader just before:
-        // 1. it hears the leader and thereby protects it; 2. it restarts, and has forgotten;
-        // 3. it elects another while the first still counts on its majority.
+        // A restarted replica delays its votes, because it may have supported a leader just before. Otherwise:
+        // 1. It confirms the leader, and thereby promises not to vote.
+        // 2. It restarts and forgets the promise.
+        // 3. It elects another leader while the first still relies on its majority.
         let grants_from = if brand_new { now } else { now + config.election_timeout_min };
         let rng = Random::new(config.seed);
         let mut raft = Self {
@@ -150,7 +154,7 @@ impl Raft {
         raft
     }
 
-    /// Takes in what happened; what must be done about it is added to `outputs`.
+    /// Processes one input and appends the resulting actions to `outputs`.
     pub fn step(&mut self, now: Monotonic, input: Input<'_>, outputs: &mut Vec<Output>) {
         let (term, commit) = (self.hard_state.term, self.commit);
         match input {
@@ -201,8 +205,8 @@ impl Raft {
         self.check();
     }
 
-    /// Ends a batch of inputs: replication, acknowledgements and commit news of the whole batch leave now, at most
-    /// one [`Output::Replicate`] a peer. Whatever comes back (as [`Input::Replicated`]) belongs to the next batch.
+    /// Ends a batch of inputs and emits its appends, acknowledgements and commit notices, with at most one
+    /// [`Output::Replicate`] per peer. The resulting [`Input::Replicated`] inputs belong to the next batch.
     pub fn flush(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         self.save_hard_state(outputs);
         match self.state {
@@ -212,7 +216,7 @@ impl Raft {
         }
     }
 
-    /// When to call `step` with [`Input::Tick`], at the latest; `None` if only news can change anything.
+    /// Returns the latest time at which to call `step` with [`Input::Tick`], or `None` if no timer is running.
     #[must_use]
     pub fn deadline(&self) -> Option<Monotonic> {
         match &self.state {
@@ -234,32 +238,33 @@ impl Raft {
         }
     }
 
-    /// Which acknowledgements appends ask for from now on, while this replica leads.
+    /// Sets the kind of acknowledgement that this replica requests in its appends while it leads.
     pub fn set_ack_wanted(&mut self, ack: AckWanted) {
         self.ack_wanted = ack;
     }
 
-    /// Every replica but this one.
+    /// Returns all members except this replica.
     pub(crate) fn others(&self) -> Vec<NodeId> {
         self.membership().all().filter(|node| *node != self.config.node).collect()
     }
 
-    /// Whether this replica may lead: it votes, or did before a change that may not be committed yet. Then it may be the only one that
-    /// can be elected: all others need its vote, and it alone has the entry by which it votes no more.
+    /// Returns whether this replica may lead: it is a voter, or was one before a change that is not known to be
+    /// committed. In the second case it may be the only electable replica, because the others need its vote and only it
+    /// has the entry that removes it.
     pub(crate) fn is_voter(&self) -> bool {
         let own = self.config.node;
         let before = || self.log.membership_before().is_some_and(|before| before.is_voter(own));
         self.membership().is_voter(own) || (self.log.membership_index() > self.commit && before())
     }
 
-    /// Whether this replica was the term's leader, gave way, and may not stand for the next one: those who did not hear of it wait for it as long as its
-    /// node is up, so it says so until another one leads.
+    /// Returns whether this replica led the term, stepped down and cannot campaign. It then repeats the announcement
+    /// until there is a new leader, because followers that missed it would wait for as long as its node is up.
     pub(crate) fn owes_notice(&self) -> bool {
         let has_led = self.term_leader == Some(self.config.node) && self.leader.is_none();
         has_led && !self.is_voter() && matches!(self.state, RoleState::Follower(_))
     }
 
-    /// Starts waiting for a leader, for a random time.
+    /// Restarts the election timer with a random timeout, or clears it if this replica needs none.
     pub(crate) fn arm_election(&mut self, now: Monotonic) {
         self.election = if self.is_voter() || self.owes_notice() {
             let span = self.rng.span(self.config.election_timeout_min, self.config.election_timeout_max);
@@ -269,7 +274,7 @@ impl Raft {
         };
     }
 
-    /// Orders the hard state to be saved, if it changed since the last order.
+    /// Emits `SaveHardState` if the hard state has changed since the last one.
     pub(crate) fn save_hard_state(&mut self, outputs: &mut Vec<Output>) {
         if self.ordered != self.hard_state {
             self.ordered = self.hard_state;
@@ -277,12 +282,12 @@ impl Raft {
         }
     }
 
-    /// Whether term and vote, as they are now, survive a crash.
+    /// Returns whether the current term and vote are durable.
     pub(crate) fn is_saved(&self) -> bool {
         self.saved == self.hard_state
     }
 
-    /// Tells role, term and leader, if they changed.
+    /// Emits `RoleChanged` if the role, term or leader has changed.
     pub(crate) fn announce(&mut self, outputs: &mut Vec<Output>) {
         let current = (self.role(), self.hard_state.term, self.leader);
         if self.announced != current {
@@ -292,14 +297,14 @@ impl Raft {
         }
     }
 
-    /// Tells the membership in force; the others' timers and views follow it.
+    /// Emits `MembershipChanged`, and adjusts the timers and peer states to the new membership.
     pub(crate) fn membership_changed(&mut self, now: Monotonic, outputs: &mut Vec<Output>) {
         outputs.push(Output::MembershipChanged(self.membership().clone()));
         match &mut self.state {
             RoleState::Leader(leading) => {
                 leading.adopt(self.log.membership(), self.config.node, &self.log, &self.up);
                 leading.check_quorum(now, self.log.membership(), &self.config);
-                // Fewer may be a majority now.
+                // The replies received so far may now form a majority.
                 self.advance_confirmed(outputs);
             }
             RoleState::Follower(_) | RoleState::PreCandidate(_) | RoleState::Candidate(_) => {
@@ -313,11 +318,11 @@ impl Raft {
         }
     }
 
-    /// Moves the commit index up.
+    /// Raises the commit index to `through` and emits `Committed`. Ignores a lower index.
     pub(crate) fn advance_commit(&mut self, through: Index, outputs: &mut Vec<Output>) {
         assert!(
             through <= self.log.last().index,
-            "commit {through} passes the log's end {}",
+            "commit {through} exceeds the last entry {}",
             self.log.last()
         );
         if through > self.commit {
@@ -331,7 +336,7 @@ impl Raft {
         if order(&hard_state) <= order(&self.saved) {
             return;
         }
-        assert!(order(&hard_state) <= order(&self.ordered), "{hard_state:?} was never ordered to be saved");
+        assert!(order(&hard_state) <= order(&self.ordered), "{hard_state:?} was never passed to the driver");
         if let RoleState::Follower(following) = &mut self.state
             && self.saved.joining
             && !hard_state.joining
@@ -356,7 +361,7 @@ impl Raft {
     }
 
     fn on_append_failed(&mut self, now: Monotonic, last: EntryId, outputs: &mut Vec<Output>) {
-        assert!(self.log.contains(last), "the log ends at {last}, which it was never given");
+        assert!(self.log.contains(last), "the log ends at {last}, which was never appended");
         assert!(
             last.index >= self.log.durable(),
             "the log lost entries that were durable: it ends at {last}"
@@ -367,7 +372,7 @@ impl Raft {
         }
         if self.role() == Role::Leader {
             self.step_down(now, outputs);
-            // Whoever has room should win.
+            // Delay our campaign so that a replica with free disk space wins.
             if let Some(timer) = &mut self.election {
                 timer.deadline = timer.deadline + self.config.election_timeout_max;
             }
@@ -407,8 +412,8 @@ impl Raft {
                 leading.check_quorum(now, self.log.membership(), &self.config);
             }
             RoleState::Follower(_) => {
-                // Its process may be a new one, which leads nothing: it has to show itself. If it does lead, it
-                // sees the same and probes us.
+                // The leader's process may have restarted, so start the timer. If it still leads, it sees the same
+                // reset and probes us.
                 let doubtful = match change {
                     PeerChange::Reset => self.leader == Some(node),
                     PeerChange::Up => false,
@@ -416,7 +421,8 @@ impl Raft {
                 if doubtful && self.election.is_none() {
                     self.arm_election(now);
                 }
-                // Who cannot campaign is never told by an answer who leads: it is whoever led this term, until another one says so.
+                // A non-voter never learns the leader from a vote reply. It assumes this term's leader until another
+                // appears.
                 if self.leader.is_none() && !self.is_voter() && self.term_leader == Some(node) {
                     (self.leader, self.election) = (Some(node), None);
                     self.announce(outputs);
@@ -446,32 +452,32 @@ impl Raft {
         }
     }
 
-    /// The invariants that cost nothing to check after every step.
+    /// Asserts the invariants that are cheap enough to check after every step.
     fn check(&self) {
         assert!(self.commit <= self.log.last().index, "commit {} > {}", self.commit, self.log.last());
-        assert!(self.log.durable() <= self.log.last().index, "durable past the log's end");
-        assert!(self.hard_state.term >= self.log.last().term, "{} is of a future term", self.log.last());
+        assert!(self.log.durable() <= self.log.last().index, "durable past the end of the log");
+        assert!(self.hard_state.term >= self.log.last().term, "{} has a future term", self.log.last());
         let leads = self.role() == Role::Leader;
         assert!(
             leads == (self.leader == Some(self.config.node)),
-            "{:?} under {:?}",
+            "role {:?} is inconsistent with leader {:?}",
             self.role(),
             self.leader
         );
         if leads {
-            assert!(self.is_saved(), "leading before the own vote is durable");
-            assert!(self.hard_state.voted_for == Some(self.config.node), "leading without the own vote");
-            assert!(self.election.is_none(), "a leader waits for no leader");
+            assert!(self.is_saved(), "a leader's hard state must be durable");
+            assert!(self.hard_state.voted_for == Some(self.config.node), "a leader votes for itself");
+            assert!(self.election.is_none(), "a leader runs no election timer");
         }
         debug_assert_eq!(self.announced, (self.role(), self.hard_state.term, self.leader));
     }
 }
 
-/// What was heard of a node that answers.
+/// The reason why a peer's node was reported as up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum PeerChange {
-    /// It answers again.
+    /// The node is reachable again.
     Up,
-    /// It is a new process or a new connection.
+    /// The node has a new process or a new connection.
     Reset,
 }

@@ -1,15 +1,15 @@
-//! Chance that is data: a small generator, its seed given in [`crate::config::Config`].
+//! A small deterministic random generator, seeded from [`crate::config::Config`].
 
 use core::time::Duration;
 
-/// xorshift64* (Vigna, 2014): good enough to keep timeouts of replicas apart.
+/// The xorshift64* generator (Vigna, 2014), which is good enough to spread the replicas' timeouts.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(u64);
 
 impl Random {
-    /// From any seed; zero, the generator's only fixed point, is mapped away.
+    /// Creates a generator from any seed. The state zero, which is a fixed point, is avoided.
     pub(crate) const fn new(seed: u64) -> Self {
-        // Neighbouring seeds (node ids, group ids) must not give neighbouring first draws.
+        // Adjacent seeds (node ids, group ids) must not give similar first values.
         let mixed = (seed ^ 0x9e37_79b9_7f4a_7c15).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = mixed ^ (mixed >> 29);
         Self(if mixed == 0 { 1 } else { mixed })
@@ -22,7 +22,7 @@ impl Random {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    /// A span in `[from, up_to)`.
+    /// Returns a random duration in `[from, up_to)`.
     pub(crate) fn span(&mut self, from: Duration, up_to: Duration) -> Duration {
         let width = u64::try_from(up_to.saturating_sub(from).as_micros()).unwrap_or(u64::MAX).max(1);
         from + Duration::from_micros(self.next() % width)

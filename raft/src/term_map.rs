@@ -1,15 +1,15 @@
-//! Which term every index of the log belongs to, as run lengths: a log of millions of entries is a few runs.
+//! A run-length encoded map from log index to term. A log with millions of entries needs only a few runs.
 
 use alloc::vec::Vec;
 use raftline_proto::ids::{EntryId, Index, Term};
 
-/// The names of all entries in the log.
+/// The ids of all entries in the log.
 ///
-/// Invariants: `starts` ascends strictly in term and index; its first index is `previous.index + 1` unless it is
-/// empty; every start's index is at most `last`; `previous.index <= last`.
+/// Invariants: `starts` is strictly ascending in term and index. Unless it is empty, its first index is
+/// `previous.index + 1`. Every index in it is at most `last`, and `previous.index <= last`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct TermMap {
-    /// The entry before the first.
+    /// The entry before the log's first entry.
     previous: EntryId,
     /// The first entry of each run of one term.
     starts: Vec<EntryId>,
@@ -18,12 +18,12 @@ pub(crate) struct TermMap {
 }
 
 impl TermMap {
-    /// From what storage found. Panics on what no log can hold: it was checked by storage.
+    /// Builds the map from recovered state. Panics if that is inconsistent, because storage has already validated it.
     pub(crate) fn recovered(previous: EntryId, starts: Vec<EntryId>, last: EntryId) -> Self {
         let mut map = Self { previous, starts: Vec::with_capacity(starts.len()), last: previous.index };
         for start in starts {
             if !map.starts.is_empty() && start.index > map.last {
-                // A run lasts to the next run's start.
+                // A run extends to the start of the next run.
                 map.last = Index(start.index.get() - 1);
             }
             map.push(start);
@@ -34,24 +34,24 @@ impl TermMap {
         map
     }
 
-    /// The entry before the first.
+    /// Returns the entry before the log's first entry.
     #[cfg(test)]
     pub(crate) const fn previous(&self) -> EntryId {
         self.previous
     }
 
-    /// The last entry; `previous` if the log is empty.
+    /// Returns the last entry, or `previous` if the log is empty.
     pub(crate) fn last(&self) -> EntryId {
         let term = self.starts.last().map_or(self.previous.term, |start| start.term);
         EntryId::new(term, self.last)
     }
 
-    /// The name of the entry at `index`; `None` outside `[previous, last]`.
+    /// Returns the id of the entry at `index`, or `None` outside `[previous, last]`.
     pub(crate) fn id_at(&self, index: Index) -> Option<EntryId> {
         if index < self.previous.index || index > self.last {
             return None;
         }
-        // Nearly every question is about the newest run.
+        // Nearly every lookup hits the newest run.
         let term = match self.starts.last() {
             Some(newest) if newest.index <= index => newest.term,
             Some(_) | None => match self.run_of(index) {
@@ -62,13 +62,13 @@ impl TermMap {
         Some(EntryId::new(term, index))
     }
 
-    /// Whether the log holds this very entry, or begins right after it.
+    /// Returns whether the log holds the entry `id` or starts right after it.
     pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.id_at(id.index) == Some(id)
     }
 
-    /// The greatest entry at or below `index` whose term is at most `term`; `None` if that would be before
-    /// `previous`. Entries above it cannot be in a log whose entry at `index` has `term`, or less.
+    /// Returns the last entry at or below `index` whose term is at most `term`, or `None` if that is before `previous`.
+    /// No later entry can be in a log whose entry at `index` has `term` or a lower one.
     pub(crate) fn floor(&self, index: Index, term: Term) -> Option<EntryId> {
         let mut candidate = self.id_at(index.min(self.last))?;
         while candidate.term > term {
@@ -90,7 +90,7 @@ impl TermMap {
         self.last = id.index;
     }
 
-    /// Drops `from` and all after it.
+    /// Removes the entries from `from` onwards.
     pub(crate) fn truncate(&mut self, from: Index) {
         assert!(from > self.previous.index, "truncation from {from} would pass the log's start");
         let keep = self.starts.partition_point(|start| start.index < from);
@@ -100,12 +100,12 @@ impl TermMap {
         }
     }
 
-    /// Drops everything through `previous`, which the log holds.
+    /// Removes the entries through `previous`, which must be in the log.
     pub(crate) fn trim(&mut self, previous: EntryId) {
         assert!(self.contains(previous), "the log is trimmed through {previous}, which it does not hold");
         let gone = self.starts.partition_point(|start| start.index <= previous.index);
         let first = previous.index.next();
-        // The run that the cut goes through begins right after the cut now.
+        // A run that spans the trim point now starts right after it.
         let begins_later = self.starts.get(gone).is_some_and(|start| start.index == first);
         let cut = gone > 0 && !begins_later && first <= self.last;
         self.starts.drain(..gone - usize::from(cut));
@@ -115,14 +115,14 @@ impl TermMap {
         self.previous = previous;
     }
 
-    /// Begins anew after `previous`.
+    /// Removes all entries and restarts the log after `previous`.
     pub(crate) fn reset(&mut self, previous: EntryId) {
         self.starts.clear();
         self.previous = previous;
         self.last = previous.index;
     }
 
-    /// How many terms have entries.
+    /// Returns the number of terms that have entries.
     pub(crate) fn runs(&self) -> usize {
         self.starts.len()
     }
@@ -136,7 +136,7 @@ impl TermMap {
 mod tests {
     use super::*;
 
-    /// The dumb twin: every entry by name.
+    /// The naive reference implementation: a list of all entry ids.
     #[derive(Clone, Debug)]
     struct Plain(Vec<EntryId>);
 
@@ -216,14 +216,14 @@ mod tests {
 
     #[test]
     #[should_panic(expected = "does not follow")]
-    fn refuses_a_gap() {
+    fn push_panics_on_an_index_gap() {
         let mut map = TermMap::recovered(EntryId::ZERO, Vec::new(), EntryId::ZERO);
         map.push(EntryId::new(Term(1), Index(2)));
     }
 
     #[test]
     #[should_panic(expected = "older term")]
-    fn refuses_a_falling_term() {
+    fn push_panics_on_a_decreasing_term() {
         let mut map = TermMap::recovered(EntryId::ZERO, Vec::new(), EntryId::ZERO);
         map.push(EntryId::new(Term(2), Index(1)));
         map.push(EntryId::new(Term(1), Index(2)));

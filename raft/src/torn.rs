@@ -1,13 +1,14 @@
-//! Elections after damage was found behind the end of a log.
+//! Election rules for a replica that found a torn tail at startup.
 //!
-//! As a rule that was a write which was not done when the power failed. It may have been entries that this replica had
-//! vouched for, and that went bad: then another one has them, and nobody may be elected without them. Say A and B vouch for entry 9,
-//! which is committed, and C has 8; all lose power, and A's entry 9 goes bad; A and C are back first, and either would elect the other.
+//! A torn tail is usually a write interrupted by a power failure, but it may be acknowledged entries that became
+//! corrupt. Another replica then has them, and no leader may be elected without them. For example, A and B acknowledge
+//! entry 9, which commits, and C has only 8. All lose power, and A's entry 9 is corrupted. If A and C restart first,
+//! either would elect the other.
 //!
-//! So until it holds all that a leader has committed, such a replica neither votes nor stands before it has heard how far each voter's
-//! log goes, and then for nobody whose log ends before another's. All ask for votes while there is no leader, and say it with that. Who
-//! does not come back is waited for no longer than [`TORN_WAIT`], and who is back and says nothing no longer than [`SILENT_WAIT`]: that
-//! replica is closed.
+//! Until it holds all entries that a leader has committed, such a replica therefore neither votes nor campaigns before
+//! it knows where every voter's log ends. It then supports only a log that is at least as up to date as all others.
+//! Without a leader, every voter campaigns and thereby reports its last entry. The replica waits at most [`TORN_WAIT`]
+//! for a node that is down, and at most [`SILENT_WAIT`] for a node that is up but silent, whose replica must be closed.
 
 use crate::limits::{SILENT_WAIT, TORN_WAIT};
 use crate::raft::Raft;
@@ -15,14 +16,14 @@ use alloc::collections::BTreeMap;
 use raftline_proto::ids::{EntryId, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// What such a replica waits for.
+/// The information that a replica with a torn tail collects before it takes part in an election.
 #[derive(Debug)]
 pub(crate) struct Torn {
-    /// Since when there is no leader.
+    /// The time of startup, or of the last contact with a leader.
     since: Monotonic,
-    /// Where the others' logs end, as they said themselves, and when they said so last.
+    /// The last entry that each peer reported, with the time of its latest report.
     ends: BTreeMap<NodeId, (Monotonic, EntryId)>,
-    /// When nodes came back since.
+    /// When each node last came up after `since`.
     back: BTreeMap<NodeId, Monotonic>,
 }
 
@@ -31,12 +32,13 @@ impl Torn {
         Self { since, ends: BTreeMap::new(), back: BTreeMap::new() }
     }
 
-    /// There is a leader. Should it go before it has sent the rest, logs may end elsewhere by then.
+    /// Discards the collected reports on contact with a leader. If that leader fails before this replica has caught up,
+    /// the other logs may have changed.
     pub(crate) fn hear_leader(&mut self, now: Monotonic) {
         *self = Self::new(now);
     }
 
-    /// Whether nothing speaks against a log that ends with `last`, as far as this voter is concerned.
+    /// Returns whether `voter` is no obstacle to electing a log that ends with `last`.
     fn allows(&self, now: Monotonic, last: EntryId, voter: NodeId, is_up: bool) -> bool {
         let heard = self.ends.get(&voter);
         if let Some((_, end)) = heard.filter(|(at, _)| now < *at + SILENT_WAIT) {
@@ -51,21 +53,21 @@ impl Torn {
 }
 
 impl Raft {
-    /// A node answers again.
+    /// Records when a peer's node came up.
     pub(crate) fn hear_back(&mut self, now: Monotonic, node: NodeId) {
         if let Some(torn) = &mut self.waits_torn {
             torn.back.insert(node, now);
         }
     }
 
-    /// Somebody asks for votes, and says where its log ends.
+    /// Records the last entry from a peer's vote or pre-vote request.
     pub(crate) fn hear_end(&mut self, now: Monotonic, from: NodeId, last: EntryId) {
         if let Some(torn) = &mut self.waits_torn {
             torn.ends.insert(from, (now, last));
         }
     }
 
-    /// Whether this replica may help to elect one whose log ends with `last`.
+    /// Returns whether this replica may help to elect a candidate whose log ends with `last`.
     pub(crate) fn may_elect(&self, now: Monotonic, last: EntryId) -> bool {
         let Some(torn) = &self.waits_torn else { return true };
         let mut others = self.membership().electors().filter(|voter| *voter != self.config.node);

@@ -1,5 +1,5 @@
-//! Leadership transfer: the leader takes no proposals, waits until the target has everything, and asks
-//! it to campaign at once. If the target does not take over within an election timeout, it goes on leading.
+//! Leadership transfer. The leader rejects proposals, waits until the target has all entries, and asks it to campaign
+//! immediately. If the target does not take over within an election timeout, the leader resumes.
 
 use crate::election::Transfer;
 use crate::raft::{Raft, RoleState};
@@ -8,18 +8,18 @@ use alloc::vec::Vec;
 use raftline_proto::ids::{NodeId, Term};
 use raftline_proto::time::Monotonic;
 
-/// A hand-over under way.
+/// A leadership transfer in progress.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HandOver {
     pub(crate) to: NodeId,
-    /// When it is given up.
+    /// When the transfer is abandoned.
     pub(crate) deadline: Monotonic,
     /// Whether the target was asked to campaign.
     asked: bool,
 }
 
 impl Raft {
-    /// To whom leadership is being handed, if it is.
+    /// Returns the target of the leadership transfer in progress, if any.
     #[must_use]
     pub fn transferring(&self) -> Option<NodeId> {
         match &self.state {
@@ -28,15 +28,15 @@ impl Raft {
         }
     }
 
-    /// Begins to hand over, to `to` or to the best placed voter. Without effect if this replica does not lead, if a
-    /// hand-over is under way, or if the target is unsuitable: [`Self::transferring`] tells.
+    /// Starts a transfer to `to`, or to the most up-to-date voter. Does nothing if this replica is not the leader, a
+    /// transfer is in progress, or the target is unsuitable. [`Self::transferring`] shows whether it started.
     pub(crate) fn on_transfer(&mut self, now: Monotonic, to: Option<NodeId>, outputs: &mut Vec<Output>) {
         let membership = self.log.membership();
         let RoleState::Leader(leading) = &mut self.state else { return };
         if leading.hand_over.is_some() {
             return;
         }
-        // Who is on its way out would have to hand over again.
+        // An outgoing voter would have to transfer leadership again.
         let suits = |node: NodeId, alive: bool| alive && membership.data_voters().any(|voter| voter == node);
         let target = match to {
             Some(node) => leading.progress(node).filter(|progress| suits(progress.node, progress.alive)),
@@ -59,7 +59,7 @@ impl Raft {
         }
     }
 
-    /// Asks the target to campaign once it has everything, on stable storage: then it can win.
+    /// Asks the target to campaign once all entries are durable on it, so that it can win.
     pub(crate) fn advance_transfer(&mut self, outputs: &mut Vec<Output>) {
         let last = self.log.last().index;
         let RoleState::Leader(leading) = &mut self.state else { return };
@@ -73,7 +73,7 @@ impl Raft {
         }
     }
 
-    /// The leader wants this replica to take over.
+    /// Handles the leader's request to campaign immediately.
     pub(crate) fn on_timeout_now(
         &mut self,
         now: Monotonic,
@@ -81,8 +81,8 @@ impl Raft {
         term: Term,
         outputs: &mut Vec<Output>,
     ) {
-        // One that comes late, after the hand-over was given up, is obeyed: it costs an election and no safety, as
-        // the vote is asked for like any other. One of an older term, or from somebody who does not lead, is not.
+        // A late request from an abandoned transfer is obeyed. It costs an election but is safe, because the votes
+        // follow the usual rules. A request from an older term or a non-leader is ignored.
         let from_leader = term == self.hard_state.term && self.leader == Some(from);
         if from_leader
             && matches!(self.state, RoleState::Follower(_))

@@ -1,140 +1,142 @@
-//! What goes into and comes out of the engine.
+//! The engine's inputs, outputs and messages.
 
 use alloc::boxed::Box;
 use alloc::vec::Vec;
 use core::fmt;
 use raftline_proto::ids::{EntryId, HardState, Index, Membership, NodeId, Offset, Term};
 
-/// An entry as the engine sees it.
+/// A log entry without its payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
     pub id: EntryId,
-    /// Its size in the log, header and payload.
+    /// The entry's size in the log, including header and payload.
     pub entry_bytes: u64,
-    /// The membership it carries, if it is a membership entry.
+    /// The new membership, if this is a membership entry.
     pub membership: Option<Membership>,
 }
 
-/// Where a log starts, after its prefix was trimmed away.
+/// The start of a log whose prefix may have been trimmed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LogStart {
-    /// The entry before the log's first; [`EntryId::ZERO`] if nothing was ever trimmed.
+    /// The entry before the log's first entry, or [`EntryId::ZERO`] if the log was never trimmed.
     pub previous: EntryId,
-    /// The offset of the log's first record. The engine only carries it along.
+    /// The offset of the log's first record. The engine only passes it through.
     pub offset: Offset,
 }
 
-/// Counts, within one term of leadership, how often a leader has asked whether it still leads; 0 is before it ever did.
-/// Whoever answers an append tells the latest round that he has heard of in this term.
+/// The number of a leadership confirmation round within one term; 0 means none yet. An append reply carries the latest
+/// round that the follower has received in this term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Round(pub u64);
 
-/// What happened to the group.
+/// An event that the driver passes to the engine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input<'a> {
     /// [`crate::Raft::deadline`] may have passed.
     Tick,
-    /// A peer said something. `entries` are those that came with [`Message::Append`], in index order; empty otherwise.
+    /// A message from a peer. `entries` holds the entries of a [`Message::Append`] in index order, and is otherwise
+    /// empty.
     Message {
-        /// Whose message; the transport has checked cluster, identity and incarnation.
+        /// The sender. The transport has checked its cluster, identity and incarnation.
         from: NodeId,
-        /// What it said.
         message: Message,
-        /// The entries beside an append.
+        /// The entries that accompany an append.
         entries: &'a [Entry],
     },
-    /// The log is on stable storage through this entry, as the log sees itself now (storage maps a finished sync's
-    /// position to it). An id that the term map does not hold any more is ignored.
+    /// The log is durable through this entry. Storage derives the entry from the position of a finished fsync, using
+    /// the log's current contents. An id that is no longer in the term map is ignored.
     ///
-    /// It must be mapped after every output so far was carried out, and stepped before any input that came later:
-    /// 1. (1, 8) is durable, and mapped, but its completion waits in a queue; 2. a leader of term 2 has it replaced;
-    /// 3. a leader of term 3 brings (1, 8) back, as new bytes; 4. the completion is stepped, and vouches for them.
+    /// The driver must derive the id after performing all earlier outputs, and pass it before any later input.
+    /// Otherwise:
+    /// 1. (1, 8) is durable and its id is derived, but the completion waits in a queue.
+    /// 2. A leader of term 2 replaces the entry.
+    /// 3. A leader of term 3 sends (1, 8) again, which is written as new bytes.
+    /// 4. The completion is processed and marks these unsynced bytes as durable.
     LogDurable {
         /// The last durable entry.
         last: EntryId,
     },
-    /// This hard state, and every earlier one, is on stable storage.
+    /// This hard state and every earlier one are durable.
     HardStateDurable {
-        /// What was saved.
+        /// The hard state that was saved.
         hard_state: HardState,
     },
-    /// An [`Output::Replicate`] was carried out: what really left, given the log and the byte bound.
+    /// An [`Output::Replicate`] was performed. Reports the entries actually sent, given the log and the size limit.
     Replicated(Replicated),
-    /// The log could not keep what an [`Output::Append`] or [`Output::Accept`] ordered (a full disk): it ends here.
-    /// A leader steps down; nothing that was durable is affected.
+    /// The log failed to store an [`Output::Append`] or [`Output::Accept`], for example on a full disk, and ends at
+    /// `last`. A leader steps down. Durable entries are not affected.
     AppendFailed {
         /// The last entry that the log really holds.
         last: EntryId,
     },
-    /// The peer's node answers again, or for the first time.
+    /// The peer's node became reachable, again or for the first time.
     PeerUp { node: NodeId },
-    /// The peer's node has been silent for too long, or was seen to die.
+    /// The peer's node missed its heartbeat timeout or is known to have stopped.
     PeerDown { node: NodeId },
-    /// The connection to the peer's node was made anew or its process restarted: what was in flight may be lost,
-    /// and if it led this group it may not any more.
+    /// The peer's node reconnected or restarted. Messages in flight may be lost, and the peer may no longer be the
+    /// leader.
     PeerReset { node: NodeId },
-    /// Hand leadership over: to this peer, or to the best placed one.
+    /// A request to transfer leadership to this peer, or to the most up-to-date one.
     Transfer { to: Option<NodeId> },
-    /// The log's prefix was trimmed away (retention): it starts here now.
+    /// Retention trimmed the log's prefix, and the log now begins at `start`.
     Trimmed { start: LogStart },
 }
 
-/// What became of an [`Output::Replicate`].
+/// The outcome of an [`Output::Replicate`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplicateOutcome {
-    /// It was handed to the transport.
+    /// The message was handed to the transport.
     Sent,
-    /// The transport's queue to that peer is full: try again on the next resend deadline.
+    /// The transport's queue to the peer is full. The engine retries after a backoff.
     Busy,
-    /// The log's first entry is later than `from`: the follower has to start anew at the log's start.
+    /// The entry `from` was trimmed, so the follower has to restart at the log's start.
     Trimmed,
 }
 
-/// What left for a follower.
+/// The driver's report of an append to a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Replicated {
     pub to: NodeId,
-    /// The term it was ordered in; stale ones are dropped.
+    /// The term of the order. Reports from another term are ignored.
     pub term: Term,
-    /// The first entry asked for.
+    /// The first entry that was requested.
     pub from: Index,
-    /// One past the last entry that left; equal to `from` if none did.
+    /// One past the last entry sent, or `from` if none was sent.
     pub up_to: Index,
-    /// Size of what left.
+    /// The total size of the entries sent.
     pub bytes: u64,
-    /// What became of it.
+    /// Whether the message was sent, and if not, why.
     pub outcome: ReplicateOutcome,
 }
 
-/// What the driver must do, in order.
+/// An action for the driver. Actions must be performed in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Make this hard state durable and answer [`Input::HardStateDurable`].
+    /// Make this hard state durable, then reply with [`Input::HardStateDurable`].
     SaveHardState(HardState),
-    /// Append this entry as the leader, and start making it durable. The driver knows the payload: it is the proposal
-    /// just made, the no-op, or the membership named here.
+    /// Append this entry as the leader, and start making it durable. The driver supplies the payload: the proposal just
+    /// submitted, a no-op, or the entry's membership.
     Append(Entry),
-    /// Append the entries beside the message being stepped, without the first `skip`, and start making them durable.
+    /// Append the current message's entries except the first `skip`, and start making them durable.
     Accept {
-        /// How many leading entries the log holds already.
+        /// The number of leading entries that the log already holds.
         skip: usize,
     },
-    /// Cut the log so that `from` and all after it are gone. Always before an `Accept` of the same step.
+    /// Remove the entries from `from` onwards. Always precedes the `Accept` of the same step.
     Truncate {
-        /// The first entry to go. Invariant: above the commit index.
+        /// The first entry to remove. Invariant: above the commit index.
         from: Index,
     },
-    /// Throw the whole log away and begin anew at `start`: everything before it was committed and then trimmed
-    /// by the leader. Once that is durable, answer [`Input::LogDurable`] with `start.previous`, or with a later entry
-    /// that is durable too.
+    /// Discard the whole log and restart it at `start`. The leader has committed and trimmed all earlier entries. Once
+    /// the reset is durable, reply with [`Input::LogDurable`] for `start.previous` or a later durable entry.
     Reset {
         /// Where the new log starts.
         start: LogStart,
-        /// The membership in force there, as [`Recovered::start_membership`].
+        /// The membership in force at `start`, as in [`Recovered::start_membership`].
         membership: Option<Box<Membership>>,
     },
-    /// Send entries `[from, up_to)` out of the log, as many whole ones as fit into `bytes_max` but at least one, with
-    /// `Append { term, previous, commit, .. }`; answer at once with [`Input::Replicated`].
+    /// Send `Append { term, previous, commit, .. }` with entries from `[from, up_to)`: as many whole entries as fit in
+    /// `bytes_max`, but at least one. Reply immediately with [`Input::Replicated`].
     Replicate {
         to: NodeId,
         /// The leader's term.
@@ -143,33 +145,33 @@ pub enum Output {
         previous: EntryId,
         /// The first entry to send.
         from: Index,
-        /// One past the last; equal to `from` for a bare probe or commit notice.
+        /// One past the last entry to send. Equals `from` for an empty probe or a commit notice.
         up_to: Index,
-        /// The window left.
+        /// The free space in the follower's byte window.
         bytes_max: u64,
         /// The leader's commit index.
         commit: Index,
-        /// Whether the follower should answer before it has synced (memory acknowledgements are awaited).
+        /// Whether the follower should also acknowledge before its fsync.
         ack: AckWanted,
-        /// The leader's latest question whether it still leads.
+        /// The leader's latest leadership confirmation round.
         round: Round,
         urgency: Urgency,
     },
     /// Send a message without entries.
     Send { to: NodeId, message: Message },
-    /// The same for an answer that is [`Urgency::Unhurried`].
+    /// Send a reply that may be delayed, as described for [`Urgency::Unhurried`].
     SendUnhurried { to: NodeId, message: Message },
-    /// The commit index moved: entries through here are committed.
+    /// The commit index advanced.
     Committed {
         /// The new commit index.
         through: Index,
     },
-    /// A majority holds entries through here at least in memory. Never below the commit index. Leaders only.
+    /// A majority holds the entries through this index, at least in memory. Never below the commit index. Leaders only.
     Received { through: Index },
-    /// A majority of the voters followed this leader after round `through` of [`crate::Raft::confirm`] had begun: nobody
-    /// of a later term can have committed anything before. Leaders only.
+    /// A majority of the voters still followed this leader after round `through` of [`crate::Raft::confirm`] began. No
+    /// leader of a later term can have committed an entry before that. Leaders only.
     Confirmed {
-        /// The latest such round.
+        /// The latest confirmed round.
         through: Round,
     },
     /// The role, the term or the known leader changed.
@@ -181,66 +183,66 @@ pub enum Output {
     },
     /// The membership in force changed (an entry was appended, replayed or truncated).
     MembershipChanged(Membership),
-    /// Something that cannot happen did; the group is to be quarantined or the process stopped.
+    /// An invariant was violated. The driver should quarantine the group or stop the process.
     Alarm(Alarm),
 }
 
-/// Whether anything waits for a message. Safety rests on neither: any message may be late.
+/// Whether a message is latency-sensitive. Safety does not depend on it, because any message may be delayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Urgency {
-    /// Its only news is a commit index, or that one was heard. It may wait for another message to the same node, for much less than
-    /// [`crate::Config::resend`].
+    /// The message only announces or acknowledges a commit index. It may wait to be sent with another message to the
+    /// same node, but for much less than [`crate::Config::resend`].
     Unhurried,
-    /// A commit, a read or an election may wait for it.
+    /// A commit, a read or an election may be waiting for the message.
     Now,
 }
 
-/// What a replica is.
+/// The part that a replica currently plays in the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Follows `leader`, or waits for one.
+    /// Follows a leader, or waits for one.
     Follower,
-    /// Asks whether it could win, without raising the term.
+    /// Collects pre-votes, without incrementing the term.
     PreCandidate,
-    /// Asks for votes.
+    /// Collects votes for its term.
     Candidate,
-    /// Leads.
+    /// Accepts proposals and replicates them.
     Leader,
 }
 
-/// Which acknowledgements a leader waits for.
+/// The acknowledgements that a leader requests from its followers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckWanted {
-    /// When durable.
+    /// One acknowledgement, when the entries are durable.
     Durable,
-    /// When held in memory, and again when durable.
+    /// One acknowledgement when the entries are in memory, and another when they are durable.
     Memory,
 }
 
-/// What replicas of a group say to each other. Identity travels beside it, in the transport's envelope.
+/// A Raft message between two replicas of a group. The transport's envelope identifies the sender.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Message {
-    /// "Could I win `term`?" Changes nobody's state.
+    /// Asks whether the sender could win `term`. Changes neither the receiver's term nor its vote.
     PreVote {
-        /// The term that would be campaigned for: the sender's plus one.
+        /// The term of the intended campaign: the sender's term plus one.
         term: Term,
         /// The sender's last entry.
         last: EntryId,
     },
     PreVoteReply {
-        /// The term asked about if granted, else the replier's term.
+        /// The requested term if granted, otherwise the replier's term.
         term: Term,
         granted: bool,
-        /// Whom the replier follows, if it refused because a leader is alive.
+        /// The replier's leader, if it rejected the request because that leader is alive.
         leader: Option<NodeId>,
     },
-    /// "Vote for me in `term`" (RequestVote).
+    /// Requests a vote in `term` (RequestVote).
     Vote {
         /// The candidate's term.
         term: Term,
         /// The candidate's last entry.
         last: EntryId,
-        /// Whether the old leader asked for this election: then live leaders do not protect themselves.
+        /// Whether the previous leader requested this election. If so, replicas vote even though that leader is alive.
         transfer: bool,
     },
     VoteReply {
@@ -248,7 +250,7 @@ pub enum Message {
         term: Term,
         granted: bool,
     },
-    /// AppendEntries. The entries travel beside it.
+    /// AppendEntries. The entries are passed separately.
     Append {
         /// The leader's term.
         term: Term,
@@ -256,43 +258,44 @@ pub enum Message {
         previous: EntryId,
         /// The leader's commit index.
         commit: Index,
-        /// Which acknowledgements are wanted.
+        /// Whether the leader also wants an acknowledgement before the fsync.
         ack: AckWanted,
-        /// The leader's latest question whether it still leads.
+        /// The leader's latest leadership confirmation round.
         round: Round,
     },
-    /// The answer to appends, cumulative.
+    /// A cumulative reply to the appends received so far.
     AppendReply {
         /// The replier's term.
         term: Term,
-        /// What it holds.
+        /// The state of the replier's log.
         result: AppendResult,
-        /// The latest round heard of in this term: the replier followed its leader after that had begun.
+        /// The latest round received in this term. The replier still followed its leader after that round began.
         round: Round,
     },
-    /// "Campaign now, without waiting" (leadership transfer).
+    /// Asks the receiver to campaign immediately, as part of a leadership transfer.
     TimeoutNow {
         /// The leader's term.
         term: Term,
     },
-    /// "I lead this term no more": followers stop waiting for the sender.
+    /// Announces that the sender no longer leads this term, so that followers stop waiting for it.
     SteppedDown {
-        /// The term it led.
+        /// The term that the sender led.
         term: Term,
     },
-    /// "You said in this term that you have this entry on stable storage", to one whose answer says that it does not.
+    /// Reminds a follower that it vouched for `entry`, that is, acknowledged it as durable. Sent when the follower's
+    /// reply implies that it lacks the entry.
     Vouched {
         /// The leader's term.
         term: Term,
         entry: EntryId,
     },
-    /// "My log starts here: throw yours away and begin there", where the follower's log ends earlier.
+    /// Orders a follower whose log ends before the leader's start to discard its log and restart there.
     Reset {
         /// The leader's term.
         term: Term,
         /// Where the leader's log starts.
         start: LogStart,
-        /// The membership in force there; `None` from a leader that does not say it: then it is the one that the group began with.
+        /// The membership in force at `start`. If the leader omits it, the bootstrap membership applies.
         membership: Option<Box<Membership>>,
         /// The leader's commit index.
         commit: Index,
@@ -300,7 +303,7 @@ pub enum Message {
 }
 
 impl Message {
-    /// The term that it speaks of.
+    /// Returns the term that the message carries.
     #[must_use]
     pub const fn term(&self) -> Term {
         match self {
@@ -318,65 +321,65 @@ impl Message {
     }
 }
 
-/// How an append went.
+/// A follower's response to AppendEntries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendResult {
-    /// The follower's log agrees with the leader's.
+    /// The follower's log matches the leader's.
     Matched {
-        /// Durable through here.
+        /// The last matching index that is durable.
         durable: Index,
-        /// Held at least in memory through here.
+        /// The last matching index that is at least in memory.
         received: Index,
         /// The follower's commit index.
         commit: Index,
-        /// Whether it may not vote yet: see [`HardState::joining`].
+        /// Whether the follower may not vote yet. See [`HardState::joining`].
         joining: bool,
     },
     /// The follower's log does not hold `previous`.
     Rejected {
-        /// The `previous` that was refused, to tell a late reply from a fresh one.
+        /// The rejected `previous`, which distinguishes a stale reply from a fresh one.
         previous: Index,
-        /// Where to try next: the follower's log agrees with no entry after this one (its last entry before
-        /// `previous` whose term is not later than that of `previous`).
+        /// The next entry to try: the follower's last entry before `previous` whose term is not higher than that of
+        /// `previous`. No later entry can match.
         hint: EntryId,
     },
-    /// What the follower had vouched for is gone with the torn end of its log: it is to be sent again.
+    /// The follower lost acknowledged entries with its torn tail, and needs them again.
     Torn {
-        /// The last entry that it holds.
+        /// The last entry that the follower holds.
         last: EntryId,
     },
 }
 
-/// Why a proposal was not taken. The proposer may try again elsewhere or later.
+/// The reason why a proposal was rejected. The proposer may retry later or on another node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// Another node leads, or none.
+    /// This replica is not the leader.
     NotLeader {
-        /// Who leads, if known.
+        /// The leader, if known.
         leader: Option<NodeId>,
     },
-    /// Leadership is being handed over.
+    /// A leadership transfer is in progress.
     Transferring { to: NodeId },
-    /// Too many bytes or entries wait for a majority.
+    /// Too many bytes or entries are uncommitted.
     Busy,
-    /// The membership in force is not committed yet, or on its way to another one.
+    /// The membership in force is joint, or not known to be committed.
     ChangeUnderWay,
 }
 
-/// What cannot happen unless there is a bug, or a peer or disk lies.
+/// A condition that only a bug, a faulty peer or a faulty disk can cause.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Alarm {
-    /// Two leaders in one term: election safety is broken somewhere.
+    /// Two nodes claim to lead one term, which violates election safety.
     TwoLeaders {
         term: Term,
-        /// Whom we follow, or ourselves.
+        /// The leader already known for this term, possibly this replica.
         known: NodeId,
-        /// Who else claims it.
+        /// The other node that claims the term.
         other: NodeId,
     },
-    /// A leader asked us to drop a committed entry.
+    /// A leader asked this replica to truncate a committed entry.
     TruncateCommitted {
-        /// The first entry that would go.
+        /// The first entry that would be removed.
         from: Index,
         /// Our commit index.
         commit: Index,
@@ -384,103 +387,105 @@ pub enum Alarm {
     /// A follower claims entries that this leader never had.
     MatchPastEnd {
         node: NodeId,
-        /// What it claims.
+        /// The last index that the follower claims to hold.
         claimed: Index,
         /// Our last entry.
         last: Index,
     },
-    /// This replica vouched for an entry and does not hold it any more: its disk lost what it had said to be safe. It must
-    /// not help to elect anybody.
+    /// This replica's disk lost an entry that was acknowledged as durable. The replica must not take part in elections.
     Lost {
-        /// The leader that heard it vouch.
+        /// The leader that received the acknowledgement.
         leader: NodeId,
         vouched: EntryId,
-        /// Where its log ends.
+        /// The last entry in this replica's log.
         last: EntryId,
     },
-    /// Entries that this replica had vouched for, right before it stopped, have gone bad and were cut as a torn end. The leader
-    /// sends them again.
+    /// Entries that this replica acknowledged just before it stopped were corrupt, and were truncated as a torn tail.
+    /// The leader resends them.
     Torn {
-        /// The leader that heard it vouch.
+        /// The leader that received the acknowledgement.
         leader: NodeId,
         vouched: EntryId,
-        /// Where its log ends.
+        /// The last entry in this replica's log.
         last: EntryId,
     },
-    /// No term is left to campaign for: nothing raises terms this far but a peer that lies. It follows and votes still.
+    /// The term is at its maximum, which only a faulty peer can cause. The replica cannot campaign, but still follows
+    /// and votes.
     NoTermLeft {
-        /// The current term, which is the last one.
+        /// The current term, which is the maximum.
         term: Term,
     },
-    /// An append's entries are not consecutive, or their terms fall or pass the leader's.
+    /// An append's entries are not consecutive, or their terms decrease or exceed the leader's.
     MalformedAppend {
-        /// Who sent it.
+        /// The sender of the append.
         from: NodeId,
         /// The first offending entry.
         entry: EntryId,
     },
 }
 
-/// For whoever runs the cluster: what is wrong, and what to do.
+/// The text for operators: the problem and the next step.
 impl fmt::Display for Alarm {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::TwoLeaders { term, known, other } => write!(
                 formatter,
-                "nodes {known} and {other} both say that they lead in term {term}: see that no two processes run as one \
-                 node, and that no data directory is a copy"
+                "nodes {known} and {other} both claim to lead term {term}: check that each node id is used by \
+                 only one process, and that no data directory is a copy"
             ),
             Self::TruncateCommitted { from, commit } => write!(
                 formatter,
-                "a leader wants the entries from {from} on replaced, though those through {commit} are committed: some \
-                 replicas have lost acknowledged entries; look at the disks of the others"
+                "refused a leader's request to replace the entries from {from}, because the log is committed \
+                 through {commit}: other replicas have lost acknowledged entries; look at their disks for errors"
             ),
             Self::MatchPastEnd { node, claimed, last } => write!(
                 formatter,
-                "node {node} claims to hold the entries through {claimed}, and its leader has none after {last}: keep the \
-                 logs of both, this is a bug"
+                "node {node} acknowledged entries through {claimed}, but the leader's log ends at {last}: this is \
+                 a bug; keep the logs of both nodes and report it"
             ),
             Self::Lost { leader, vouched, last } => write!(
                 formatter,
-                "its disk lost entries that it had said were safe: node {leader} heard so of entry {vouched}, and the log \
-                 ends with {last}; look at the disk, and whether it keeps what is synced"
+                "the disk lost acknowledged entries: entry {vouched} was acknowledged to node {leader}, but the \
+                 log ends at {last}; look at the disk for errors, and check that it honours fsync"
             ),
             Self::Torn { leader, vouched, last } => write!(
                 formatter,
-                "its disk lost the end of what it had said was safe: node {leader} heard so of entry {vouched}, the log ended \
-                 with {last}, and the rest is being sent again; look at the disk, and whether it keeps what is synced"
+                "the disk lost the most recently acknowledged entries: entry {vouched} was acknowledged to node \
+                 {leader}, but the log ended at {last}; the missing data is being sent again; check the disk for \
+                 errors, and that it honours fsync"
             ),
             Self::NoTermLeft { term } => write!(
                 formatter,
-                "term {term} is the last one, so it cannot be elected any more: a peer has raised terms without reason"
+                "this replica can no longer be elected, because term {term} is the maximum: a faulty peer has \
+                 inflated the term"
             ),
             Self::MalformedAppend { from, entry } => write!(
                 formatter,
-                "node {from} sent entries that are not in order, at {entry}, and they were not taken: keep its log, this \
-                 is a bug"
+                "rejected entries from node {from}, because entry {entry} is out of order: this is a bug; keep \
+                 that node's log and report it"
             ),
         }
     }
 }
 
-/// What the log and the hard-state file held at start.
+/// The contents of the log and the state file at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// As saved; default if never.
+    /// The saved hard state, or the default if none was saved.
     pub hard_state: HardState,
-    /// The term in which the group was settled last, if a replica of this node left it once: one that comes back begins after that. Nothing
-    /// that was on its way to or from the earlier one counts then.
+    /// If this node once had a replica that left the group: the term in which the group's membership last settled. The
+    /// new replica starts in the next term, which invalidates all messages to or from the old one.
     pub left: Option<Term>,
-    /// Where the log starts; default if nothing was ever trimmed.
+    /// The start of the log, or the default if it was never trimmed.
     pub start: LogStart,
-    /// The membership in force where the log starts, if it was trimmed; `None`: the one that the group began with.
+    /// The membership in force at the start of a trimmed log. `None` means the bootstrap membership.
     pub start_membership: Option<Membership>,
-    /// The first index of each term in the log, ascending in both.
+    /// The first entry of each term in the log, in ascending order.
     pub term_starts: Vec<EntryId>,
-    /// The last entry, equal to `start.previous` if the log is empty. All of it is durable.
+    /// The last entry, or `start.previous` if the log is empty. The whole log is durable.
     pub last: EntryId,
-    /// Whether damage followed the last entry. As a rule that was a write which was not done; it may have been entries that
-    /// went bad right after they were vouched for.
+    /// Whether invalid data followed the last entry. This is usually an incomplete write, but may be entries that
+    /// became corrupt right after they were acknowledged.
     pub torn: bool,
     /// An index known to be committed, at most `last`; zero if unknown.
     pub commit_hint: Index,

@@ -1,4 +1,4 @@
-//! What can be seen of the engine from outside.
+//! Read-only accessors for the engine's state.
 
 use crate::progress::Phase;
 use crate::raft::{Raft, RoleState};
@@ -6,32 +6,32 @@ use crate::types::{LogStart, Role};
 use raftline_proto::ids::{EntryId, HardState, Index, Membership, NodeId, Term};
 use raftline_proto::time::Monotonic;
 
-/// What a leader knows of one peer.
+/// A leader's view of one peer's replication progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerView {
     pub node: NodeId,
-    /// Whether its node answers.
+    /// Whether the peer's node is up.
     pub alive: bool,
-    /// Known durable there through this entry.
+    /// The last index known to be durable on the peer.
     pub matched: Index,
-    /// Known to be held there at least in memory.
+    /// The last index that the peer is known to hold, at least in memory.
     pub received: Index,
     /// The next entry to send.
     pub next: Index,
-    /// The commit index that it last told.
+    /// The commit index that the peer last reported.
     pub commit: Index,
     /// Bytes sent and not acknowledged.
     pub in_flight_bytes: u64,
-    /// Whether entries are sent ahead of acknowledgements; if not, where its log agrees is being found out.
+    /// True if entries are pipelined, and false while the leader probes for the last matching entry.
     pub streaming: bool,
-    /// Since when it has been asked without any answer.
+    /// The send time of the oldest append since the peer's last reply.
     pub asked_since: Option<Monotonic>,
-    /// Rejections, and waits that ran out, since it last acknowledged something new.
+    /// The number of rejections and resend timeouts since the peer last made progress.
     pub consecutive_errors: u16,
 }
 
 impl Raft {
-    /// This replica's role.
+    /// Returns this replica's current role.
     #[must_use]
     pub const fn role(&self) -> Role {
         match self.state {
@@ -42,67 +42,67 @@ impl Raft {
         }
     }
 
-    /// The current term.
+    /// Returns the current term.
     #[must_use]
     pub const fn term(&self) -> Term {
         self.hard_state.term
     }
 
-    /// The current term and vote, saved or on the way there.
+    /// Returns the current term and vote, which may not be durable yet.
     #[must_use]
     pub const fn hard_state(&self) -> HardState {
         self.hard_state
     }
 
-    /// Who leads, as far as is known here.
+    /// Returns the leader, if this replica knows one.
     #[must_use]
     pub const fn leader(&self) -> Option<NodeId> {
         self.leader
     }
 
-    /// Committed through here.
+    /// Returns the commit index.
     #[must_use]
     pub const fn commit(&self) -> Index {
         self.commit
     }
 
-    /// The last entry here.
+    /// Returns the last entry of this replica's log.
     #[must_use]
     pub fn last(&self) -> EntryId {
         self.log.last()
     }
 
-    /// On stable storage here through this entry.
+    /// Returns the last index that is fsynced on this replica.
     #[must_use]
     pub const fn durable(&self) -> Index {
         self.log.durable()
     }
 
-    /// Where the log starts.
+    /// Returns the start of the log.
     #[must_use]
     pub const fn start(&self) -> LogStart {
         self.log.start()
     }
 
-    /// The name of the entry at `index`, if the log has it (or begins right after it).
+    /// Returns the id of the entry at `index`, if the log holds it or starts right after it.
     #[must_use]
     pub fn id_at(&self, index: Index) -> Option<EntryId> {
         self.log.id_at(index)
     }
 
-    /// How many terms have entries in the log: what its names cost in memory.
+    /// Returns the number of terms that have entries, which determines the memory that the term map uses.
     #[must_use]
     pub fn term_count(&self) -> usize {
         self.log.term_count()
     }
 
-    /// The membership in force.
+    /// Returns the membership in force.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         self.log.membership()
     }
 
-    /// Whether nothing is under way: no timer, nothing withheld, nothing unsynced.
+    /// Returns whether no timer is running and the log and hard state are durable.
     #[must_use]
     pub fn idle(&self) -> bool {
         self.deadline().is_none()
@@ -110,13 +110,13 @@ impl Raft {
             && self.log.durable() == self.log.last().index
     }
 
-    /// Whether the node answers, as last heard through `Input::PeerUp` and its like.
+    /// Returns whether the node is up, according to the last `Input::PeerUp`, `PeerReset` or `PeerDown`.
     #[must_use]
     pub fn is_up(&self, node: NodeId) -> bool {
         self.up.binary_search(&node).is_ok()
     }
 
-    /// A majority holds entries through here at least in memory, as a leader knows; elsewhere the commit index.
+    /// Returns the last index that a majority holds at least in memory. A non-leader returns the commit index.
     #[must_use]
     pub fn received(&self) -> Index {
         match &self.state {
@@ -125,7 +125,7 @@ impl Raft {
         }
     }
 
-    /// What a leader knows of its peers, sorted by node; empty elsewhere.
+    /// Returns the leader's view of its peers, sorted by node id. Empty on a non-leader.
     pub fn peers(&self) -> impl Iterator<Item = PeerView> + '_ {
         let peers = match &self.state {
             RoleState::Leader(leading) => leading.peers(),

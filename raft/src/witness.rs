@@ -1,10 +1,13 @@
-//! Witnesses: voters that keep terms and headers, no records, and never lead (docs/decisions/0027).
+//! Witnesses: voters that store terms and entry headers but no records, and never lead (docs/decisions/0027).
 //!
-//! Raft's rules hold as they are. Three are added, for a group in which a witness votes:
+//! Raft's rules apply unchanged. A group with a voting witness adds three rules for its data voters, which store
+//! records:
 //!
-//! 1. An entry is committed only when all voters with records hold it, too.
-//! 2. A witness is sent only what these hold. Were it ahead of one, it would refuse that one its vote when the leader is gone.
-//! 3. One that keeps the others waiting for too long becomes a learner. Nothing is committed without it before that change is.
+//! 1. An entry commits only when all data voters hold it too.
+//! 2. A witness receives only entries that all data voters hold. If it were ahead of one, it would deny that voter its
+//!    vote after the leader fails.
+//! 3. A data voter that delays commits for too long is demoted to a learner. No entry commits without it until the
+//!    demotion has committed.
 
 use crate::raft::{Raft, RoleState};
 use crate::types::Output;
@@ -13,11 +16,11 @@ use raftline_proto::entry::HEADER_BYTES;
 use raftline_proto::ids::{Index, Membership, NodeId};
 use raftline_proto::time::Monotonic;
 
-/// An entry that not all voters with records hold.
+/// An entry that some data voters do not hold yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Lag {
     index: Index,
-    /// Until when they are waited for; `None` once that has passed.
+    /// The end of the wait for those voters, or `None` once it has passed.
     pub(crate) deadline: Option<Monotonic>,
 }
 
@@ -26,14 +29,15 @@ impl Raft {
         self.membership().witnesses.contains(&self.config.node)
     }
 
-    /// Rule 1: how much may be committed of what a majority holds.
+    /// Applies rule 1: caps `agreed`, the index that a majority holds, at the index that all data voters hold.
     pub(crate) fn held_with_records(&self, agreed: Index) -> Index {
         let held = self.held_by_data_voters(self.membership()).map_or(agreed, |held| held.min(agreed));
         let before = self.log.membership_before().filter(|_| held < self.log.membership_index());
         before.and_then(|before| self.held_by_data_voters(before)).map_or(held, |before| before.min(held))
     }
 
-    /// Rules 2 and 3, before a leader sends: gives the last entry that a witness may be sent, if there is a limit.
+    /// Applies rules 2 and 3 before the leader sends. Returns the last entry that a witness may receive, if there is a
+    /// limit.
     pub(crate) fn await_data_voters(&mut self, now: Monotonic, outputs: &mut Vec<Output>) -> Option<Index> {
         let (held, last) = (self.held_by_data_voters(self.membership()), self.log.last().index);
         let RoleState::Leader(leading) = &mut self.state else { return None };
@@ -50,7 +54,8 @@ impl Raft {
         else {
             return Some(held);
         };
-        // For a change of members Raft's own commit is enough: a majority holds the last one, and an entry of this term.
+        // Raft's ordinary commit rule suffices to start a membership change: a majority holds the last membership and
+        // an entry of this term.
         if agreed >= self.log.membership_index() && agreed > Index::ZERO {
             self.append_own(
                 now,
@@ -62,7 +67,8 @@ impl Raft {
         None
     }
 
-    /// What all voters with records hold; `None` if no witness votes, or this replica does not lead.
+    /// Returns the last index that all data voters hold, or `None` if no witness votes or this replica is not the
+    /// leader.
     fn held_by_data_voters(&self, membership: &Membership) -> Option<Index> {
         let RoleState::Leader(leading) = &self.state else { return None };
         membership.witnesses.iter().find(|node| membership.is_voter(**node))?;
@@ -71,7 +77,7 @@ impl Raft {
     }
 }
 
-/// The next membership on the way to one in which `node` is a learner. A change that is under way ends first.
+/// Returns the next membership on the way to demoting `node` to a learner. A change in progress is completed first.
 fn step_without(current: &Membership, node: NodeId) -> Membership {
     let mut next = Membership { outgoing: Vec::new(), ..current.clone() };
     if !current.is_joint() {
@@ -83,5 +89,5 @@ fn step_without(current: &Membership, node: NodeId) -> Membership {
     next
 }
 
-/// So many of the longest election timeouts a voter with records is waited for: 4.5 s by default.
+/// How many maximum election timeouts the leader waits for a lagging data voter: 4.5 s by default.
 const PATIENCE_TIMEOUTS: u32 = 5;

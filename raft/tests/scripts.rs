@@ -1,8 +1,8 @@
-//! Conversations of a small group as text: `raft/tests/scripts/*.txt`.
+//! Runs the scripted scenarios in `raft/tests/scripts/*.txt`.
 //!
-//! A line that begins with `> ` is a command; the lines after it are everything that it led to. Comments and blank
-//! lines stay. `REWRITE=1 cargo test -p raftline-raft --test scripts` writes what happens now into the files:
-//! read the difference before you commit it. The commands are described in `script/stage.rs`.
+//! A line that starts with `> ` is a command, and the indented lines after it are its expected output. `REWRITE=1 cargo
+//! test -p raftline-raft --test scripts` replaces the expected output with the actual output, and keeps comments and
+//! blank lines. Review the diff before you commit it. `script/stage.rs` describes the commands.
 #![allow(clippy::unwrap_used, reason = "a test may panic where it will")]
 
 #[path = "support/mod.rs"]
@@ -27,7 +27,7 @@ fn scripts() -> Vec<PathBuf> {
     paths
 }
 
-/// The script with what its commands lead to now.
+/// Runs the script and returns its text with the actual output of each command.
 fn play(script: &str) -> String {
     let mut stage = Stage::default();
     let mut played = String::new();
@@ -43,7 +43,7 @@ fn play(script: &str) -> String {
             }
             in_outcome = true;
         } else if in_outcome && line.starts_with("  ") {
-            // The outcome as it was expected.
+            // Skip the expected output.
         } else {
             in_outcome = false;
             played.push_str(line);
@@ -53,7 +53,7 @@ fn play(script: &str) -> String {
     played
 }
 
-/// The first line in which two texts differ, with what comes before it.
+/// Describes the first line in which two texts differ, with context.
 fn difference(expected: &str, found: &str) -> String {
     let (expected, found): (Vec<&str>, Vec<&str>) = (expected.lines().collect(), found.lines().collect());
     let same = expected.iter().zip(&found).take_while(|(expected, found)| expected == found).count();
@@ -63,7 +63,7 @@ fn difference(expected: &str, found: &str) -> String {
 }
 
 #[test]
-fn conversations() {
+fn every_script_produces_its_expected_output() {
     let rewrite = std::env::var("REWRITE").is_ok();
     let mut failures = Vec::new();
     let scripts = scripts();
@@ -85,9 +85,10 @@ fn conversations() {
     assert!(failures.is_empty(), "REWRITE=1 accepts what is found.\n\n{}", failures.join("\n"));
 }
 
-/// After each command of each script, on each replica, with each fault. What is said then differs, so only the invariants are looked at.
+/// Injects each fault on each replica after each command of each script. The output then differs, so only the
+/// invariants are checked.
 #[test]
-fn every_conversation_is_safe_and_comes_right_under_every_disk_fault() {
+fn every_script_is_safe_and_recovers_under_every_disk_fault() {
     let mut runs = BTreeMap::new();
     for path in scripts() {
         let script = fs::read_to_string(&path).unwrap();
@@ -121,5 +122,5 @@ fn every_conversation_is_safe_and_comes_right_under_every_disk_fault() {
     assert!(runs.len() == 2 * DiskFault::ALL.len() && runs.values().all(|count| *count > 500));
 }
 
-/// For so many commands a disk stays full or slow.
+/// The number of commands for which a disk stays full or slow.
 const FAULT_COMMANDS: usize = 4;

@@ -1,7 +1,7 @@
-//! Every message and every state of a single replica that the search has met, each kept once.
+//! Interns every message and single-replica state that the search has seen.
 //!
-//! Millions of states of the group are made of far fewer states of replicas. The engine is a pure function, so it runs once for
-//! each pair of state and step, and the result is remembered. An engine is never copied: it is built again from its steps.
+//! Millions of group states are built from far fewer replica states. The engine is a pure function, so it runs once per
+//! pair of state and step, and the result is cached. An engine is never cloned: it is rebuilt by replaying its steps.
 
 use crate::network::Network;
 use crate::node::{Node, Step, has_unsynced, place};
@@ -14,9 +14,9 @@ use raftline_raft::types::{Output, Role};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 
-/// What the search sees of one replica.
+/// The parts of a replica's state that the search inspects.
 pub struct NodeState {
-    /// Covers the whole engine and disk, not only the fields here.
+    /// A hash of the whole engine and disk, not only of the fields here.
     pub fingerprint: u64,
     pub id: NodeId,
     pub role: Role,
@@ -24,30 +24,30 @@ pub struct NodeState {
     pub leader: Option<NodeId>,
     pub commit: Index,
     pub has_timer: bool,
-    /// Unsynced writes included.
+    /// The log, including unsynced writes.
     pub log: Log,
     pub unsynced_count: usize,
     pub unsaved_count: usize,
-    /// One way from an empty disk to this state.
+    /// One sequence of steps that leads from an empty disk to this state.
     steps: Vec<Step>,
 }
 
-/// What a step led to.
+/// The result of one step on one replica.
 pub struct Transition {
     pub after: Arc<NodeState>,
     pub sent: Network,
-    /// One [`Situation::bit`] for each that the step brought about.
+    /// One [`Situation::bit`] for each situation that the step caused.
     pub situations: u8,
     /// The text of an alarm or of a failed assertion.
     pub failure: Option<Arc<str>>,
 }
 
-/// Valid for one scenario.
+/// The interned messages, states and transitions of one scenario.
 #[derive(Default)]
 pub struct Catalog {
-    /// In the order in which they were first sent.
+    /// All messages, in the order in which they were first sent.
     pub wires: Vec<Wire>,
-    /// For each replica, the messages of `wires` that go to it.
+    /// For each replica, the messages in `wires` that are addressed to it.
     pub addressed_to: [Network; 3],
     states: HashMap<u64, Arc<NodeState>>,
     transitions: HashMap<(u64, Step), Transition>,
@@ -58,7 +58,7 @@ impl Catalog {
         self.states.len()
     }
 
-    /// The state that `node` is in after `steps`, shared with every other way to it.
+    /// Returns the interned state of `node`, which it reached through `steps`.
     pub fn state(&mut self, node: &Node, steps: Vec<Step>) -> Arc<NodeState> {
         let (fingerprint, raft, disk) = (node.fingerprint(), &node.replica.raft, &node.replica.disk);
         let state = self.states.entry(fingerprint).or_insert_with(|| {
@@ -79,7 +79,7 @@ impl Catalog {
         Arc::clone(state)
     }
 
-    /// Runs the engine only if it has not taken this step from this state before.
+    /// Returns the result of `step` in state `before`. Runs the engine only on a cache miss.
     pub fn transition(&mut self, before: &Arc<NodeState>, step: Step, scenario: &Scenario) -> &Transition {
         let key = (before.fingerprint, step);
         if !self.transitions.contains_key(&key) {
@@ -97,7 +97,7 @@ impl Catalog {
         let loses = step == Step::Crash && has_unsynced(&node.replica.disk);
         if let Err(panic) = catch_unwind(AssertUnwindSafe(|| node.take(step, scenario, &self.wires))) {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
-            let failure = Some(text.unwrap_or("a panic without a text").into());
+            let failure = Some(text.unwrap_or("a panic without a message").into());
             return Transition {
                 after: Arc::clone(before),
                 sent: Network::default(),
@@ -138,7 +138,7 @@ fn situations_of(output: &Output, after: &NodeState) -> u8 {
         Output::Committed { through } if after.role == Role::Leader => {
             let change = match after.log.get(*through).and_then(|stored| stored.entry.membership.as_ref()) {
                 Some(membership) if membership.is_joint() => Situation::Joint.bit(),
-                // The group begins without learners.
+                // The group starts without learners, so a learner proves that the change completed.
                 Some(membership) if !membership.learners.is_empty() => Situation::Settled.bit(),
                 _ => 0,
             };

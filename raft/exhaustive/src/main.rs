@@ -1,11 +1,11 @@
-//! A model check of the real Raft engine: stateright tries every order of events for three replicas, to a depth.
+//! Model-checks the real Raft engine: stateright tries every order of events for three replicas, up to a depth.
 //!
-//! Without arguments every scenario runs. `NAME` runs one of them, and `NAME DEPTH` runs it to another depth. The exit
-//! status is 1 if a property is broken, or if a scenario does not reach a situation that it is meant to reach.
-//! docs/testing.md has the figures, and says what the model leaves out.
+//! Without arguments, every scenario runs. `NAME` runs one scenario, and `NAME DEPTH` overrides its depth. The exit
+//! status is 1 if a property is violated, or if a scenario misses a situation that it must reach. docs/testing.md has
+//! the figures and lists the limits of the model.
 //!
-//! In reading order: `scenarios` (where a search begins, and its bounds), `model` (the group and its network), `safety`
-//! (what must hold), `node` (what a step does to one replica), `catalog` (the states of replicas), `network`, `script`, `trace`.
+//! Reading order: `scenarios` (initial states and bounds), `model` (the group and its network), `safety` (the
+//! properties), `node` (steps of one replica), `catalog` (interned replica states), `network`, `script`, `trace`.
 
 mod catalog;
 mod model;
@@ -33,7 +33,7 @@ fn main() -> ExitCode {
         eprintln!("expected [NAME [DEPTH]], found {arguments:?}; the names are: {names}");
         return ExitCode::from(2);
     };
-    // An assertion of the engine may fail on thousands of paths before the search stops.
+    // Print only the first panic: an engine assertion may fail on thousands of paths before the search stops.
     let (print, once) = (std::panic::take_hook(), Once::new());
     std::panic::set_hook(Box::new(move |panic| once.call_once(|| print(panic))));
     if scenarios.into_iter().all(passes) { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -52,8 +52,8 @@ fn choose(arguments: &[String]) -> Option<Vec<Scenario>> {
 fn passes(scenario: Scenario) -> bool {
     #[allow(clippy::disallowed_methods, reason = "the time is only printed")]
     let began = Instant::now();
-    // With one thread the search is strictly breadth first, so it meets each state at its least depth. With more it could
-    // meet a state at the depth bound first, and never look at what follows that state.
+    // With one thread the search is strictly breadth-first, so it first sees each state at its smallest depth. With
+    // more threads it could first see a state at the depth bound and never explore its successors.
     let builder = Search::new(scenario).checker().threads(1);
     let checker = builder.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let search = checker.model();

@@ -1,9 +1,9 @@
-//! The group and its network, as stateright sees them.
+//! The stateright model of the group and its network.
 //!
-//! The network is the set of all messages ever sent. Each may arrive at any later step, any number of times, or never. So loss,
-//! duplication, reordering and partitions need no steps of their own, and only the depth bounds them.
+//! The network is the set of all messages ever sent. Each message may arrive at any later step, any number of times, or
+//! never. Loss, duplication, reordering and partitions therefore need no steps, and only the depth bounds them.
 //!
-//! More messages in such a network never rule a step out. Two shortcuts follow, and neither hides a state of the replicas:
+//! An extra message in such a network never disables a step. This allows two optimisations that hide no replica state:
 //! `Search::add_answers` and `Search::within_boundary`.
 
 use crate::catalog::{Catalog, NodeState};
@@ -20,19 +20,20 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-/// Three replicas, their messages, and what the properties must remember.
+/// One state of the model: three replicas, their messages, and the history that the properties need.
 #[derive(Clone)]
 pub struct Group {
     pub nodes: [Arc<NodeState>; 3],
     pub network: Network,
     pub history: Arc<History>,
-    /// What is left of the scenario's budget.
+    /// The unused part of the scenario's budget.
     pub budget: Budget,
     /// The text of an alarm or of a failed assertion.
     pub failure: Option<Arc<str>>,
     /// Steps since the script ended. Not part of the state's identity.
     depth: u8,
-    /// What the last step brought about. Not part of the state's identity, so a situation can be missed, but not made up.
+    /// The situations that the last step caused. Not part of the state's identity, so the search may miss a situation
+    /// but never reports a false one.
     situations: u8,
 }
 
@@ -67,7 +68,7 @@ impl Hash for Group {
 pub struct Search {
     pub scenario: Scenario,
     catalog: Mutex<Catalog>,
-    /// The networks met so far, by the hash of the rest of their state.
+    /// The networks seen so far, keyed by the hash of the rest of their state.
     networks: Mutex<HashMap<u64, Vec<Network>>>,
     is_broken: AtomicBool,
 }
@@ -86,7 +87,7 @@ impl Search {
         self.catalog.lock().expect("panics of the engine are caught")
     }
 
-    /// `None` if the step changes nothing, or leads past the scenario's last term.
+    /// Returns the group after `step`, or `None` if the step changes nothing or exceeds the scenario's last term.
     pub fn after(&self, group: &Group, id: NodeId, step: Step) -> Option<Group> {
         let mut catalog = self.catalog();
         let transition = catalog.transition(group.node(id), step, &self.scenario);
@@ -104,18 +105,19 @@ impl Search {
         Some(next)
     }
 
-    /// How many of the states differ in more than their network.
+    /// Returns the number of distinct states when networks are ignored.
     pub fn distinct_count(&self) -> usize {
         self.networks.lock().expect("no holder panics").len()
     }
 
-    /// Reports only the first violation, which has the shortest trace. Stateright would go on for a while and keep the last.
+    /// Reports only the first violation, which has the shortest trace. Stateright would continue for a while and keep
+    /// the last one.
     fn verdict(&self, group: &Group, holds: fn(&Group) -> bool) -> bool {
         holds(group) || self.is_broken.swap(true, Ordering::Relaxed)
     }
 
-    /// Adds every answer that a replica would give without changing, such as a refusal. Otherwise each subset of these answers
-    /// would make a state of its own. The answers to `answered` are in the network already.
+    /// Adds every reply that a replica would send without changing state, such as a rejection. Otherwise each subset of
+    /// these replies would be a separate state. The replies to `answered` are already in the network.
     fn add_answers(&self, group: &mut Group, mut answered: Network) {
         let mut catalog = self.catalog();
         while answered != group.network {
@@ -146,7 +148,7 @@ impl Model for Search {
             depth: 0,
             situations: 0,
         };
-        // What the script brings about does not count as reached.
+        // Situations caused by the script do not count as reached.
         let mut group = Group { situations: 0, ..script::play(self, new) };
         self.add_answers(&mut group, Network::default());
         vec![group]
@@ -181,14 +183,14 @@ impl Model for Search {
         Some(next)
     }
 
-    /// Leaves a state out if an earlier one differs only by having more messages. The earlier one is no deeper, and can take
-    /// every step that this one can.
+    /// Prunes a state if an earlier state differs only by having more messages. The earlier state is no deeper, and
+    /// allows every step that this one allows.
     fn within_boundary(&self, group: &Group) -> bool {
         let mut hasher = DefaultHasher::new();
         group.without_network().hash(&mut hasher);
         let mut networks = self.networks.lock().expect("no holder panics");
         let known = networks.entry(hasher.finish()).or_default();
-        // No step follows at the depth bound, and no property looks at the network.
+        // At the depth bound the network is irrelevant: no step follows, and no property reads it.
         let is_last = group.depth == self.scenario.depth;
         if known.iter().rev().any(|network| is_last || network.includes(&group.network)) {
             return false;
@@ -217,7 +219,7 @@ impl Model for Search {
     }
 }
 
-/// What can happen to a replica, apart from a message.
+/// Returns the enabled steps of a replica, other than receiving a message.
 fn own_steps(node: &NodeState, budget: Budget) -> impl Iterator<Item = Step> {
     let leads = node.role == Role::Leader;
     let single = [
@@ -225,7 +227,7 @@ fn own_steps(node: &NodeState, budget: Budget) -> impl Iterator<Item = Step> {
         (!leads && node.leader.is_some()).then_some(Step::SuspectLeader),
         (node.unsaved_count > 0).then_some(Step::Save),
         (budget.crashes > 0).then_some(Step::Crash),
-        // The count gives each proposal a value of its own.
+        // The remaining budget gives each proposal a distinct value.
         (leads && budget.proposals > 0).then_some(Step::Propose(budget.proposals)),
         (leads && budget.changes > 0).then_some(Step::ChangeVoters),
     ];
@@ -238,7 +240,7 @@ fn reached(situation: Situation) -> Property<Search> {
     use Situation::{Commit, Joint, LossInCrash, NextLeader, Reset, Settled, Truncation};
     let sometimes = Property::<Search>::sometimes;
     match situation {
-        NextLeader => sometimes("a leader of a further term", |_, group| {
+        NextLeader => sometimes("a leader in a later term", |_, group| {
             group.shows(NextLeader) && group.history.leaders.len() > 1
         }),
         Commit => sometimes("a commit", |_, group| group.shows(Commit)),

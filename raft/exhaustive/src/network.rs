@@ -22,7 +22,7 @@ impl Network {
         self.0.iter().zip(&other.0).all(|(ours, theirs)| theirs & !ours == 0)
     }
 
-    /// In ascending order.
+    /// Returns the message numbers in ascending order.
     pub fn numbers(self) -> impl Iterator<Item = usize> {
         self.0.into_iter().enumerate().flat_map(|(word, mut bits)| {
             std::iter::from_fn(move || {
@@ -34,5 +34,5 @@ impl Network {
     }
 }
 
-/// Different messages in one scenario, over all its paths.
+/// The maximum number of distinct messages in one scenario, over all paths.
 const MESSAGES_MAX: usize = 2048;

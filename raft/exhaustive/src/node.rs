@@ -1,4 +1,5 @@
-//! One replica with its own clock, and what each step does to it. The driver and the disk are those of the engine's tests.
+//! One replica with its own clock, and the effect of each step on it. The driver and the disk come from the engine's
+//! tests.
 
 use crate::scenarios::{Disks, Scenario};
 use crate::support::disk::Disk;
@@ -9,24 +10,24 @@ use raftline_raft::Config;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
-/// All of them vote in a new group.
+/// The three replicas, which all start as voters.
 pub const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-/// What can happen to one replica.
+/// An event that the search can apply to one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Step {
     /// The message with this number in the catalog arrives.
     Receive(usize),
-    /// The clock moves to the engine's deadline: a leader sends again, any other replica campaigns.
+    /// The clock advances to the engine's deadline: a leader resends, and any other replica campaigns.
     Timeout,
-    /// The leader's node seems down for a moment. Until then a follower neither campaigns nor votes.
+    /// The leader's node briefly appears to be down. Until then a follower neither campaigns nor votes.
     SuspectLeader,
-    /// So many of the oldest unsynced writes to the log become durable.
+    /// This number of the oldest unsynced log writes becomes durable.
     Sync(usize),
     /// The oldest unsaved hard state becomes durable.
     Save,
-    /// Everything that is not durable is lost, and the replica starts again. A crash that spares some writes is a `Sync` or
-    /// `Save` whose messages never arrive, followed by this step.
+    /// The replica loses all state that is not durable, and restarts. A crash that spares some writes is modelled as a
+    /// `Sync` or `Save` whose messages never arrive, followed by this step.
     Crash,
     /// A client proposes this value.
     Propose(u8),
@@ -40,16 +41,16 @@ pub enum Step {
 pub struct Node {
     pub replica: Replica,
     now: Monotonic,
-    /// What the last step led to.
+    /// The outputs and messages of the last step.
     pub done: Done,
 }
 
 impl Node {
-    /// With an empty disk.
+    /// Creates a replica with an empty disk.
     pub fn new(id: NodeId, scenario: &Scenario) -> Self {
         let mut config = Config::new(id, Membership::of_voters(NODES.to_vec()), 0);
         config.pre_vote = scenario.pre_vote;
-        // This range holds one value, so chance decides nothing. The search decides whose timer fires.
+        // A range with a single value removes randomness. The search chooses whose timer fires.
         config.election_timeout_max = config.election_timeout_min + Duration::from_micros(1);
         let mut replica = Replica::new(config, Disk::default(), Monotonic::ZERO);
         replica.batch_max = scenario.batch_max;
@@ -58,7 +59,7 @@ impl Node {
         node
     }
 
-    /// Panics if an assertion of the engine or the driver fails.
+    /// Applies one step. Panics if an assertion of the engine or the driver fails.
     pub fn take(&mut self, step: Step, scenario: &Scenario, wires: &[Wire]) {
         self.done = Done::default();
         match step {
@@ -77,7 +78,7 @@ impl Node {
             Step::Crash => {
                 self.replica.disk.crash(0, 0);
                 self.replica.restart(self.now);
-                // A restarted replica gives no vote for this long, which would hide a vote that it forgot.
+                // Skip the period in which a restarted replica grants no vote, because it would hide a forgotten vote.
                 self.now = self.now + self.replica.config.election_timeout_min;
                 self.connect();
             }
@@ -94,10 +95,11 @@ impl Node {
         }
     }
 
-    /// The same for two replicas that will behave alike. It hashes the derived `Debug` text, which has every private field.
+    /// Returns a hash that is equal for replicas that will behave identically. It hashes the derived `Debug` text,
+    /// which includes every private field.
     ///
-    /// Three things that decide nothing are left out: the random generator, the clock's reading (times count from now), and
-    /// how long ago the wait after a restart ended.
+    /// Three irrelevant values are excluded: the random generator, the absolute time (times count from now),
+    /// and how long ago the wait after a restart ended.
     pub fn fingerprint(&self) -> u64 {
         let text = format!("{:?}{:?}", self.replica.raft, self.replica.disk);
         let mut hasher = DefaultHasher::new();
@@ -121,7 +123,7 @@ impl Node {
         }
     }
 
-    /// A refused proposal changes nothing, so the search drops the step.
+    /// Proposes an entry. A rejected proposal changes nothing, so the search drops the step.
     fn propose(&mut self, value: u8, membership: Option<Membership>) {
         (_, self.done) = self.replica.propose(self.now, value.into(), ENTRY_BYTES, membership);
     }
@@ -133,15 +135,15 @@ impl Node {
     }
 }
 
-/// Where a replica stands in an array of three.
+/// Returns the replica's index in `NODES`.
 pub fn place(id: NodeId) -> usize {
     NODES.iter().position(|node| *node == id).expect("messages go to members only")
 }
 
-/// Whether a crash would lose something.
+/// Returns whether a crash would lose a log write or a hard state.
 pub fn has_unsynced(disk: &Disk) -> bool {
     disk.unsynced() > 0 || !disk.saving.is_empty()
 }
 
-/// Small enough that no window fills.
+/// An entry size small enough that no replication window fills.
 const ENTRY_BYTES: u64 = 100;

@@ -1,4 +1,4 @@
-//! The safety properties of the Raft paper's figure 3, and what they must remember across crashes and trims.
+//! The safety properties from Figure 3 of the Raft paper, and the history that they need across crashes and trims.
 
 use crate::catalog::NodeState;
 use crate::model::Group;
@@ -8,12 +8,12 @@ use raftline_raft::types::Role;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// What has been true at any time. No replica sees it.
+/// All leaders and commits so far on this path. Invisible to the replicas.
 #[derive(Clone, Default, PartialEq, Hash)]
 pub struct History {
-    /// Sorted, without repeats.
+    /// Every leader and its term. Sorted, without duplicates.
     pub leaders: Vec<(Term, NodeId)>,
-    /// For each index from 1 on, the first entry that any replica took for committed.
+    /// For each index from 1, the first entry that any replica considered committed.
     pub committed: Vec<Committed>,
 }
 
@@ -21,7 +21,7 @@ pub struct History {
 #[derive(Clone, PartialEq)]
 pub struct Committed {
     pub stored: Stored,
-    /// The earliest term in which a replica took it for committed.
+    /// The earliest term in which a replica considered the entry committed.
     pub term: Term,
 }
 
@@ -34,7 +34,7 @@ impl Hash for Committed {
 }
 
 impl History {
-    /// Most steps add nothing, and then the states go on sharing one history.
+    /// Adds the replica's leadership and commits. Most steps add nothing, so states keep sharing one history.
     pub fn record(history: &mut Arc<Self>, node: &NodeState) {
         if node.role == Role::Leader
             && let Err(place) = history.leaders.binary_search(&(node.term, node.id))
@@ -49,19 +49,19 @@ impl History {
                     let committed = Committed { stored: stored.clone(), term: node.term };
                     Arc::make_mut(history).committed.push(committed);
                 }
-                // A snapshot covers what nobody committed. State-machine safety reports that.
+                // A snapshot covers an entry that was never committed. `state_machine_safety` reports this.
                 (None, None) => break,
             }
         }
     }
 }
 
-/// No term has ever had two leaders.
+/// Checks that no term has ever had two leaders.
 pub fn election_safety(group: &Group) -> bool {
     group.history.leaders.windows(2).all(|pair| pair[0].0 != pair[1].0)
 }
 
-/// Two logs that hold the same term at an index are equal through that index, as far as neither is trimmed.
+/// Checks that two logs with the same term at an index are equal through that index, ignoring trimmed entries.
 pub fn log_matching(group: &Group) -> bool {
     let [first, second, third] = group.nodes.each_ref().map(|node| &node.log);
     [(first, second), (first, third), (second, third)].into_iter().all(|(ours, theirs)| {
@@ -70,7 +70,7 @@ pub fn log_matching(group: &Group) -> bool {
     })
 }
 
-/// A leader holds every entry that was committed in its term or an earlier one.
+/// Checks that a leader holds every entry that was committed in its term or an earlier one.
 pub fn leader_completeness(group: &Group) -> bool {
     group.nodes.iter().filter(|node| node.role == Role::Leader).all(|leader| {
         let mut owed = group.history.committed.iter().filter(|committed| committed.term <= leader.term);
@@ -78,8 +78,8 @@ pub fn leader_completeness(group: &Group) -> bool {
     })
 }
 
-/// No two replicas ever take different entries for committed at one index. A snapshot ends with a committed entry, and has
-/// the membership that was in force there.
+/// Checks that no two replicas ever commit different entries at one index, and that a snapshot ends at a committed
+/// entry and carries the membership in force there.
 pub fn state_machine_safety(group: &Group) -> bool {
     let through = |last: Index| {
         let entries = group.history.committed.iter().map(|committed| &committed.stored);
@@ -95,7 +95,7 @@ pub fn state_machine_safety(group: &Group) -> bool {
     })
 }
 
-/// Whether the log holds this entry, payload included, or has a snapshot in its place.
+/// Returns whether the log holds this entry with the same payload, or a snapshot that covers it.
 fn covers(log: &Log, stored: &Stored) -> bool {
     let (id, start) = (stored.entry.id, log.start.previous);
     id.index < start.index || id == start || log.get(id.index) == Some(stored)

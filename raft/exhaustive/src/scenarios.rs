@@ -1,4 +1,4 @@
-//! Where each search begins, what bounds it, and what it must reach. docs/testing.md has a table of them.
+//! The initial state, bounds and required situations of each search. docs/testing.md lists them in a table.
 
 use crate::node::NODES;
 use crate::node::Step::{ChangeVoters, Crash, Propose, SuspectLeader, Timeout};
@@ -12,41 +12,41 @@ use raftline_raft::config::PreVote;
 pub struct Scenario {
     pub name: &'static str,
     pub script: &'static [Line],
-    /// Steps after the script.
+    /// The maximum number of steps after the script.
     pub depth: u8,
     pub term_max: Term,
     pub budget: Budget,
     pub disks: Disks,
     pub pre_vote: PreVote,
-    /// Entries in one message.
+    /// The maximum number of entries in one message.
     pub batch_max: usize,
-    /// Who votes after the membership change.
+    /// The voters after the membership change.
     pub new_voters: &'static [NodeId],
-    /// The run fails unless the search itself brings each of these about.
+    /// The run fails unless the search, not the script, causes each of these situations.
     pub reaches: &'static [Situation],
 }
 
-/// How often each of these may happen on one path, in the whole group.
+/// How often each kind of event may occur on one path, across all replicas.
 #[derive(Clone, Copy, PartialEq, Hash)]
 pub struct Budget {
     pub crashes: u8,
     pub proposals: u8,
     pub changes: u8,
     pub trims: u8,
-    /// Timeouts of a leader.
+    /// Resend timeouts on a leader.
     pub resends: u8,
 }
 
 /// When a write becomes durable.
 #[derive(Clone, Copy, PartialEq)]
 pub enum Disks {
-    /// In a step of its own, so that anything can come between.
+    /// In a separate step, so that any event can come between the write and its fsync.
     Slow,
-    /// In the step that orders it. The same depth then goes about twice as far into the protocol.
+    /// In the step that issues the write. The same depth then reaches about twice as far into the protocol.
     Instant,
 }
 
-/// Something that a search must meet, or its properties would hold for lack of a chance to fail.
+/// An event that a search must reach, because its properties would otherwise hold vacuously.
 #[derive(Clone, Copy)]
 pub enum Situation {
     NextLeader,
@@ -64,7 +64,7 @@ impl Situation {
     }
 }
 
-/// In the order in which they run.
+/// All scenarios, in the order in which they run.
 pub const SCENARIOS: [Scenario; 7] =
     [FIGURE_8, ELECTIONS, FAILOVER, MEMBERSHIP, SNAPSHOT, PRE_VOTE, EVERYTHING];
 
@@ -73,7 +73,7 @@ const TWO: NodeId = NODES[1];
 const THREE: NodeId = NODES[2];
 const ONE_CRASH: Budget = Budget { crashes: 1, proposals: 0, changes: 0, trims: 0, resends: 0 };
 
-/// Two terms from empty disks. The other scenarios say how they differ from this one.
+/// Two terms, starting from empty disks. The other scenarios override fields of this one.
 const ELECTIONS: Scenario = Scenario {
     name: "elections",
     script: &[],
@@ -87,7 +87,7 @@ const ELECTIONS: Scenario = Scenario {
     reaches: &[NextLeader, Commit, Truncation, LossInCrash],
 };
 
-/// Elections as a broker holds them, which take two more steps each.
+/// Elections with pre-vote, as in a broker. Each takes two more steps.
 const PRE_VOTE: Scenario = Scenario {
     name: "pre-vote",
     depth: 11,
@@ -107,7 +107,7 @@ const EVERYTHING: Scenario = Scenario {
     ..ELECTIONS
 };
 
-/// Node 1 leads, and has just taken a proposal that no disk holds yet.
+/// Node 1 leads and has just accepted a proposal that is not durable on any disk yet.
 const FAILOVER: Scenario = Scenario {
     name: "failover",
     script: &[Take(ONE, Timeout), Converse(&NODES), Take(ONE, Propose(9))],
@@ -116,8 +116,8 @@ const FAILOVER: Scenario = Scenario {
     ..ELECTIONS
 };
 
-/// Node 1 leads, and has just proposed that node 3 vote alone. So an old and a new majority need not overlap, and the leader
-/// must hand over.
+/// Node 1 leads and has just proposed node 3 as the only voter. The old and new majorities need not overlap, and the
+/// leader must transfer leadership.
 const MEMBERSHIP: Scenario = Scenario {
     name: "membership",
     script: &[Take(ONE, Timeout), Converse(&NODES), Take(ONE, ChangeVoters)],
@@ -127,7 +127,7 @@ const MEMBERSHIP: Scenario = Scenario {
     ..ELECTIONS
 };
 
-/// Nodes 1 and 2 have committed two entries, and node 3 has heard nothing.
+/// Nodes 1 and 2 have committed two entries, and node 3 has received nothing.
 const SNAPSHOT: Scenario = Scenario {
     name: "snapshot",
     script: &[Take(ONE, Timeout), Converse(&[ONE, TWO]), Take(ONE, Propose(9)), Converse(&[ONE, TWO])],
@@ -137,7 +137,8 @@ const SNAPSHOT: Scenario = Scenario {
     ..ELECTIONS
 };
 
-/// The Raft paper's trap for a leader that commits an older term's entry by counting. It needs four terms.
+/// Figure 8 of the Raft paper, which catches a leader that commits an older term's entry by counting replicas. It needs
+/// four terms.
 const FIGURE_8: Scenario = Scenario {
     name: "figure-8",
     script: &[

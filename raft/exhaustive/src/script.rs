@@ -1,21 +1,21 @@
-//! One fixed way from empty disks to the state where a search begins. It takes the same steps as the search, and all its
-//! messages stay in the network.
+//! Runs a fixed script from empty disks to a search's initial state. The script uses the same steps as the search, and
+//! all its messages stay in the network.
 
 use crate::model::{Group, Search};
 use crate::node::Step;
 use raftline_proto::ids::NodeId;
 
-/// One instruction of a script. None counts against the depth or the budget.
+/// One instruction of a script. Instructions do not count against the depth or the budget.
 #[derive(Clone, Copy, Debug)]
 pub enum Line {
     Take(NodeId, Step),
-    /// The first replica's messages to the second arrive, unless they have arrived before.
+    /// Delivers the first replica's undelivered messages to the second replica.
     Deliver(NodeId, NodeId),
-    /// These replicas sync and talk to each other until nothing new is said.
+    /// These replicas fsync and exchange messages until the state stops changing.
     Converse(&'static [NodeId]),
 }
 
-/// The group after the scenario's script.
+/// Returns the group after running the scenario's script.
 pub fn play(search: &Search, group: Group) -> Group {
     let mut player = Player { search, group, delivered: Vec::new() };
     for line in search.scenario.script {

@@ -1,4 +1,4 @@
-//! The way to a broken property, for a person to read. An entry is written `term.index`.
+//! Prints the path to a violated property in readable form. An entry is written as `term.index`.
 
 use crate::catalog::NodeState;
 use crate::model::{Group, Search};
@@ -7,7 +7,7 @@ use crate::support::disk::Stored;
 use raftline_proto::ids::NodeId;
 use stateright::Path;
 
-/// Shows the first state, each step with what became of its replica, and the last state.
+/// Prints the first state, each step with the resulting state of its replica, and the last state.
 pub fn print(search: &Search, path: Path<Group, (NodeId, Step)>) {
     let path = path.into_vec();
     print_group("at the start", &path[0].0);

@@ -1,6 +1,6 @@
-//! Which faults a seed has, each on or off by a coin and then of random strength.
+//! Derives a run's faults from its seed. Each fault is randomly enabled and then given a random strength.
 
-/// A generator for tests: splitmix64.
+/// The splitmix64 random generator.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -21,16 +21,16 @@ impl Random {
         self.next() % bound
     }
 
-    /// True `permille` times in a thousand.
+    /// Returns true `permille` times in a thousand.
     pub fn chance(&mut self, permille: u64) -> bool {
         self.below(1000) < permille
     }
 }
 
-/// The faults of one run; rates in permille, times in µs.
+/// The faults of one run. Rates are in permille and times in µs.
 #[derive(Clone, Debug)]
 pub struct Faults {
-    /// Everything that has a duration, timeouts included, is divided by this: 10 makes for many short terms.
+    /// The divisor for all durations, including timeouts. A value of 10 gives many short terms.
     pub pace: u64,
     pub voters: u32,
     pub learners: u32,
@@ -40,16 +40,16 @@ pub struct Faults {
     pub duplicate: u64,
     /// Whether messages of one link may overtake each other.
     pub reorder: bool,
-    /// How many messages take up to `late_us`.
+    /// The rate of messages that are delayed by up to `late_us`.
     pub late: u64,
     pub late_us: u64,
     pub sync_us_max: u64,
     pub save_us_max: u64,
-    /// How often something of the following happens.
+    /// The mean interval between crashes. The other `*_every_us` fields are mean intervals too.
     pub crash_every_us: Option<u64>,
-    /// How often a new leader crashes within a moment of its election.
+    /// The rate of leaders that crash right after their election.
     pub crash_new_leader: u64,
-    /// Whether the others see at once that a process is gone (their connection is refused).
+    /// Whether peers notice a crash immediately, because their connection is refused.
     pub crash_is_seen: bool,
     pub partition_every_us: Option<u64>,
     pub full_every_us: Option<u64>,
@@ -60,9 +60,9 @@ pub struct Faults {
     pub small_batches: bool,
     pub memory_acks: bool,
     pub propose_every_us: u64,
-    /// How often the membership is changed at random, with two replicas more that may join.
+    /// The interval of random membership changes. Adds two spare replicas that may join.
     pub change_every_us: Option<u64>,
-    /// How often the replicas are wanted elsewhere, with three nodes more that they may be on.
+    /// The interval of replica reassignments. Adds three spare nodes.
     pub move_every_us: Option<u64>,
 }
 
@@ -111,20 +111,20 @@ impl Faults {
         }
     }
 
-    /// The membership changes all the time, while little else goes wrong.
+    /// Returns the seed's faults, with three initial voters and continuous membership changes.
     pub fn changing(seed: u64) -> Self {
         Self { voters: 3, change_every_us: Some(20_000), pace: 10, ..Self::draw(seed) }
     }
 
-    /// The replicas move all the time.
+    /// Returns the seed's faults, with continuous replica reassignments.
     pub fn moving(seed: u64) -> Self {
         let faults = Self::draw(seed);
         let voters = 1 + u32::try_from(seed % 3).unwrap();
         Self { voters, learners: 0, change_every_us: None, move_every_us: Some(50_000), pace: 10, ..faults }
     }
 
-    /// Five voters whose leaders crash soon after their election, one entry a message: entries of many old terms are
-    /// pending, and brought to a majority by leaders that do not live to commit one of their own.
+    /// Returns faults for five voters whose leaders crash soon after election, with one entry per message. Entries of
+    /// many old terms then reach a majority under leaders that fail before they commit an entry of their own.
     pub fn short_reigns(seed: u64) -> Self {
         Self {
             pace: 10,

@@ -1,7 +1,7 @@
-//! Whole groups under random faults, from one seed each: what must never happen, and that it comes right afterwards.
+//! Runs whole groups under seeded random faults. Checks the safety invariants, and convergence after the faults end.
 //!
-//! `RAFT_MODEL_SEEDS=10000 cargo test -p raftline-raft --test model` runs longer; `RAFT_MODEL_SEED=7` runs one seed and
-//! prints what happens.
+//! `RAFT_MODEL_SEEDS=10000 cargo test -p raftline-raft --test model` runs more seeds. `RAFT_MODEL_SEED=7` runs one seed
+//! and prints a trace.
 #![allow(clippy::unwrap_used, reason = "a test may panic where it will")]
 
 #[path = "../support/mod.rs"]
@@ -15,13 +15,13 @@ mod world;
 use faults::Faults;
 use world::World;
 
-/// Seeds of a plain `cargo test`.
+/// The number of seeds in a plain `cargo test`.
 const SEEDS: u64 = 400;
 const SHORT_REIGNS_SEEDS: u64 = 200;
 const CHANGING_SEEDS: u64 = 200;
 const MOVING_SEEDS: u64 = 300;
 
-/// Virtual time with faults, and then without.
+/// The virtual time that a run spends with faults. `CALM_US` without faults follows.
 const FAULTY_US: u64 = 12_000_000;
 const CALM_US: u64 = 12_000_000;
 
@@ -43,7 +43,7 @@ impl Drop for Announce {
 fn run(seed: u64, faults: Faults, verbose: bool) -> support::checker::Marks {
     let announce = Announce(seed);
     let mut world = World::new(seed, faults, verbose);
-    // A faster pace makes more of the same time.
+    // At a faster pace, less virtual time yields as many events.
     let scale = |us: u64| if world.pace() == 1 { us } else { us / 3 };
     let (faulty_us, calm_us) = (scale(FAULTY_US), scale(CALM_US));
     world.run_until(faulty_us);
@@ -58,7 +58,7 @@ fn run(seed: u64, faults: Faults, verbose: bool) -> support::checker::Marks {
     world.checker.marks
 }
 
-/// The seeds that were asked for, or so many; what they reached together.
+/// Runs `seeds` seeds, unless the environment overrides that. Returns the number of runs and their total coverage.
 fn campaign(seeds: u64, faults: fn(u64) -> Faults) -> (u64, support::checker::Marks) {
     if let Some(seed) = from_environment("RAFT_MODEL_SEED") {
         return (1, run(seed, faults(seed), true));
@@ -103,7 +103,7 @@ fn changing_members() {
 fn moving_replicas() {
     let (seeds, total) = campaign(MOVING_SEEDS, Faults::moving);
     eprintln!("{seeds} seeds: {total:#?}");
-    assert!(total.forgotten > 5 * seeds, "few replicas had to go: {total:#?}");
+    assert!(total.forgotten > 5 * seeds, "few replicas were removed: {total:#?}");
 }
 
 #[test]

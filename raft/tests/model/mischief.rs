@@ -1,4 +1,4 @@
-//! What goes wrong, when it is its turn.
+//! Injects crashes, partitions, full disks, trims, transfers and membership changes.
 
 use crate::support::replica::Event;
 use crate::world::{Happening, World, pairs};
@@ -33,7 +33,7 @@ impl World {
             crashed.replica.disk.commit_hint = crashed.replica.disk.commit_hint.max(commit);
         }
         let boot = crashed.boot;
-        // What it was stays visible to the checker until it starts again; it must not look like a leader.
+        // The checker still sees the crashed replica, so reset it now. It must not look like a leader.
         let left = self.placement.left(crashed.replica.config.node);
         crashed.replica.restart_after(Monotonic(self.now), left);
         let pause = self.random.below(2_500_000) / self.faults.pace;
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// `to` finds that nothing listens at a node any more.
+    /// Simulates `to` having its connection refused by the crashed node `by`.
     pub fn see_crash(&mut self, by: usize, boot: u64, to: usize) {
         let gone = !self.nodes[by].running && self.nodes[by].boot == boot && self.nodes[to].running;
         let Some((_, _, up)) = self.nodes[to].heard.get_mut(&by) else { return };
@@ -62,17 +62,17 @@ impl World {
         let count = self.nodes.len();
         match self.random.below(4) {
             0 => {}
-            // One node alone, both ways.
+            // Isolate one node in both directions.
             1 => {
                 let one = self.pick();
                 self.cut = pairs(count).filter(|(a, b)| (*a == one) != (*b == one)).collect();
             }
-            // Two sides.
+            // Split the nodes into two sides.
             2 => {
                 let sides: Vec<bool> = (0..count).map(|_| self.random.chance(500)).collect();
                 self.cut = pairs(count).filter(|(a, b)| sides[*a] != sides[*b]).collect();
             }
-            // Some directions.
+            // Cut random links in one direction.
             _ => {
                 let cut: Vec<(usize, usize)> = pairs(count).collect();
                 self.cut = cut.into_iter().filter(|_| self.random.chance(250)).collect();
@@ -112,7 +112,7 @@ impl World {
         self.again(self.faults.transfer_every_us, Happening::Transfer);
     }
 
-    /// The leader is to have any others vote and follow.
+    /// Makes the leader propose a random set of voters and learners.
     pub fn change_members(&mut self) {
         if let Some(leader) = self.leader() {
             let all = (1..=u32::try_from(self.nodes.len()).unwrap()).map(NodeId);

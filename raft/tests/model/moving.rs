@@ -1,5 +1,5 @@
-//! Replicas that move between nodes, as the cluster's coordinator has it: who is to leave keeps its copy until the group has settled
-//! without it, and then forgets all, its promises included. Later it may be asked back.
+//! Moves replicas between nodes as the controller does. A leaving replica keeps its data until the group has settled
+//! without it, and then loses all state, including its votes. It may later be added again.
 
 use crate::support::disk::Disk;
 use crate::support::replica::Event;
@@ -9,28 +9,28 @@ use raftline_proto::time::Monotonic;
 use raftline_raft::Pursuit;
 use std::collections::BTreeSet;
 
-/// Where the group's replicas are to be.
+/// The assignment of the group's replicas to nodes.
 #[derive(Clone, Debug, Default)]
 pub struct Placement {
     pub replicas: BTreeSet<NodeId>,
-    /// Those that came since the group was settled last.
+    /// The replicas added since the group last settled.
     pub joining: BTreeSet<NodeId>,
-    /// Those that may go once it is.
+    /// The replicas to delete once the group has settled.
     pub leaving: BTreeSet<NodeId>,
-    /// Those that ever went, and the term in which the group was settled last.
+    /// The nodes whose replica was ever deleted. `settled` is the term in which the group last settled.
     pub former: BTreeSet<NodeId>,
     pub settled: Term,
-    /// Everything that was ever wanted, by the number of the wish. Nodes may know of an earlier one only.
+    /// The target replicas of every assignment epoch so far. A node may know only an older epoch.
     pub wishes: Vec<BTreeSet<NodeId>>,
 }
 
 impl Placement {
-    /// Whether the node has a copy.
+    /// Returns whether the node has a replica, possibly a leaving one.
     pub fn hosts(&self, node: NodeId) -> bool {
         self.replicas.contains(&node) || self.leaving.contains(&node)
     }
 
-    /// After which term a replica on this node begins, if there was one before.
+    /// Returns the term after which a replica on this node starts, if the node had one before.
     pub fn left(&self, node: NodeId) -> Option<Term> {
         self.former.contains(&node).then_some(self.settled)
     }
@@ -41,7 +41,7 @@ impl Placement {
 }
 
 impl World {
-    /// Somebody wants the replicas elsewhere, perhaps before they are where they were wanted last.
+    /// Picks a new random assignment, sometimes before the previous one is complete.
     pub fn move_replicas(&mut self) {
         if self.placement.is_settled() || self.random.chance(200) {
             let all: Vec<NodeId> = self.nodes.iter().map(|node| node.replica.config.node).collect();
@@ -53,7 +53,7 @@ impl World {
             let before = self.placement.clone();
             let held: BTreeSet<NodeId> = before.replicas.union(&before.leaving).copied().collect();
             let coming: Vec<NodeId> = wanted.difference(&held).copied().collect();
-            self.say(|| format!("{wanted:?} are wanted, {coming:?} among them are new"));
+            self.say(|| format!("assigned to {wanted:?}, adding {coming:?}"));
             self.checker.marks.changes += 1;
             let joining = before.joining.iter().chain(&coming).copied().collect();
             let leaving = held.difference(&wanted).copied().collect();
@@ -66,12 +66,12 @@ impl World {
         self.again(self.faults.move_every_us, Happening::Move);
     }
 
-    /// Whether the node has a replica at all.
+    /// Returns whether the node has a replica. Always true in runs without reassignments.
     pub fn has_replica(&self, node: usize) -> bool {
         self.faults.move_every_us.is_none() || self.placement.hosts(self.nodes[node].replica.config.node)
     }
 
-    /// A replica without anything begins on a node that knows how its peers are.
+    /// Starts an empty replica and reports to it the peers that its node knows to be up.
     fn open(&mut self, node: usize) {
         let left = self.placement.left(self.nodes[node].replica.config.node);
         self.nodes[node].replica.restart_after(Monotonic(self.now), left);
@@ -83,7 +83,7 @@ impl World {
         }
     }
 
-    /// The node leads, perhaps: it goes on with what is wanted.
+    /// Advances the reassignment known to the node, if the node is the leader.
     pub fn pursue(&mut self, node: usize) {
         if self.faults.move_every_us.is_none() {
             return;
@@ -107,7 +107,7 @@ impl World {
         }
     }
 
-    /// The coordinator hears that this is done, and that nobody else holds the group.
+    /// Simulates the controller learning that the assignment is complete, and deletes the leaving replicas.
     pub fn settled(&mut self, wish: usize, term: Term) {
         if wish != self.placement.wishes.len() {
             return;
@@ -115,7 +115,7 @@ impl World {
         self.placement.settled = self.placement.settled.max(term);
         self.placement.joining.clear();
         for node in std::mem::take(&mut self.placement.leaving) {
-            self.say(|| format!("node {node} forgets"));
+            self.say(|| format!("node {node} deletes its replica"));
             self.checker.marks.forgotten += 1;
             self.placement.former.insert(node);
             let replica = &mut self.nodes[place(node)].replica;

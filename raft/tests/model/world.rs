@@ -1,4 +1,4 @@
-//! A group of replicas with their disks, a network and a clock, all drawn from one seed.
+//! A simulated group with disks, a network and a clock, all determined by one seed.
 
 use crate::faults::{Faults, Random};
 use crate::moving::Placement;
@@ -13,7 +13,7 @@ use raftline_raft::types::{AckWanted, Output, ReplicateOutcome, Role};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
-/// A node's sign of life goes out this often, and lapses after this long.
+/// The heartbeat interval. The next constant is the heartbeat timeout.
 const ALIVE_US: u64 = 100_000;
 const LAPSE_US: u64 = 1_000_000;
 
@@ -44,9 +44,9 @@ pub struct Node {
     pub running: bool,
     pub boot: u64,
     syncing: bool,
-    /// Per peer: when it was last heard, its boot, whether it counts as up.
+    /// Per peer: the time of its last heartbeat, its boot number, and whether it counts as up.
     pub heard: BTreeMap<usize, (u64, u64, bool)>,
-    /// How many wishes for the replicas it knows of.
+    /// The latest assignment epoch known to this node.
     pub wish: usize,
     /// The deadline that a wake-up is scheduled for.
     wake_at: Option<u64>,
@@ -61,9 +61,9 @@ pub struct World {
     heap: BinaryHeap<Reverse<(u64, u64, u64)>>,
     happenings: BTreeMap<u64, Happening>,
     sequence: u64,
-    /// Directed pairs that nothing passes.
+    /// The directed links that drop all messages.
     pub cut: BTreeSet<(usize, usize)>,
-    /// When the last message of a link arrives, where they keep their order.
+    /// The arrival time of each link's last message, used to preserve order.
     arrivals: BTreeMap<(usize, usize), u64>,
     pub calm: bool,
     value: u64,
@@ -92,7 +92,7 @@ impl World {
             .all()
             .chain(joining.map(NodeId))
             .map(|node| {
-                // Whoever joins knows no membership before a leader speaks to it.
+                // A joining replica knows no membership until a leader contacts it.
                 let is_told = node.get() <= members || faults.move_every_us.is_some();
                 let known = if is_told { membership.clone() } else { Membership::default() };
                 let mut config = Config::new(node, known, random.next());
@@ -243,7 +243,7 @@ impl World {
                     self.restart(node);
                 }
             }
-            // Whatever was scheduled before the calm.
+            // Ignore faults and proposals that were scheduled before the calm phase.
             Happening::Propose
             | Happening::Crash
             | Happening::CrashOne { .. }
@@ -272,7 +272,7 @@ impl World {
         }
     }
 
-    /// One event at one node, and all that follows at once.
+    /// Delivers one event to a node and processes its immediate results.
     pub fn handle(&mut self, node: usize, event: &Event, taken: usize) {
         if !self.has_replica(node) {
             return;
@@ -297,7 +297,7 @@ impl World {
             && !self.calm
             && self.random.chance(self.faults.crash_new_leader)
         {
-            // Mostly very soon, sometimes not.
+            // The delay is biased towards zero.
             let longest = 1 + self.random.below(30_000);
             let moment = self.random.below(longest) / self.faults.pace;
             let boot = self.nodes[node].boot;
@@ -307,7 +307,7 @@ impl World {
         self.attend(node);
     }
 
-    /// Starts what the disk and the clock owe a node.
+    /// Schedules the node's pending disk completions and its timer.
     fn attend(&mut self, node: usize) {
         let boot = self.nodes[node].boot;
         let unsynced = self.nodes[node].replica.disk.unsynced();
@@ -317,7 +317,7 @@ impl World {
             let delay = 20 + self.random.below(slowest);
             self.after(delay, Happening::Synced { node, boot, count: unsynced });
         }
-        // Each hard state is announced by a completion of its own, in order.
+        // Each hard state gets its own completion, in order.
         let saving = self.nodes[node].replica.disk.saving.len();
         for _ in self.queued_saves(node, boot)..saving {
             let slowest = if self.calm { 1_000 } else { self.faults.save_us_max };
@@ -445,7 +445,7 @@ impl World {
         self.propose_entry(node, None);
     }
 
-    /// Returns whether it was taken.
+    /// Proposes an entry and returns whether it was accepted.
     pub fn propose_entry(&mut self, node: usize, membership: Option<Membership>) -> bool {
         self.value += 1;
         let bytes = if self.random.chance(50) { 100_000 } else { 100 + self.random.below(1_000) };
@@ -469,7 +469,7 @@ impl World {
     }
 
     pub fn propose_anywhere(&mut self) {
-        let leader = self.leader().expect("converged, so somebody leads");
+        let leader = self.leader().expect("a converged group has a leader");
         self.propose(leader);
     }
 
@@ -487,10 +487,11 @@ impl World {
         }
     }
 
-    /// LIVE: one leader, which votes and is known to all; the same log everywhere, committed to its end; nothing under way.
+    /// LIVE: asserts that all members know the same leader, which is a voter, have identical and fully committed logs,
+    /// and are idle.
     pub fn assert_converged(&self, when: &str) {
         let seed = self.seed;
-        let leader = self.leader().unwrap_or_else(|| panic!("seed {seed}: nobody leads {when}"));
+        let leader = self.leader().unwrap_or_else(|| panic!("seed {seed}: no leader {when}"));
         let first = &self.nodes[leader].replica;
         let membership = first.raft.membership();
         assert!(!membership.is_joint(), "seed {seed}: {membership:?} {when}");
@@ -526,7 +527,7 @@ pub fn place(node: NodeId) -> usize {
     usize::try_from(node.get()).unwrap() - 1
 }
 
-/// Every directed pair of nodes.
+/// Returns every ordered pair of distinct nodes.
 pub fn pairs(count: usize) -> impl Iterator<Item = (usize, usize)> {
     (0..count).flat_map(move |a| (0..count).filter(move |b| *b != a).map(move |b| (a, b)))
 }

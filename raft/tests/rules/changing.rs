@@ -1,4 +1,4 @@
-//! What a leader confirms and refuses while its group's members change.
+//! Tests reads and proposals on a leader during membership changes.
 
 use crate::tested::{A, Tested, membership};
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
@@ -7,7 +7,7 @@ use raftline_raft::types::{AppendResult, Input, Message, Output, ProposeError, R
 
 const NEWCOMER: NodeId = NodeId(4);
 
-/// A leader of three in term 1 whose first entry is committed.
+/// Returns the term 1 leader of three voters, with its first entry committed.
 fn leader() -> Tested {
     let mut tested = Tested::fresh();
     tested.win();
@@ -26,7 +26,7 @@ fn change(tested: &mut Tested, target: Membership) -> Result<EntryId, ProposeErr
     tested.raft.propose(tested.now, 100, Some(target), &mut Vec::new())
 }
 
-/// Begins a round that the leader cannot confirm alone, and sends it.
+/// Starts and sends a round that the leader cannot confirm alone.
 fn ask(tested: &mut Tested) -> Round {
     let mut outputs = Vec::new();
     let round = tested.raft.confirm(&mut outputs).unwrap();
@@ -35,7 +35,7 @@ fn ask(tested: &mut Tested) -> Round {
     round
 }
 
-/// Whether the round is confirmed by the answer of a follower that holds only the first entry.
+/// Returns whether the reply of a follower that holds only the first entry confirms the round.
 fn confirms(tested: &mut Tested, from: NodeId, round: Round) -> bool {
     let held = Index(1);
     let result = AppendResult::Matched { durable: held, received: held, commit: held, joining: false };
@@ -60,13 +60,13 @@ fn reads_are_confirmed_while_three_voters_become_one() {
     let before = ask(&mut tested);
     change(&mut tested, membership(1)).unwrap();
     assert!(confirms(&mut tested, A, before));
-    // The answer that commits the joint entry was sent before this question. Nobody is left to answer it afterwards.
+    // The reply that commits the joint entry predates this round, and afterwards no follower is left to reply.
     let during = ask(&mut tested);
     let mut outputs = tested.synced();
     outputs.extend(tested.matched(A, 1, 2));
     outputs.extend(tested.synced());
     assert_eq!(tested.raft.settled_membership(), Some(&membership(1)));
-    assert!(outputs.contains(&Output::Confirmed { through: during }), "the read waits on: {outputs:?}");
+    assert!(outputs.contains(&Output::Confirmed { through: during }), "the read still waits: {outputs:?}");
 }
 
 #[test]
@@ -79,7 +79,7 @@ fn voters_do_not_change_while_another_change_is_uncommitted() {
 }
 
 #[test]
-fn the_voters_of_before_are_told_until_the_second_entry_is_committed() {
+fn previous_voters_are_reported_until_the_second_entry_commits() {
     let mut tested = leader();
     assert_eq!(tested.raft.voters_before(), []);
     change(&mut tested, membership(2)).unwrap();
@@ -92,7 +92,7 @@ fn the_voters_of_before_are_told_until_the_second_entry_is_committed() {
 }
 
 #[test]
-fn a_node_that_does_not_run_stays_a_learner_until_it_has_caught_up() {
+fn stopped_node_stays_a_learner_until_it_catches_up() {
     let pursue = |tested: &mut Tested| tested.raft.pursue(tested.now, &membership(4), &mut Vec::new());
     let mut tested = leader();
     tested.tell(Input::PeerDown { node: NEWCOMER });

@@ -1,4 +1,4 @@
-//! Whether a leader still leads, without an entry: the heart of ReadIndex.
+//! Tests leadership confirmation without an entry (ReadIndex), and leases.
 
 use crate::support::id;
 use crate::tested::{A, B, Tested, config, entry, recovered};
@@ -8,7 +8,7 @@ use raftline_raft::types::{
 };
 use std::time::Duration;
 
-/// A leader of three whose first entry is committed, and whose followers wait for nothing.
+/// Returns the leader of three voters, with its first entry committed and its followers idle.
 fn leader() -> Tested {
     let mut tested = Tested::fresh();
     tested.win();
@@ -17,7 +17,7 @@ fn leader() -> Tested {
         answer(&mut tested, node, 0);
     }
     assert!(tested.raft.knows_commit());
-    assert_eq!(tested.raft.deadline(), None, "everybody is at rest");
+    assert_eq!(tested.raft.deadline(), None, "all followers are idle");
     tested
 }
 
@@ -27,7 +27,7 @@ fn ask(tested: &mut Tested) -> (Round, Vec<Output>) {
     (round, outputs)
 }
 
-/// The follower has everything, and has heard of `round`.
+/// Delivers a follower's acknowledgement of all entries and of `round`.
 fn answer(tested: &mut Tested, from: NodeId, round: u64) -> Vec<Output> {
     let last = tested.raft.last().index;
     let result = AppendResult::Matched { durable: last, received: last, commit: last, joining: false };
@@ -42,7 +42,7 @@ fn confirmed(outputs: &[Output]) -> Option<Round> {
     })
 }
 
-/// Whom an append with this round was ordered for.
+/// Returns the peers that are sent an append with this round.
 fn asked(outputs: &[Output], round: Round) -> Vec<NodeId> {
     let order = |output: &Output| match output {
         Output::Replicate { to, round: told, .. } if *told == round => Some(*to),
@@ -52,45 +52,41 @@ fn asked(outputs: &[Output], round: Round) -> Vec<NodeId> {
 }
 
 #[test]
-fn a_majority_that_answers_afterwards_confirms() {
+fn round_is_confirmed_by_a_majority_of_later_replies() {
     let mut tested = leader();
     let (round, outputs) = ask(&mut tested);
     assert_eq!((round, confirmed(&outputs)), (Round(1), None));
     let outputs = tested.tell(Input::Tick);
-    assert_eq!(asked(&outputs, round), [A, B], "without an entry, and although both are at rest");
-    assert_eq!(confirmed(&answer(&mut tested, A, 0)), None, "it was said before the question");
+    assert_eq!(asked(&outputs, round), [A, B], "without an entry, and although both are idle");
+    assert_eq!(confirmed(&answer(&mut tested, A, 0)), None, "this reply predates the round");
     assert_eq!(confirmed(&answer(&mut tested, A, 1)), Some(round));
-    assert_eq!(confirmed(&answer(&mut tested, B, 1)), None, "no news");
+    assert_eq!(confirmed(&answer(&mut tested, B, 1)), None, "already confirmed");
     assert_eq!(tested.raft.deadline(), None);
 }
 
 #[test]
-fn what_is_asked_in_one_batch_is_asked_together() {
+fn confirmations_in_one_batch_share_a_round() {
     let mut tested = leader();
     let rounds = [ask(&mut tested).0, ask(&mut tested).0];
     assert_eq!(rounds, [Round(1); 2]);
     tested.tell(Input::Tick);
-    assert_eq!(
-        ask(&mut tested).0,
-        Round(2),
-        "the first has left: its answers may be older than this question"
-    );
+    assert_eq!(ask(&mut tested).0, Round(2), "round 1 was sent, so its replies may predate this request");
     assert_eq!(confirmed(&answer(&mut tested, B, 1)), Some(Round(1)));
 }
 
 #[test]
-fn a_lost_question_is_asked_again() {
+fn unanswered_round_is_resent() {
     let mut tested = leader();
     let (round, _) = ask(&mut tested);
     tested.tell(Input::Tick);
-    // Both answers are lost. Or one: of an append before it.
+    // Both replies to the round are lost. A's reply here is to an earlier append.
     answer(&mut tested, A, 0);
-    tested.now = tested.raft.deadline().expect("somebody has not answered");
+    tested.now = tested.raft.deadline().expect("a reply is outstanding");
     assert_eq!(asked(&tested.tell(Input::Tick), round), [A, B]);
 }
 
 #[test]
-fn one_that_was_down_is_asked_when_it_is_back() {
+fn round_is_sent_to_a_peer_that_comes_back_up() {
     let mut tested = leader();
     tested.tell(Input::PeerDown { node: A });
     let (round, _) = ask(&mut tested);
@@ -111,14 +107,14 @@ fn a_single_voter_confirms_itself() {
 }
 
 #[test]
-fn nobody_else_can_ask() {
+fn non_leader_cannot_start_a_round() {
     let mut tested = Tested::fresh();
     let refused = Err(ProposeError::NotLeader { leader: None });
     assert_eq!(tested.raft.confirm(&mut Vec::new()), refused);
 }
 
 #[test]
-fn a_new_leader_does_not_know_what_is_committed() {
+fn new_leader_knows_the_commit_index_only_after_committing_in_its_term() {
     let mut tested = Tested::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2)]));
     tested.win();
     tested.synced();
@@ -131,7 +127,7 @@ fn a_new_leader_does_not_know_what_is_committed() {
 }
 
 #[test]
-fn a_follower_tells_the_round_that_it_has_heard_of_once_its_term_is_durable() {
+fn follower_acknowledges_a_round_once_its_term_is_durable() {
     let mut tested = Tested::fresh();
     let append = |round| Message::Append {
         term: Term(1),
@@ -149,12 +145,12 @@ fn a_follower_tells_the_round_that_it_has_heard_of_once_its_term_is_durable() {
     };
     assert_eq!(told(&tested.hear(A, append(4))), None);
     assert_eq!(told(&tested.saved()), Some(Round(4)));
-    // An entry that is not durable yet: the answer to the question does not wait for it.
+    // The acknowledgement of the round does not wait for the entry to become durable.
     let entries = [entry(1, 1)];
     let outputs = tested.tell(Input::Message { from: A, message: append(5), entries: &entries });
     assert_eq!(told(&outputs), Some(Round(5)));
-    assert_eq!(told(&tested.hear(A, append(3))), Some(Round(5)), "one that comes late");
-    // Another leader's rounds are its own.
+    assert_eq!(told(&tested.hear(A, append(3))), Some(Round(5)), "a late append does not lower the round");
+    // Round numbers restart with each leader.
     let later = Message::Append {
         term: Term(2),
         previous: id(1, 1),
@@ -166,7 +162,7 @@ fn a_follower_tells_the_round_that_it_has_heard_of_once_its_term_is_durable() {
     assert_eq!(told(&tested.saved()), Some(Round(1)));
 }
 
-/// A leader whose round has just left, and was answered `after` that.
+/// Returns a leader whose round was acknowledged `after` it was sent.
 fn leased(after: Duration) -> Tested {
     let mut tested = leader();
     ask(&mut tested);
@@ -178,7 +174,7 @@ fn leased(after: Duration) -> Tested {
 }
 
 #[test]
-fn a_lease_runs_from_when_its_round_left_less_the_drift() {
+fn lease_starts_when_its_round_is_sent_and_allows_for_drift() {
     let timeout = config(3).election_timeout_min;
     let tested = leased(timeout / 2);
     assert!(tested.raft.has_lease(tested.now + timeout / 4, 25));
@@ -189,7 +185,7 @@ fn a_lease_runs_from_when_its_round_left_less_the_drift() {
 }
 
 #[test]
-fn a_hand_over_that_was_given_up_leaves_no_lease_for_the_term() {
+fn abandoned_transfer_disables_leases_for_the_term() {
     let mut tested = leased(Duration::ZERO);
     tested.tell(Input::Transfer { to: Some(A) });
     assert!(!tested.raft.has_lease(tested.now, 0));
@@ -201,7 +197,7 @@ fn a_hand_over_that_was_given_up_leaves_no_lease_for_the_term() {
 }
 
 #[test]
-fn a_follower_keeps_its_promise_though_the_leader_seems_dead() {
+fn follower_withholds_its_vote_during_a_lease_even_if_the_leader_is_down() {
     let mut tested = Tested::fresh();
     let (previous, commit, ack) = (EntryId::ZERO, Index::ZERO, AckWanted::Durable);
     tested.hear(A, Message::Append { term: Term(1), previous, commit, ack, round: Round(1) });
@@ -214,7 +210,7 @@ fn a_follower_keeps_its_promise_though_the_leader_seems_dead() {
 }
 
 #[test]
-fn a_commit_notice_is_unhurried_unless_a_question_goes_with_it() {
+fn commit_notice_is_unhurried_unless_it_carries_a_new_round() {
     let urgencies = |outputs: Vec<Output>| -> Vec<Urgency> {
         let of = |output| match output {
             Output::Replicate { urgency, .. } => Some(urgency),
@@ -236,7 +232,7 @@ fn a_commit_notice_is_unhurried_unless_a_question_goes_with_it() {
 }
 
 #[test]
-fn the_answer_to_a_commit_notice_is_unhurried_and_no_other() {
+fn only_the_reply_to_a_commit_notice_is_unhurried() {
     let urgency = |outputs: Vec<Output>| {
         outputs.iter().find_map(|output| match output {
             Output::Send { .. } => Some(Urgency::Now),
@@ -252,7 +248,7 @@ fn the_answer_to_a_commit_notice_is_unhurried_and_no_other() {
         round: Round(round),
     };
     let mut tested = Tested::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]));
-    assert_eq!(urgency(tested.hear(A, bare(1, 0))), Some(Urgency::Now), "what is durable is news");
+    assert_eq!(urgency(tested.hear(A, bare(1, 0))), Some(Urgency::Now), "the durable index is new");
     assert_eq!(urgency(tested.hear(A, bare(2, 0))), Some(Urgency::Unhurried));
     assert_eq!(urgency(tested.hear(A, bare(2, 0))), Some(Urgency::Now), "the leader asks again");
     assert_eq!(urgency(tested.hear(A, bare(3, 1))), Some(Urgency::Now), "a read waits for it");

@@ -1,6 +1,6 @@
-//! Raft's rules one by one, for followers, candidates and leaders, and why entries of older terms are not counted.
+//! Tests each of Raft's rules for followers, candidates and leaders, including the commit rule for older terms.
 //!
-//! One replica is told and asked; what the others would say is written out by hand.
+//! Each test drives a replica directly and spells out the messages of its peers.
 #![allow(clippy::unwrap_used, reason = "a test may panic where it will")]
 
 #[path = "../support/mod.rs"]

@@ -1,4 +1,4 @@
-//! State, AppendEntries and RequestVote.
+//! Tests the state and the receiver rules for AppendEntries and RequestVote, numbered as in Figure 2 of the Raft paper.
 
 use crate::support::id;
 use crate::tested::{A, B, Tested, committed, config, entry, recovered, rejected, sent, vote_reply};
@@ -30,17 +30,17 @@ fn state_commit_index_starts_from_zero_or_the_hint() {
         Tested::new(config(3), recovered).raft.commit()
     };
     assert_eq!(hint(1), Index(1));
-    // A leader may have committed, and noted, what it had not synced itself.
+    // A leader may have committed and recorded entries that it had not fsynced itself.
     assert_eq!(hint(9), Index(2));
 }
 
 #[test]
-fn state_a_term_in_the_log_alone_is_a_term() {
+fn state_adopts_a_higher_term_found_in_the_log() {
     let recovered = recovered(1, Some(A), &[id(1, 1), id(3, 2)]);
     let mut raft = Raft::new(config(3), recovered, Monotonic::ZERO);
     let hard_state = HardState { term: Term(3), voted_for: None, ..HardState::default() };
     assert_eq!(raft.hard_state(), hard_state);
-    // And is saved with the first step.
+    // The first step saves the adopted term.
     let mut outputs = Vec::new();
     raft.step(Monotonic::ZERO, Input::Tick, &mut outputs);
     assert_eq!(outputs, [Output::SaveHardState(hard_state)]);
@@ -49,7 +49,7 @@ fn state_a_term_in_the_log_alone_is_a_term() {
 // AppendEntries, receiver implementation
 
 #[test]
-fn append_1_refuses_an_older_term() {
+fn append_1_rejects_an_older_term() {
     let mut tested = Tested::new(config(3), recovered(3, None, &[id(1, 1)]));
     let outputs = tested.append(A, 2, id(1, 1), &[entry(2, 2)], 0);
     assert_eq!(sent(&outputs), [(A, rejected(3, 1, id(1, 1)))]);
@@ -58,19 +58,19 @@ fn append_1_refuses_an_older_term() {
 }
 
 #[test]
-fn append_2_refuses_where_the_log_does_not_hold_the_previous_entry() {
+fn append_2_rejects_if_the_previous_entry_is_missing() {
     let mut tested = Tested::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]));
     // Beyond the end.
     let outputs = tested.append(A, 2, id(1, 5), &[entry(2, 6)], 0);
     assert_eq!(sent(&outputs), [(A, rejected(2, 5, id(1, 3)))]);
-    // Of another term: no entry of term 2 or later, nor anything after it, can agree.
+    // The term differs, so no entry at or after index 3 can match.
     let outputs = tested.append(A, 2, id(2, 3), &[entry(2, 4)], 0);
     assert_eq!(sent(&outputs), [(A, rejected(2, 3, id(1, 2)))]);
     assert_eq!(tested.raft.last(), id(1, 3));
 }
 
 #[test]
-fn append_2_names_the_last_entry_that_may_agree() {
+fn append_2_hints_at_the_last_entry_that_may_match() {
     let ids = [id(1, 1), id(1, 2), id(2, 3), id(2, 4), id(2, 5), id(4, 6), id(4, 7)];
     let mut tested = Tested::new(config(3), recovered(5, None, &ids));
     let mut refusal = |previous: EntryId| {
@@ -84,7 +84,7 @@ fn append_2_names_the_last_entry_that_may_agree() {
 }
 
 #[test]
-fn append_3_cuts_what_conflicts_and_all_after_it() {
+fn append_3_truncates_from_the_first_conflict() {
     let ids = [id(1, 1), id(1, 2), id(2, 3), id(2, 4)];
     let mut tested = Tested::new(config(3), recovered(2, None, &ids));
     let outputs = tested.append(A, 3, id(1, 1), &[entry(1, 2), entry(3, 3)], 0);
@@ -96,25 +96,25 @@ fn append_3_cuts_what_conflicts_and_all_after_it() {
 }
 
 #[test]
-fn append_3_cuts_only_what_conflicts() {
+fn append_3_does_not_truncate_without_a_conflict() {
     let mut tested = Tested::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2), id(1, 3)]));
-    // It comes late, and carries less than is held.
+    // A late append carries fewer entries than the log holds.
     let outputs = tested.append(A, 1, id(1, 1), &[entry(1, 2)], 0);
     assert!(!outputs.iter().any(|output| matches!(output, Output::Truncate { .. } | Output::Accept { .. })));
     assert_eq!(tested.raft.last(), id(1, 3));
-    // What it does not confirm is not acknowledged.
+    // Entries that the append does not verify are not acknowledged.
     let result =
         AppendResult::Matched { durable: Index(2), received: Index(2), commit: Index(0), joining: false };
     assert_eq!(sent(&outputs), [(A, Message::AppendReply { term: Term(1), result, round: Round(0) })]);
 }
 
 #[test]
-fn append_3_a_committed_entry_is_never_cut() {
+fn append_3_never_truncates_a_committed_entry() {
     let recovered = Recovered { commit_hint: Index(2), ..recovered(2, None, &[id(1, 1), id(2, 2)]) };
     let mut tested = Tested::new(config(3), recovered);
     let alarm = Alarm::TruncateCommitted { from: Index(2), commit: Index(2) };
     assert!(tested.append(A, 3, id(1, 1), &[entry(3, 2)], 0).contains(&Output::Alarm(alarm.clone())));
-    // Nor is the leader led to believe that it may be.
+    // No rejection is sent either, which would invite the leader to replace the entry.
     let outputs = tested.append(A, 3, id(3, 2), &[], 0);
     assert!(outputs.contains(&Output::Alarm(alarm)));
     assert_eq!(sent(&outputs), []);
@@ -122,13 +122,13 @@ fn append_3_a_committed_entry_is_never_cut() {
 }
 
 #[test]
-fn append_4_takes_what_is_new_and_answers_once_it_is_durable() {
+fn append_4_accepts_new_entries_and_acknowledges_them_once_durable() {
     let mut tested = Tested::fresh();
     let outputs = tested.append(A, 1, EntryId::ZERO, &[entry(1, 1), entry(1, 2)], 0);
     assert!(outputs.contains(&Output::Accept { skip: 0 }));
     assert_eq!(sent(&outputs), []);
     tested.saved();
-    // Only the first of them is.
+    // Only the first entry becomes durable.
     let outputs = tested.tell(Input::LogDurable { last: id(1, 1) });
     let result =
         AppendResult::Matched { durable: Index(1), received: Index(2), commit: Index(0), joining: false };
@@ -136,7 +136,7 @@ fn append_4_takes_what_is_new_and_answers_once_it_is_durable() {
 }
 
 #[test]
-fn append_4_answers_nothing_before_the_term_is_durable() {
+fn append_4_acknowledges_nothing_before_the_term_is_durable() {
     let mut tested = Tested::fresh();
     tested.append(A, 1, EntryId::ZERO, &[entry(1, 1)], 0);
     assert_eq!(sent(&tested.synced()), []);
@@ -146,7 +146,7 @@ fn append_4_answers_nothing_before_the_term_is_durable() {
 }
 
 #[test]
-fn append_4_refuses_what_is_malformed() {
+fn append_4_rejects_malformed_entries() {
     let mut tested = Tested::new(config(3), recovered(3, None, &[id(1, 1)]));
     let mut alarm = |entries: &[Entry], offending: EntryId| {
         let outputs = tested.append(A, 3, id(1, 1), entries, 0);
@@ -159,8 +159,8 @@ fn append_4_refuses_what_is_malformed() {
 }
 
 #[test]
-fn append_5_commits_up_to_the_leader_but_not_past_what_is_verified() {
-    // Entry 3 is an old leader's; the new one confirms only entry 2, and says that 3 is committed: another 3.
+fn append_5_caps_the_commit_index_at_the_verified_entries() {
+    // Entry 3 is from an old leader. The new leader verifies only entry 2, and has committed a different entry 3.
     let mut tested = Tested::new(config(3), recovered(2, None, &[id(1, 1), id(1, 2), id(1, 3)]));
     assert_eq!(committed(&tested.append(A, 2, id(1, 1), &[entry(1, 2)], 3)), Some(2));
     assert_eq!(committed(&tested.append(A, 2, id(1, 2), &[entry(2, 3)], 3)), None);
@@ -169,7 +169,7 @@ fn append_5_commits_up_to_the_leader_but_not_past_what_is_verified() {
 }
 
 #[test]
-fn append_5_the_commit_index_never_falls() {
+fn append_5_never_lowers_the_commit_index() {
     let mut tested = Tested::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2)]));
     assert_eq!(committed(&tested.append(A, 1, id(1, 2), &[], 2)), Some(2));
     assert_eq!(committed(&tested.append(A, 1, id(1, 2), &[], 1)), None);
@@ -179,13 +179,13 @@ fn append_5_the_commit_index_never_falls() {
 // RequestVote, receiver implementation
 
 #[test]
-fn vote_1_refuses_an_older_term() {
+fn vote_1_rejects_an_older_term() {
     let mut tested = Tested::new(config(3), recovered(3, None, &[]));
     assert_eq!(sent(&tested.vote(A, 2, id(2, 9))), [(A, vote_reply(3, false))]);
 }
 
 #[test]
-fn vote_2_grants_once_it_is_durable() {
+fn vote_2_grants_once_the_vote_is_durable() {
     let mut tested = Tested::fresh();
     let outputs = tested.vote(A, 1, EntryId::ZERO);
     assert_eq!(sent(&outputs), []);
@@ -195,26 +195,26 @@ fn vote_2_grants_once_it_is_durable() {
     let term_only = HardState { term: Term(1), voted_for: None, ..HardState::default() };
     assert_eq!(sent(&tested.tell(Input::HardStateDurable { hard_state: term_only })), []);
     assert_eq!(sent(&tested.saved()), [(A, vote_reply(1, true))]);
-    // Once.
+    // The grant is sent only once.
     assert_eq!(sent(&tested.saved()), []);
 }
 
 #[test]
-fn vote_2_one_candidate_a_term() {
+fn vote_2_grants_one_candidate_per_term() {
     let mut tested = Tested::fresh();
     tested.vote(A, 1, EntryId::ZERO);
     assert_eq!(sent(&tested.vote(B, 1, EntryId::ZERO)), [(B, vote_reply(1, false))]);
     tested.saved();
     assert_eq!(sent(&tested.vote(B, 1, EntryId::ZERO)), [(B, vote_reply(1, false))]);
-    // The same candidate again: its answer was lost.
+    // The same candidate asks again, because the reply was lost.
     assert_eq!(sent(&tested.vote(A, 1, EntryId::ZERO)), [(A, vote_reply(1, true))]);
-    // The next term has a vote of its own.
+    // The next term allows a new vote.
     tested.vote(B, 2, EntryId::ZERO);
     assert_eq!(sent(&tested.saved()), [(B, vote_reply(2, true))]);
 }
 
 #[test]
-fn vote_2_only_to_a_log_at_least_as_complete() {
+fn vote_2_requires_a_log_at_least_as_up_to_date() {
     let grants = |last: EntryId| {
         let mut tested = Tested::new(config(3), recovered(3, None, &[id(1, 1), id(3, 2)]));
         tested.vote(A, 4, last);
@@ -228,22 +228,22 @@ fn vote_2_only_to_a_log_at_least_as_complete() {
     assert!(!grants(id(2, 9)));
 }
 
-// What a follower vouched for
+// Loss of acknowledged entries
 
 #[test]
-fn a_leader_tells_a_follower_that_lacks_what_it_vouched_for() {
+fn leader_sends_vouched_to_a_follower_that_rejects_an_acknowledged_entry() {
     let mut tested = Tested::fresh();
     tested.win();
     tested.synced();
     tested.matched(A, 1, 1);
     let expected = [(A, Message::Vouched { term: Term(1), entry: id(1, 1) })];
     assert_eq!(sent(&tested.hear(A, rejected(1, 1, EntryId::ZERO))), expected);
-    assert_eq!(sent(&tested.hear(B, rejected(1, 1, EntryId::ZERO))), [], "it has vouched for nothing");
+    assert_eq!(sent(&tested.hear(B, rejected(1, 1, EntryId::ZERO))), [], "B acknowledged nothing");
 }
 
-/// With one of three down and the other one restarted, a leader has no majority for a moment, and leads again later.
+/// If one of three replicas is down and another restarts, the leader briefly loses its majority and is then re-elected.
 #[test]
-fn a_leader_remembers_what_was_vouched_for_when_it_led_before() {
+fn leader_remembers_acknowledgements_from_its_earlier_terms() {
     let mut tested = Tested::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2)]));
     tested.win();
     tested.synced();
@@ -258,36 +258,36 @@ fn a_leader_remembers_what_was_vouched_for_when_it_led_before() {
     let last = tested.raft.last().index.0;
     let expected = [(A, Message::Vouched { term: Term(term), entry: id(2, 3) })];
     assert_eq!(sent(&tested.hear(A, rejected(term, last - 1, id(1, 2)))), expected);
-    assert_ne!(
-        sent(&tested.hear(B, rejected(term, last - 1, id(1, 2)))),
-        expected,
-        "it has vouched for nothing"
-    );
+    assert_ne!(sent(&tested.hear(B, rejected(term, last - 1, id(1, 2)))), expected, "B acknowledged nothing");
     assert_ne!(
         sent(&tested.hear(A, rejected(term, last - 1, id(2, 3)))),
         expected,
-        "it has all that it vouched for"
+        "A holds all entries that it acknowledged"
     );
 }
 
 #[test]
-fn a_follower_that_lost_what_it_vouched_for_raises_an_alarm() {
+fn follower_that_lost_an_acknowledged_entry_raises_an_alarm() {
     let mut tested = Tested::new(config(3), recovered(2, None, &[id(1, 1), id(1, 2)]));
     tested.append(A, 2, id(1, 2), &[], 0);
     let vouched = |entry| Message::Vouched { term: Term(2), entry };
     let alarms =
         |outputs: &[Output]| outputs.iter().filter(|output| matches!(output, Output::Alarm(_))).count();
-    assert_eq!(alarms(&tested.hear(A, vouched(id(1, 2)))), 0, "it is there: an older answer came late");
-    assert_eq!(alarms(&tested.hear(B, vouched(id(2, 3)))), 0, "nobody that leads");
+    assert_eq!(
+        alarms(&tested.hear(A, vouched(id(1, 2)))),
+        0,
+        "the entry is present; the rejection was stale"
+    );
+    assert_eq!(alarms(&tested.hear(B, vouched(id(2, 3)))), 0, "B is not the leader");
     let earlier = Message::Vouched { term: Term(1), entry: id(1, 9) };
     assert_eq!(alarms(&tested.hear(A, earlier)), 0, "of an earlier term: it may have been replaced since");
     let lost = Alarm::Lost { leader: A, vouched: id(2, 3), last: id(1, 2) };
     assert!(tested.hear(A, vouched(id(2, 3))).contains(&Output::Alarm(lost)));
 }
 
-/// What was acknowledged right before a power cut and went bad looks like a write that was never done, and is cut.
+/// An entry that was acknowledged just before a power cut and then corrupted looks like a torn write, and is truncated.
 #[test]
-fn a_follower_that_lost_the_end_it_vouched_for_is_sent_it_again() {
+fn acknowledged_entries_lost_in_a_torn_tail_are_resent() {
     let found = Recovered { torn: true, ..recovered(2, None, &[id(1, 1), id(1, 2)]) };
     let mut follower = Tested::new(config(3), found);
     follower.append(A, 2, id(1, 2), &[], 0);
@@ -308,12 +308,13 @@ fn a_follower_that_lost_the_end_it_vouched_for_is_sent_it_again() {
     let outputs = leader.hear(A, torn(id(1, 2)));
     let again = |output: &Output| matches!(output, Output::Replicate { to, from, .. } if *to == A && *from == Index(3));
     assert!(outputs.iter().any(again), "{outputs:?}");
-    assert_eq!(leader.raft.commit(), Index(3), "what is committed stays so");
+    assert_eq!(leader.raft.commit(), Index(3), "the commit index does not decrease");
 }
 
-/// 1. This replica and B vouched for (1, 3), and it is committed; A has (1, 2). 2. All lose power, and (1, 3) goes bad here.
+/// This replica and B acknowledged (1, 3), which committed, and A has (1, 2). Then all lose power, and this replica's
+/// copy of (1, 3) is corrupted.
 #[test]
-fn who_may_have_lost_its_end_elects_nobody_before_it_knows_how_far_all_logs_go() {
+fn torn_replica_elects_no_leader_until_it_knows_all_log_ends() {
     let torn = || {
         let found = Recovered { torn: true, ..recovered(1, None, &[id(1, 1), id(1, 2)]) };
         let mut config = config(3);
@@ -332,10 +333,10 @@ fn who_may_have_lost_its_end_elects_nobody_before_it_knows_how_far_all_logs_go()
     };
     let mut replica = torn();
     assert!(!ask(&mut replica, A, id(1, 2)), "B may have more");
-    assert_eq!(replica.vote(A, 2, id(1, 2)), [], "nor is it voted for");
-    // Nor does it stand itself, though A would vote for it.
+    assert_eq!(replica.vote(A, 2, id(1, 2)), [], "A gets no vote either");
+    // It does not campaign either, although A would vote for it.
     replica.now = replica.raft.deadline().expect("it waits for a leader");
-    assert!(!sent(&replica.tell(Input::Tick)).is_empty(), "it says how far its own log goes");
+    assert!(!sent(&replica.tell(Input::Tick)).is_empty(), "the pre-vote reports its last entry");
     replica.hear(A, Message::PreVoteReply { term: Term(2), granted: true, leader: None });
     assert_eq!(replica.raft.hard_state().term, Term(1));
     assert!(ask(&mut replica, B, id(1, 3)));
@@ -346,21 +347,21 @@ fn who_may_have_lost_its_end_elects_nobody_before_it_knows_how_far_all_logs_go()
     replica.now = replica.now + TORN_WAIT;
     assert!(ask(&mut replica, A, id(1, 2)));
 
-    // It comes back late, and its replica is closed.
+    // B's node comes back late, and its replica is closed.
     let mut replica = torn();
     replica.tell(Input::PeerDown { node: B });
     replica.now = replica.now + SILENT_WAIT;
     replica.tell(Input::PeerUp { node: B });
-    assert!(!ask(&mut replica, A, id(1, 2)), "it may have something to say yet");
+    assert!(!ask(&mut replica, A, id(1, 2)), "B may still report its last entry");
     replica.now = replica.now + SILENT_WAIT;
     assert!(ask(&mut replica, A, id(1, 2)));
 
-    // Damage in a log of which all others have as much was none.
+    // No other log is longer, so the torn tail lost no committed entry.
     let mut replica = torn();
     assert!(!ask(&mut replica, A, id(1, 2)));
     assert!(ask(&mut replica, B, id(1, 2)));
     replica.now = replica.raft.deadline().expect("it waits for a leader");
     replica.tell(Input::Tick);
     replica.hear(A, Message::PreVoteReply { term: Term(2), granted: true, leader: None });
-    assert_eq!(replica.raft.hard_state().term, Term(2), "it stands");
+    assert_eq!(replica.raft.hard_state().term, Term(2), "the replica campaigns");
 }

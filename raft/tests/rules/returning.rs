@@ -1,11 +1,11 @@
-//! A replica that left its group and is wanted again: it has forgotten whom it voted for.
+//! Tests a replica that left its group and is added again, without its earlier votes.
 
 use crate::support::id;
 use crate::tested::{A, B, Tested, committed, config, entry, sent};
 use raftline_proto::ids::{EntryId, HardState, Index, Term};
 use raftline_raft::types::{AppendResult, Message, Output, Recovered, Role, Round};
 
-/// The group had settled in term 4 when it was told to leave.
+/// Returns an empty replica whose predecessor left when the group settled in term 4.
 fn returned() -> Tested {
     Tested::new(config(3), Recovered { left: Some(Term(4)), ..Recovered::default() })
 }
@@ -24,7 +24,7 @@ fn is_granted(outputs: &[Output]) -> bool {
     outputs.iter().any(granted)
 }
 
-/// What the leader was told last of whether this one may vote.
+/// Returns the `joining` flag of the last acknowledgement in `outputs`.
 fn told_joining(outputs: &[Output]) -> Option<bool> {
     sent(outputs).into_iter().rev().find_map(|(_, message)| match message {
         Message::AppendReply { result: AppendResult::Matched { joining, .. }, .. } => Some(joining),
@@ -33,7 +33,7 @@ fn told_joining(outputs: &[Output]) -> Option<bool> {
 }
 
 #[test]
-fn who_returns_elects_nobody_before_a_leader_has_committed_in_its_term() {
+fn rejoining_replica_does_not_vote_until_a_leader_commits_in_its_term() {
     let mut tested = returned();
     assert_eq!(tested.raft.hard_state(), HardState { term: Term(5), joining: true, ..HardState::default() });
     for term in 6..10 {
@@ -47,7 +47,7 @@ fn who_returns_elects_nobody_before_a_leader_has_committed_in_its_term() {
         assert_eq!(tested.raft.role(), Role::Follower);
     }
 
-    // The leader's own term is the ninth: what it sent of the eighth says nothing of votes since.
+    // The leader's term is 9. A committed entry of term 8 proves nothing about later votes.
     let mut outputs = tested.append(B, 9, EntryId::ZERO, &[entry(8, 1), entry(9, 2)], 1);
     outputs.extend(tested.saved());
     outputs.extend(tested.synced());
@@ -55,7 +55,7 @@ fn who_returns_elects_nobody_before_a_leader_has_committed_in_its_term() {
     let outputs = tested.append(B, 9, id(9, 2), &[], 2);
     let joined = HardState { term: Term(9), ..HardState::default() };
     assert!(outputs.contains(&Output::SaveHardState(joined)), "{outputs:?}");
-    assert_eq!(told_joining(&outputs), Some(true), "that it has joined is not durable yet");
+    assert_eq!(told_joining(&outputs), Some(true), "the cleared flag is not durable yet");
     tested.saved();
     let outputs = tested.append(B, 9, id(9, 2), &[], 2);
     assert_eq!(told_joining(&outputs), Some(false));
@@ -66,9 +66,9 @@ fn who_returns_elects_nobody_before_a_leader_has_committed_in_its_term() {
     assert!(is_granted(&outputs), "{outputs:?}");
 }
 
-/// One crash on, it is as before: that it has yet to join is kept.
+/// The `joining` flag survives a crash.
 #[test]
-fn who_returns_and_restarts_still_elects_nobody() {
+fn rejoining_replica_does_not_vote_after_a_restart() {
     let mut tested = returned();
     tested.vote(A, 7, id(5, 9));
     tested.saved();
@@ -82,11 +82,11 @@ fn who_returns_and_restarts_still_elects_nobody() {
     assert!(!is_granted(&outputs), "{outputs:?}");
 }
 
-/// Its leader may be of the term in which it acknowledged what it has lost since.
+/// The leader may still be in the term in which the replica acknowledged the entries that it has since lost.
 #[test]
-fn who_returns_elects_nobody_before_it_holds_what_was_committed_when_it_came() {
+fn rejoining_replica_does_not_vote_until_it_reaches_the_first_commit_index() {
     let mut tested = returned();
-    // The commit index stays ahead of it, as under load.
+    // The leader's commit index stays ahead of the replica, as it would under load.
     for (previous, commit, joining) in [(EntryId::ZERO, 2, true), (id(5, 1), 3, false)] {
         tested.append(B, 5, previous, &[entry(5, previous.index.0 + 1)], commit);
         tested.saved();
@@ -95,9 +95,9 @@ fn who_returns_elects_nobody_before_it_holds_what_was_committed_when_it_came() {
     }
 }
 
-/// It may have voted in a later term.
+/// The replica may have voted in a later term and forgotten it.
 #[test]
-fn who_has_yet_to_join_neither_commits_nor_confirms() {
+fn joining_replica_counts_for_neither_commits_nor_confirmations() {
     let mut tested = Tested::fresh();
     tested.win();
     tested.synced();

@@ -1,4 +1,4 @@
-//! The rules for servers, by role; what the durable log adds to them.
+//! Tests Raft's rules for servers, by role, and the additions for asynchronous fsync.
 
 use crate::support::id;
 use crate::tested::{
@@ -14,7 +14,7 @@ use std::time::Duration;
 // Rules for all servers
 
 #[test]
-fn all_servers_a_newer_term_makes_a_follower() {
+fn all_servers_become_followers_on_a_newer_term() {
     for message in [
         Message::VoteReply { term: Term(9), granted: false },
         rejected(9, 1, EntryId::ZERO),
@@ -34,7 +34,7 @@ fn all_servers_a_newer_term_makes_a_follower() {
 }
 
 #[test]
-fn all_servers_commits_are_told_in_order() {
+fn all_servers_report_commits_in_order() {
     let mut tested = Tested::new(config(1), Recovered::default());
     tested.time_out();
     tested.saved();
@@ -62,7 +62,7 @@ fn followers_campaign_after_an_election_timeout_without_a_leader() {
 }
 
 #[test]
-fn followers_wait_as_long_as_the_leaders_node_lives() {
+fn followers_run_no_timer_while_the_leaders_node_is_up() {
     let mut tested = Tested::fresh();
     tested.append(A, 1, EntryId::ZERO, &[], 0);
     assert_eq!(tested.raft.deadline(), None);
@@ -70,13 +70,13 @@ fn followers_wait_as_long_as_the_leaders_node_lives() {
     assert_eq!(tested.raft.deadline(), None);
     tested.tell(Input::PeerDown { node: A });
     assert!(tested.raft.deadline().is_some());
-    // It is heard, although its node counts as down: the classic timer.
+    // An append from a leader whose node counts as down leaves the ordinary election timer running.
     tested.append(A, 1, EntryId::ZERO, &[], 0);
     assert!(tested.raft.deadline().is_some());
 }
 
 #[test]
-fn followers_give_a_vote_and_wait_anew() {
+fn followers_restart_the_timer_when_they_grant_a_vote() {
     let mut tested = Tested::fresh();
     tested.now = tested.now + Duration::from_secs(1);
     tested.vote(A, 1, EntryId::ZERO);
@@ -86,13 +86,13 @@ fn followers_give_a_vote_and_wait_anew() {
 // Rules for candidates
 
 #[test]
-fn candidates_raise_the_term_vote_for_themselves_and_ask_once_that_is_durable() {
+fn candidates_request_votes_once_their_new_term_and_vote_are_durable() {
     let mut tested = Tested::new(config(3), recovered(4, Some(B), &[id(1, 1)]));
     let outputs = tested.time_out();
     let hard_state = HardState { term: Term(5), voted_for: Some(NODE), ..HardState::default() };
     assert!(outputs.contains(&Output::SaveHardState(hard_state)));
     assert_eq!(sent(&outputs), []);
-    // An earlier save that comes late is not this one.
+    // The late completion of an earlier save does not count.
     tested.tell(Input::HardStateDurable {
         hard_state: HardState { term: Term(4), voted_for: Some(B), ..HardState::default() },
     });
@@ -106,7 +106,7 @@ fn candidates_win_with_a_majority() {
     tested.time_out();
     tested.saved();
     tested.hear(A, vote_reply(1, true));
-    // The same vote again, a refusal, a learner's or a stranger's vote, and one of another term do not count.
+    // Duplicate votes, rejections, votes of non-voters and votes of another term do not count.
     tested.hear(A, vote_reply(1, true));
     tested.hear(B, vote_reply(1, false));
     tested.hear(NodeId(9), vote_reply(1, true));
@@ -123,7 +123,7 @@ fn candidates_own_vote_counts_once_it_is_durable() {
     assert_eq!(alone.raft.role(), Role::Candidate);
     alone.saved();
     assert_eq!(alone.raft.role(), Role::Leader);
-    // It has asked nobody yet, so these answer nothing of ours, and must not make a leader without a durable vote.
+    // No request has been sent yet. These replies must not elect a candidate whose own vote is not durable.
     let mut tested = Tested::fresh();
     tested.time_out();
     tested.hear(A, vote_reply(1, true));
@@ -141,7 +141,7 @@ fn candidates_follow_a_leader_of_their_term() {
     tested.saved();
     tested.append(A, 1, EntryId::ZERO, &[], 0);
     assert_eq!((tested.raft.role(), tested.raft.leader()), (Role::Follower, Some(A)));
-    // A vote that comes late makes no leader of a follower.
+    // A late vote does not make a follower the leader.
     tested.hear(B, vote_reply(1, true));
     assert_eq!(tested.raft.role(), Role::Follower);
 }
@@ -153,7 +153,7 @@ fn candidates_start_a_new_election_when_the_round_times_out() {
     tested.saved();
     tested.time_out();
     assert_eq!((tested.raft.role(), tested.raft.term()), (Role::Candidate, Term(2)));
-    // A vote of the first round is not one of the second.
+    // A vote from the first election does not count in the second.
     tested.saved();
     tested.hear(A, vote_reply(1, true));
     assert_eq!(tested.raft.role(), Role::Candidate);
@@ -162,7 +162,7 @@ fn candidates_start_a_new_election_when_the_round_times_out() {
 // Rules for leaders
 
 #[test]
-fn leaders_show_themselves_at_once_with_an_entry_of_their_term() {
+fn leaders_immediately_replicate_an_entry_of_their_term() {
     let mut tested = Tested::new(config(3), recovered(2, None, &[id(1, 1), id(2, 2)]));
     let outputs = tested.win();
     assert!(outputs.contains(&Output::Append(Entry { id: id(3, 3), entry_bytes: 48, membership: None })));
@@ -176,14 +176,14 @@ fn leaders_show_themselves_at_once_with_an_entry_of_their_term() {
 }
 
 #[test]
-fn leaders_record_the_membership_where_the_log_does_not() {
+fn leaders_record_the_membership_if_the_log_has_none() {
     let mut tested = Tested::fresh();
     let first = Entry { id: id(1, 1), entry_bytes: 48, membership: Some(membership(3)) };
     assert!(tested.win().contains(&Output::Append(first)));
 }
 
 #[test]
-fn leaders_append_what_is_proposed_and_nobody_else_does() {
+fn only_leaders_accept_proposals() {
     let mut tested = Tested::fresh();
     let mut outputs = Vec::new();
     let refusal = tested.raft.propose(tested.now, 100, None, &mut outputs);
@@ -197,7 +197,7 @@ fn leaders_append_what_is_proposed_and_nobody_else_does() {
 }
 
 #[test]
-fn leaders_send_what_follows_next_index_and_move_it() {
+fn leaders_send_from_next_index_and_advance_it() {
     let mut tested = Tested::fresh();
     tested.win();
     tested.matched(A, 1, 1);
@@ -205,7 +205,7 @@ fn leaders_send_what_follows_next_index_and_move_it() {
     assert_eq!(next(&tested), Index(2));
     tested.raft.propose(tested.now, 100, None, &mut Vec::new()).unwrap();
     tested.raft.propose(tested.now, 100, None, &mut Vec::new()).unwrap();
-    // Sent ahead of the acknowledgement.
+    // New entries are pipelined, without waiting for an acknowledgement.
     let outputs = tested.matched(A, 1, 1);
     let order = outputs.iter().find(|output| matches!(output, Output::Replicate { .. }));
     let Some(Output::Replicate { from, up_to, .. }) = order else { panic!("nothing was sent") };
@@ -214,7 +214,7 @@ fn leaders_send_what_follows_next_index_and_move_it() {
 }
 
 #[test]
-fn leaders_go_back_where_the_logs_disagree() {
+fn leaders_lower_next_index_after_a_rejection() {
     let ids = [id(1, 1), id(1, 2), id(3, 3), id(3, 4), id(3, 5)];
     let mut tested = Tested::new(config(3), recovered(3, None, &ids));
     tested.win();
@@ -222,15 +222,15 @@ fn leaders_go_back_where_the_logs_disagree() {
         tested.hear(A, rejected(4, previous, hint));
         tested.raft.peers().next().unwrap().next
     };
-    // Nothing of our term 3 can be in a log that ends in term 2.
+    // None of our term 3 entries can be in a log that ends in term 2.
     assert_eq!(next_after(5, id(2, 4)), Index(3));
-    // Late, or repeated: it answers a probe that is over.
+    // A late or duplicate rejection of a finished probe is ignored.
     assert_eq!(next_after(5, id(2, 4)), Index(3));
     assert_eq!(next_after(2, id(1, 1)), Index(2));
 }
 
 #[test]
-fn leaders_never_lower_what_a_follower_acknowledged() {
+fn leaders_never_lower_a_followers_match_index() {
     let mut tested = Tested::new(config(3), recovered(1, None, &[id(1, 1), id(1, 2)]));
     tested.win();
     tested.matched(A, 2, 3);
@@ -241,7 +241,7 @@ fn leaders_never_lower_what_a_follower_acknowledged() {
 }
 
 #[test]
-fn leaders_forget_what_was_only_in_memory_when_a_node_restarts() {
+fn leaders_forget_memory_acknowledgements_when_a_node_restarts() {
     let mut tested = Tested::fresh();
     tested.win();
     let result =
@@ -253,7 +253,7 @@ fn leaders_forget_what_was_only_in_memory_when_a_node_restarts() {
 }
 
 #[test]
-fn leaders_commit_what_a_majority_has_durable() {
+fn leaders_commit_entries_that_are_durable_on_a_majority() {
     let mut tested = Tested::new(config(5), Recovered::default());
     tested.time_out();
     tested.saved();
@@ -261,10 +261,10 @@ fn leaders_commit_what_a_majority_has_durable() {
     tested.hear(B, vote_reply(1, true));
     assert_eq!(committed(&tested.matched(A, 1, 1)), None);
     assert_eq!(committed(&tested.matched(A, 1, 1)), None);
-    // Its own entry counts once it is synced.
+    // The leader's own copy counts once it is fsynced.
     assert_eq!(committed(&tested.matched(B, 1, 1)), None);
     assert_eq!(committed(&tested.synced()), Some(1));
-    // Or not at all: three others are a majority too.
+    // Three followers also form a majority without the leader.
     tested.raft.propose(tested.now, 100, None, &mut Vec::new()).unwrap();
     tested.matched(A, 1, 2);
     tested.matched(B, 1, 2);
@@ -293,7 +293,7 @@ fn leaders_ignore_acknowledgements_of_other_terms_and_alarm_at_impossible_ones()
 }
 
 #[test]
-fn two_leaders_of_one_term_are_an_alarm() {
+fn two_leaders_in_one_term_raise_an_alarm() {
     let mut tested = Tested::fresh();
     tested.append(A, 1, EntryId::ZERO, &[], 0);
     let alarm = |known, other| Output::Alarm(Alarm::TwoLeaders { term: Term(1), known, other });
@@ -306,7 +306,7 @@ fn two_leaders_of_one_term_are_an_alarm() {
 }
 
 #[test]
-fn a_sync_that_ends_late_vouches_for_nothing_that_came_instead() {
+fn late_fsync_does_not_make_a_replacement_entry_durable() {
     let mut tested = Tested::fresh();
     tested.append(A, 1, EntryId::ZERO, &[entry(1, 1), entry(1, 2)], 0);
     tested.append(B, 2, id(1, 1), &[entry(2, 2)], 2);
@@ -317,7 +317,7 @@ fn a_sync_that_ends_late_vouches_for_nothing_that_came_instead() {
 }
 
 #[test]
-fn a_trimmed_prefix_counts_as_the_same() {
+fn trimmed_prefix_counts_as_matching() {
     let start = LogStart { previous: id(2, 5), ..LogStart::default() };
     let recovered = Recovered {
         hard_state: HardState { term: Term(2), voted_for: None, ..HardState::default() },
@@ -331,7 +331,7 @@ fn a_trimmed_prefix_counts_as_the_same() {
     let entries = [entry(1, 4), entry(2, 5), entry(2, 6), entry(2, 7), entry(3, 8)];
     assert!(tested.append(A, 3, id(1, 3), &entries, 0).contains(&Output::Accept { skip: 4 }));
     assert_eq!(tested.raft.last(), id(3, 8));
-    // A reset to where the log begins anyway, or to what it holds, throws nothing away.
+    // A reset to the log's current start, or to an entry that it holds, discards nothing.
     for start in [start, LogStart { previous: id(2, 7), ..start }] {
         let reset = Message::Reset { term: Term(3), start, membership: None, commit: Index(5) };
         let outputs = tested.hear(A, reset);
@@ -340,10 +340,10 @@ fn a_trimmed_prefix_counts_as_the_same() {
     assert_eq!(tested.raft.last(), id(3, 8));
 }
 
-/// (2, 2) reaches a majority in term 4, and is still replaced in term 5: it must not have been committed.
+/// Figure 8 of the Raft paper: (2, 2) reaches a majority in term 4 but is replaced in term 5, so it must not commit.
 #[test]
 fn a_majority_is_not_enough_for_an_entry_of_an_older_term() {
-    // (c): S1 leads term 4; it, S2 and, by its help, S3 hold (2, 2). S4 and S5 do not answer.
+    // (c): S1 leads term 4. S1 and S2 hold (2, 2), and S1 replicates it to S3. S4 and S5 do not reply.
     let recovered = |term, ids: &[EntryId]| Recovered {
         memberships: vec![(Index(1), membership(5))],
         ..recovered(term, None, ids)
@@ -357,14 +357,14 @@ fn a_majority_is_not_enough_for_an_entry_of_an_older_term() {
     assert_eq!(committed(&leader.matched(A, 4, 2)), None);
     assert_eq!(committed(&leader.matched(B, 4, 2)), None);
 
-    // (d): S1 is gone; S5, with (3, 2), wins term 5 and replaces (2, 2) at S3.
+    // (d): S1 has failed. S5, which has (3, 2), wins term 5 and replaces (2, 2) on S3.
     let mut follower = Tested::new(config(5), recovered(4, &[id(1, 1), id(2, 2)]));
     follower.vote(NodeId(5), 5, id(3, 2));
     assert_eq!(sent(&follower.saved()), [(NodeId(5), vote_reply(5, true))]);
     let outputs = follower.append(NodeId(5), 5, id(1, 1), &[entry(3, 2), entry(5, 3)], 0);
     assert!(outputs.contains(&Output::Truncate { from: Index(2) }));
 
-    // (e): had S1 brought (4, 3) to a majority, S5 could not win.
+    // (e): If S1 had replicated (4, 3) to a majority, S5 could not win.
     assert_eq!(committed(&leader.synced()), None);
     leader.matched(A, 4, 3);
     assert_eq!(committed(&leader.matched(B, 4, 3)), Some(3));
@@ -372,10 +372,11 @@ fn a_majority_is_not_enough_for_an_entry_of_an_older_term() {
     assert_eq!(sent(&follower.vote(NodeId(5), 5, id(3, 2))), [(NodeId(5), vote_reply(5, false))]);
 }
 
-/// A divergent tail of 100,000 entries over many terms is passed in as many round trips as there are terms at most.
+/// Skipping a divergent tail of 100,000 entries takes at most one round trip per term.
 #[test]
-fn back_off_is_one_round_trip_a_term() {
-    // Both share 1 to 10. The leader's next 100,000 are of odd terms, the follower's of even ones, 20 terms each.
+fn back_off_takes_one_round_trip_per_term() {
+    // Both logs share entries 1 to 10. The next 100,000 span 20 odd terms on the leader and 20 even terms on the
+    // follower.
     let tail = |first_term: u64| {
         let run = move |run: u64| (0..5_000).map(move |n| id(first_term + 2 * run, 11 + run * 5_000 + n));
         (1..=10).map(|n| id(1, n)).chain((0..20).flat_map(run)).collect::<Vec<EntryId>>()

@@ -1,4 +1,4 @@
-//! The replica under test, and what is said to it.
+//! The harness that drives one replica, and helpers that build its inputs.
 
 use crate::support::id;
 use raftline_proto::ids::{EntryId, HardState, Index, Membership, NodeId, Term};
@@ -12,7 +12,7 @@ pub const NODE: NodeId = NodeId(1);
 pub const A: NodeId = NodeId(2);
 pub const B: NodeId = NodeId(3);
 
-/// A replica of a group of three (or so), and its clock.
+/// The replica under test and its clock. Its group usually has three voters.
 pub struct Tested {
     pub raft: Raft,
     pub now: Monotonic,
@@ -28,7 +28,7 @@ pub fn config(voters: u32) -> Config {
     config
 }
 
-/// Recovered with these entries (membership recorded by the first), in this term.
+/// Returns recovered state with this term and these entries. The first entry records the membership.
 pub fn recovered(term: u64, voted_for: Option<NodeId>, ids: &[EntryId]) -> Recovered {
     let mut term_starts: Vec<EntryId> = Vec::new();
     for id in ids {
@@ -50,7 +50,7 @@ pub fn entry(term: u64, index: u64) -> Entry {
 }
 
 impl Tested {
-    /// As recovered, with all nodes up and the wait after a restart over.
+    /// Creates the replica with all peers up and the post-restart voting delay elapsed.
     pub fn new(config: Config, recovered: Recovered) -> Self {
         let raft = Raft::new(config, recovered, Monotonic::ZERO);
         let mut tested = Self { raft, now: Monotonic::ZERO + Duration::from_millis(301) };
@@ -65,7 +65,7 @@ impl Tested {
         Self::new(config(3), Recovered::default())
     }
 
-    /// One input, one batch.
+    /// Processes one input as a whole batch, and reports every ordered append as sent.
     pub fn tell(&mut self, input: Input<'_>) -> Vec<Output> {
         let mut outputs = Vec::new();
         self.raft.step(self.now, input, &mut outputs);
@@ -125,7 +125,7 @@ impl Tested {
         self.hear(from, Message::AppendReply { term: Term(term), result, round: Round(0) })
     }
 
-    /// Whatever was ordered to be saved is.
+    /// Reports the current hard state as durable.
     pub fn saved(&mut self) -> Vec<Output> {
         let hard_state = self.raft.hard_state();
         self.tell(Input::HardStateDurable { hard_state })
@@ -136,7 +136,7 @@ impl Tested {
         self.tell(Input::LogDurable { last })
     }
 
-    /// Time passes until it campaigns.
+    /// Advances the clock to the election deadline.
     pub fn time_out(&mut self) -> Vec<Output> {
         self.now = self.now.max(self.raft.deadline().expect("it waits for a leader"));
         self.tell(Input::Tick)

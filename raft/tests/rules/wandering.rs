@@ -1,4 +1,4 @@
-//! A group whose voters are drawn from ten nodes again and again while entries are written. Nothing fails here: faults are the model's part.
+//! Repeatedly picks a group's voters from ten nodes while entries are written. The `model` tests add faults.
 
 use crate::support::disk::Disk;
 use crate::support::replica::{Done, Event, Replica, Wire};
@@ -16,13 +16,13 @@ struct TenNodes {
     now: Monotonic,
     replicas: BTreeMap<NodeId, Replica>,
     wires: Vec<Wire>,
-    /// Every proposal's entry and value.
+    /// The entry id and value of every proposal.
     written: Vec<(EntryId, u64)>,
     resets: usize,
 }
 
 impl TenNodes {
-    /// The first three vote, and the first one leads.
+    /// Creates a group in which nodes 1 to 3 vote and node 1 leads.
     fn new() -> Self {
         let mut group = Self::default();
         for node in (1..=NODES).map(NodeId) {
@@ -64,7 +64,7 @@ impl TenNodes {
         self.wires.extend(done.wires);
     }
 
-    /// Delivers, saves and syncs for more rounds than a change and a hand-over take.
+    /// Delivers, saves and fsyncs for more rounds than a membership change and a leadership transfer need.
     fn settle(&mut self) {
         for _ in 0..200 {
             self.wires.sort_by_key(|wire| (wire.from, wire.to));
@@ -81,12 +81,13 @@ impl TenNodes {
                 }
             }
         }
-        assert!(self.wires.is_empty(), "it does not settle");
+        assert!(self.wires.is_empty(), "the group does not settle");
     }
 
-    /// Changes the voters between 50 proposals. Afterwards each voter has committed all that was ever proposed.
+    /// Changes the voters in the middle of 50 proposals, and asserts that each voter has committed every proposal so
+    /// far.
     fn change(&mut self, round: u32) {
-        // A bit for each node: never none of them, and never all ten, which is more than may vote.
+        // One bit per node. The set is never empty, and never has all ten, which would exceed the voter limit.
         let drawn = 1 + round * 7919 % 1022;
         let voters = (1..=NODES).filter(|node| drawn & (1_u32 << (*node - 1)) != 0).map(NodeId);
         let target = Membership::of_voters(voters.collect());
@@ -123,5 +124,5 @@ fn voters_drawn_from_ten_nodes_begin_at_the_start_of_a_trimmed_log() {
         let commit = group.replicas[&leader].raft.commit();
         group.handle(leader, &Event::Trim(commit));
     }
-    assert!(group.resets > 20, "only {} replicas began anew", group.resets);
+    assert!(group.resets > 20, "only {} replicas were reset", group.resets);
 }

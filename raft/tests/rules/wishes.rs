@@ -1,4 +1,4 @@
-//! Leaders that are told where the group's replicas are to be, and may have been told of something newer before.
+//! Tests a leader that is given a target membership with an outdated assignment epoch.
 
 use crate::tested::{A, NODE, Tested, membership};
 use raftline_proto::ids::Membership;
@@ -6,7 +6,7 @@ use raftline_raft::Pursuit;
 use raftline_raft::types::Output;
 
 #[test]
-fn a_group_never_goes_back_to_an_earlier_wish() {
+fn group_never_returns_to_an_older_assignment_epoch() {
     let mut tested = Tested::fresh();
     tested.win();
     tested.synced();
@@ -16,7 +16,7 @@ fn a_group_never_goes_back_to_an_earlier_wish() {
         let pursuit = tested.raft.pursue(tested.now, &target, &mut outputs);
         (pursuit, outputs)
     };
-    // The same voters by another wish are an entry of their own: whoever leads next knows it.
+    // A new epoch gets an entry even if the voters are unchanged, so that later leaders know it.
     let (pursuit, outputs) = pursue(&mut tested, 2, membership(3));
     assert_eq!(pursuit, Pursuit::UnderWay);
     assert!(outputs.iter().any(|output| matches!(output, Output::Append(_))), "{outputs:?}");

@@ -1,4 +1,4 @@
-//! What a disk does to a replica in the middle of a script, and that the group comes right afterwards.
+//! Injects a disk fault in the middle of a script, and checks that the group recovers.
 
 use super::Stage;
 use crate::support::replica::Event;
@@ -7,13 +7,14 @@ use raftline_raft::types::Role;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskFault {
-    /// The power fails, and nothing is left that was not synced.
+    /// A power failure loses all unsynced writes.
     LostWrites,
-    /// The same, but half of it is left, and a part of the next write.
+    /// A power failure keeps half of the unsynced writes, and part of the next one.
     TornWrite,
-    /// The process ends for it. Its next one finds the log as it was written, and no vote that was on its way.
+    /// A failed fsync stops the process. After the restart, all log writes are present, but pending hard states are
+    /// lost.
     FailedSync,
-    /// Appends are refused for a while.
+    /// Appends fail for a while.
     Full,
     /// Nothing becomes durable for a while.
     Slow,
@@ -24,7 +25,7 @@ impl DiskFault {
 }
 
 impl Stage {
-    /// Who runs, and whether it leads.
+    /// Returns each running replica, and whether it is a leader.
     pub fn running(&self) -> Vec<(NodeId, bool)> {
         let running = self.replicas.iter().filter(|(_, actor)| actor.running);
         running.map(|(node, actor)| (*node, actor.replica.raft.role() == Role::Leader)).collect()
@@ -48,13 +49,14 @@ impl Stage {
         }
     }
 
-    /// The while is over.
+    /// Ends a full-disk or slow-disk fault.
     pub fn relieve(&mut self, node: NodeId) {
         self.actor(node).replica.disk.full = false;
         self.slow = None;
     }
 
-    /// All run and see each other, and all disks work: then an entry is committed on all members, by nothing but timers.
+    /// Restores all nodes, links and disks, and asserts that timers alone lead to a new entry committing on all
+    /// members.
     pub fn assert_comes_right(&mut self) {
         let nodes: Vec<NodeId> = self.replicas.keys().copied().collect();
         for &node in &nodes {
@@ -63,7 +65,7 @@ impl Stage {
                 self.start(node);
             }
         }
-        // The script has lost messages, which does not happen without the end of a connection.
+        // The script dropped messages. In reality that only happens when a connection breaks, so report a reset.
         for &node in &nodes {
             for &peer in nodes.iter().filter(|peer| **peer != node) {
                 self.handle(node, &Event::PeerUp(peer));
@@ -93,7 +95,7 @@ impl Stage {
             let Some((_, node)) = due.min() else { break };
             self.tick(node);
         }
-        panic!("it does not come right: {:#?}", self.command("status"));
+        panic!("the group does not recover: {:#?}", self.command("status"));
     }
 
     fn is_committed_on_all(&self, leader: NodeId, id: EntryId) -> bool {
@@ -104,5 +106,5 @@ impl Stage {
     }
 }
 
-/// A few elections, and a few times that something is sent again.
+/// Enough timer expiries for a few elections and a few resends.
 const TIMERS_MAX: usize = 200;

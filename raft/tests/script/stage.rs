@@ -1,25 +1,26 @@
-//! The commands of a script, played on replicas whose messages, disks and clock wait for commands.
+//! Interprets script commands. Messages, disk writes and the clock advance only on command.
 //!
-//! | command | what happens |
+//! | command | effect |
 //! | --- | --- |
-//! | `group 3 [learners 1] [prevote off] [eager 1] [window BYTES] [uncommitted N] [budget BYTES] [ack memory]` | replicas 1, 2, … start; all nodes are up |
-//! | `stranger 4` | a replica that thinks it is a voter too; the others know nothing of it |
-//! | `wait MS` | time passes; nobody is told |
-//! | `tick N` | time passes up to N's deadline, if it is later, and N is told |
-//! | `deliver A>B [FIRST]`, `deliver A>B last` | all queued messages of the link, or that many, or the last one |
-//! | `repeat A>B` | delivers the first one and keeps it queued |
-//! | `drop A>B`, `lose N` | the queued messages of a link, or to and from N, are lost |
-//! | `save N`, `sync N` | N's hard state, or its log, becomes durable |
-//! | `settle` | delivers, saves and syncs until nothing is left to do |
-//! | `settle quietly [without N]` | the same, without telling; messages to and from N stay |
-//! | `propose N [BYTES]`, `propose N times COUNT` | proposals |
+//! | `group 3 [learners 1] [prevote off] [eager 1] [window BYTES] [uncommitted N] [budget BYTES] [ack memory]` | starts replicas 1, 2, … with all nodes up |
+//! | `stranger 4` | starts a replica that considers itself a voter, but is not a member |
+//! | `wait MS` | advances the clock without ticking any replica |
+//! | `tick N` | advances the clock to N's deadline, if that is later, and ticks N |
+//! | `deliver A>B [FIRST]`, `deliver A>B last` | delivers all of the link's queued messages, the first FIRST, or the last |
+//! | `repeat A>B` | delivers the first message and keeps it queued |
+//! | `drop A>B`, `lose N` | drops the queued messages of a link, or all to and from N |
+//! | `save N`, `sync N` | makes N's hard state, or its log, durable |
+//! | `settle` | delivers, saves and syncs until nothing is pending |
+//! | `settle quietly [without N]` | the same, printing only alarms; messages to and from N stay queued |
+//! | `propose N [BYTES]`, `propose N times COUNT` | proposes entries on N |
 //! | `learners N A B`, `voters N A B` | N proposes these learners, or these voters and no learners |
-//! | `joining N` | a replica that knows no membership; all nodes see each other |
-//! | `crash N [keeping WRITES SAVES]` | loses what is not durable, but for so many; nobody is told |
-//! | `start N` | N starts from its disk and sees the other nodes; they are not told |
-//! | `up A B`, `down A B`, `reset A B` | A is told of B's node |
-//! | `transfer N [B]`, `trim N INDEX`, `full N`, `room N`, `busy N` | as they say |
-//! | `status [N]`, `peers N`, `logs`, `queued` | views |
+//! | `joining N` | starts a replica that knows no membership; all nodes see each other |
+//! | `crash N [keeping WRITES SAVES]` | loses N's unsynced state, except the given counts; peers are not notified |
+//! | `start N` | restarts N from its disk; N sees its peers, but they are not notified |
+//! | `up A B`, `down A B`, `reset A B` | notifies A of the state of B's node |
+//! | `transfer N [B]`, `trim N INDEX` | transfers leadership; trims the log |
+//! | `full N`, `room N`, `busy N` | fills N's disk; frees it; makes N's next append find a full transport queue |
+//! | `status [N]`, `peers N`, `logs`, `queued` | prints state |
 
 #[path = "faults.rs"]
 pub mod faults;
@@ -44,7 +45,7 @@ pub struct Stage {
     value: u64,
     memory_acks: bool,
     checker: Checker,
-    /// Whose disk finishes nothing.
+    /// The node whose disk completes no writes.
     slow: Option<NodeId>,
 }
 
@@ -229,7 +230,7 @@ impl Stage {
         self.start(node)
     }
 
-    /// It sees the nodes of the others; whether they see it is told by `up` and `reset`.
+    /// Starts a replica that sees all other nodes as up. After a restart, its peers need an `up` or `reset` command.
     fn start(&mut self, node: NodeId) -> Vec<String> {
         let peers: Vec<NodeId> = self.replicas.keys().copied().filter(|peer| *peer != node).collect();
         let (now, memory_acks) = (self.now, self.memory_acks);
@@ -280,7 +281,7 @@ impl Stage {
         self.tell(node, done, if let Event::Wire(wire) = event { wire.entries.len() } else { 0 })
     }
 
-    /// `taken` entries came with what led to this.
+    /// Checks a batch, queues its messages and returns its output lines. `taken` is the number of entries in the input.
     fn tell(&mut self, node: NodeId, done: Done, taken: usize) -> Vec<String> {
         let all: Vec<&Replica> = self.replicas.values().map(|actor| &actor.replica).collect();
         self.checker.after(&self.replicas[&node].replica, &done, taken, &all);
@@ -348,7 +349,7 @@ impl Stage {
         self.handle(node, &Event::Synced(count))
     }
 
-    /// Rounds of: deliver what is queued, save, sync; each told with what caused it.
+    /// Repeatedly delivers, saves and syncs until nothing is pending. Labels each save and sync in the output.
     fn settle(&mut self, without: Option<NodeId>) -> Vec<String> {
         let mut lines = Vec::new();
         for _round in 0..200 {
@@ -379,7 +380,7 @@ impl Stage {
                 return lines;
             }
         }
-        panic!("it does not settle");
+        panic!("the group does not settle");
     }
 
     fn settle_quietly(&mut self, without: Option<NodeId>) -> Vec<String> {

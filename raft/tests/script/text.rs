@@ -1,4 +1,4 @@
-//! Inputs and outputs of the engine as short text.
+//! Formats the engine's inputs and outputs as short lines of text.
 
 use crate::support::replica::Wire;
 use raftline_proto::ids::{EntryId, Membership, NodeId};
@@ -38,7 +38,7 @@ fn entry(entry: &Entry) -> String {
     }
 }
 
-/// `1.1 1.2 2.3`, or `1.1..1.9` for long runs of one term.
+/// Formats ids as `1.1 1.2 2.3`, and long runs of one term as `1.1..1.9`.
 pub fn ids(ids: &[EntryId]) -> String {
     let mut parts: Vec<String> = Vec::new();
     let mut rest = ids;
@@ -113,7 +113,7 @@ pub fn wire(wire: &Wire) -> String {
     format!("{} -> {} {}{entries}", wire.from, wire.to, message(&wire.message))
 }
 
-/// What a replica did by itself; what it sends is shown as messages.
+/// Formats a replica's local action. Returns `None` for sends, which are printed as messages.
 pub fn output(by: NodeId, output: &Output) -> Option<String> {
     let text = match output {
         Output::SaveHardState(hard_state) => {

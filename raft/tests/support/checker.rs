@@ -1,4 +1,4 @@
-//! What must hold in every run, looked at in the disks and not only in the engine's own words.
+//! Checks Raft's invariants against the simulated disks, not only against the state that the engine reports.
 
 use crate::support::disk::Stored;
 use crate::support::replica::{Done, Replica};
@@ -6,7 +6,7 @@ use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
 use raftline_raft::types::{Output, Role};
 use std::collections::BTreeMap;
 
-/// What the runs reached: a campaign that never reached a mark says nothing about it.
+/// Coverage counters. A set of runs proves nothing about an event that it never reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Marks {
     pub events: u64,
@@ -19,12 +19,12 @@ pub struct Marks {
     pub failed_appends: u64,
     pub crashes: u64,
     pub transfers: u64,
-    /// Of voters.
+    /// Changes of the voters.
     pub changes: u64,
-    /// Replicas that had to go, and forgot all.
+    /// Replicas that were removed and lost all state.
     pub forgotten: u64,
     pub old_term_pending_at_election: u64,
-    /// Runs with next to no commits.
+    /// Runs with almost no commits.
     pub thin_runs: u64,
 }
 
@@ -60,18 +60,18 @@ impl Marks {
             self.changes,
             self.old_term_pending_at_election,
         ];
-        assert!(marks.iter().all(|mark| *mark > 0), "a mark was never reached: {self:#?}");
+        assert!(marks.iter().all(|mark| *mark > 0), "a coverage counter is zero: {self:#?}");
     }
 }
 
-/// The history so far.
+/// The history of a run, against which each step is checked.
 #[derive(Default)]
 pub struct Checker {
-    /// ELECT.
+    /// ELECT: the leader of each term.
     leaders: BTreeMap<Term, NodeId>,
-    /// ID-UNIQUE and LOG-MATCH: what an id names, and what comes before it.
+    /// ID-UNIQUE and LOG-MATCH: the value and predecessor of each entry id.
     contents: BTreeMap<EntryId, (u64, EntryId)>,
-    /// SM-SAFETY: what was committed, by index from 1.
+    /// SM-SAFETY: the committed entries, by index from 1.
     pub committed: Vec<EntryId>,
     pub marks: Marks,
 }
@@ -85,7 +85,7 @@ impl Checker {
         self.committed[usize::try_from(index.get() - 1).unwrap()]
     }
 
-    /// After a batch of one replica; `taken` is how many entries came beside its message.
+    /// Checks the invariants after one replica's batch. `taken` is the number of entries in the input message.
     pub fn after(&mut self, replica: &Replica, done: &Done, taken: usize, all: &[&Replica]) {
         self.marks.events += 1;
         let mut membership = &done.before;
@@ -116,7 +116,7 @@ impl Checker {
         }
     }
 
-    /// ELECT, LEADER-COMP.
+    /// Checks ELECT (one leader per term) and LEADER-COMP (a leader holds all committed entries).
     fn leader(&mut self, replica: &Replica, term: Term) {
         let node = replica.config.node;
         self.marks.elections += 1;
@@ -152,7 +152,7 @@ impl Checker {
         }
     }
 
-    /// QUORUM-DUR, SM-SAFETY.
+    /// Checks QUORUM-DUR (committed entries are durable on a majority) and SM-SAFETY (all commit the same entries).
     fn committed(&mut self, replica: &Replica, through: Index, membership: &Membership, all: &[&Replica]) {
         let node = replica.config.node;
         let log = &replica.disk.live;
@@ -184,14 +184,18 @@ impl Checker {
             }
             index = index.next();
         }
-        assert!(through <= self.committed_through(), "node {node} commits {through}, nobody else did");
+        assert!(
+            through <= self.committed_through(),
+            "node {node} commits {through}, which no leader committed"
+        );
     }
 
-    /// MATCH: what a leader counts as durable on a peer is on that peer's disk, as long as the peer is in its term.
+    /// Checks MATCH: an entry that a leader counts as durable on a peer is on that peer's disk, unless the peer has a
+    /// later term.
     fn matched(leader: &Replica, all: &[&Replica]) {
         for view in leader.raft.peers() {
             let Some(peer) = all.iter().find(|peer| peer.config.node == view.node) else { continue };
-            // It was to go, and forgot all, which a deposed leader may not have heard.
+            // A deposed leader may not know that the peer was removed and lost its state.
             let has_forgotten = peer.raft.hard_state().joining || peer.raft.term() == Term::ZERO;
             let terms = peer.raft.term().max(peer.disk.hard_state.term);
             if has_forgotten

@@ -1,4 +1,4 @@
-//! A disk for one replica: what was written, what of it is durable, and what a crash leaves.
+//! A simulated disk for one replica, which tracks written and durable state separately.
 
 use raftline_proto::ids::{EntryId, HardState, Index, Membership};
 use raftline_raft::types::{Entry, LogStart, Recovered};
@@ -11,11 +11,11 @@ pub struct Stored {
     pub value: u64,
 }
 
-/// The log as one reading of it sees it.
+/// One version of the log: live or durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Log {
     pub start: LogStart,
-    /// In force there, if that is known.
+    /// The membership in force at `start`, if known.
     pub membership: Option<Membership>,
     pub entries: VecDeque<Stored>,
 }
@@ -30,7 +30,7 @@ impl Log {
         self.entries.get(usize::try_from(place).unwrap())
     }
 
-    /// Whether it holds this entry, or begins right after it.
+    /// Returns whether the log holds this entry or starts right after it.
     pub fn holds(&self, id: EntryId) -> bool {
         id == self.start.previous || self.get(id.index).is_some_and(|stored| stored.entry.id == id)
     }
@@ -64,24 +64,24 @@ enum Write {
     Reset(LogStart, Option<Membership>),
 }
 
-/// The disk of one replica.
+/// The log and hard state of one replica.
 #[derive(Clone, Debug, Default)]
 pub struct Disk {
-    /// As reads see it.
+    /// The log that reads see.
     pub live: Log,
-    /// As a crash leaves it at worst.
+    /// The log that is guaranteed to survive a crash.
     pub durable: Log,
-    /// What lies between the two, in order.
+    /// The unsynced writes, in order.
     pending: VecDeque<Write>,
     /// The durable term and vote.
     pub hard_state: HardState,
-    /// Those on their way, in order.
+    /// The hard states that are not durable yet, in order.
     pub saving: VecDeque<HardState>,
-    /// The durable hint.
+    /// The durable commit hint.
     pub commit_hint: Index,
-    /// Appends are refused.
+    /// Whether appends fail.
     pub full: bool,
-    /// A start finds a part of a write behind the log's end.
+    /// Whether the next start finds a torn tail.
     pub torn: bool,
 }
 
@@ -103,7 +103,7 @@ impl Disk {
         self.write(Write::Reset(start, membership.cloned()));
     }
 
-    /// Drops the prefix through `through`, at most what is durable.
+    /// Trims the log through `through`. Returns `None` unless that entry is durable.
     pub fn trim(&mut self, through: Index) -> Option<LogStart> {
         let stored = self.live.get(through)?;
         if !self.durable.holds(stored.entry.id) {
@@ -115,12 +115,12 @@ impl Disk {
         Some(start)
     }
 
-    /// How many writes wait for a sync.
+    /// Returns the number of writes that await an fsync.
     pub fn unsynced(&self) -> usize {
         self.pending.len()
     }
 
-    /// A sync of the first `count` waiting writes finished. Returns the last durable entry in the present view.
+    /// Makes the first `count` pending writes durable. Returns the last durable entry of the live log.
     pub fn synced(&mut self, count: usize) -> EntryId {
         for write in self.pending.drain(..count.min(self.pending.len())) {
             self.durable.apply(write);
@@ -128,20 +128,20 @@ impl Disk {
         self.last_durable()
     }
 
-    /// The last entry that both readings share.
+    /// Returns the last entry that the live and durable logs share.
     pub fn last_durable(&self) -> EntryId {
         let live = self.live.entries.iter().rev().map(|stored| stored.entry.id);
         live.chain([self.live.start.previous]).find(|id| self.durable.holds(*id)).unwrap_or(EntryId::ZERO)
     }
 
-    /// The oldest hard state on its way is durable.
+    /// Makes the oldest pending hard state durable and returns it.
     pub fn saved(&mut self) -> Option<HardState> {
         let hard_state = self.saving.pop_front()?;
         self.hard_state = hard_state;
         Some(hard_state)
     }
 
-    /// The power is gone; the first `writes` unsynced writes and `saves` unsaved hard states made it nevertheless.
+    /// Simulates a power failure that only the first `writes` unsynced writes and `saves` pending hard states survive.
     pub fn crash(&mut self, writes: usize, saves: usize) {
         self.synced(writes);
         self.pending.clear();
@@ -152,7 +152,7 @@ impl Disk {
         self.saving.clear();
     }
 
-    /// What a start finds.
+    /// Returns the state that a restart finds.
     pub fn recover(&self) -> Recovered {
         assert!(self.pending.is_empty() && self.saving.is_empty(), "recovered without a crash");
         let mut term_starts: Vec<EntryId> = Vec::new();

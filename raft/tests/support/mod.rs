@@ -1,4 +1,4 @@
-//! A replica with a disk that tells live from durable, shared by the scripts, the figure-2 tests and the model.
+//! A replica with a simulated disk and an invariant checker, shared by the script, rule and model tests.
 #![allow(dead_code, reason = "each test binary uses a part")]
 
 pub mod checker;
@@ -7,7 +7,7 @@ pub mod replica;
 
 use raftline_proto::ids::{EntryId, Index, Term};
 
-/// `term.index`.
+/// Returns the entry id `term.index`.
 pub fn id(term: u64, index: u64) -> EntryId {
     EntryId::new(Term(term), Index(index))
 }

@@ -1,4 +1,4 @@
-//! A replica: the engine, its disk, and the driver between them, which checks what must hold at that boundary.
+//! A test driver that connects the engine to a simulated disk, and checks the invariants between the two.
 
 use super::disk::{Disk, Stored};
 use raftline_proto::ids::{EntryId, Index, Membership, NodeId, Term};
@@ -10,7 +10,7 @@ use raftline_raft::types::{
 use raftline_raft::{Config, Pursuit, Raft};
 use std::collections::VecDeque;
 
-/// A message on its way, with the entries beside it.
+/// A message in flight, with its entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wire {
     pub from: NodeId,
@@ -19,28 +19,28 @@ pub struct Wire {
     pub entries: Vec<Stored>,
 }
 
-/// What a batch of inputs led to.
+/// The results of a batch of inputs.
 #[derive(Clone, Debug, Default)]
 pub struct Done {
     pub outputs: Vec<Output>,
     pub wires: Vec<Wire>,
-    /// The membership in force before.
+    /// The membership in force before the batch.
     pub before: Membership,
 }
 
-/// What a replica is told, owning its parts.
+/// An input for a replica. Unlike `Input`, it owns its data.
 #[derive(Clone, Debug)]
 pub enum Event {
     Tick,
     Wire(Wire),
-    /// A sync of the first so many writes finished.
+    /// This number of the oldest pending writes became durable.
     Synced(usize),
     Saved,
     PeerUp(NodeId),
     PeerDown(NodeId),
     PeerReset(NodeId),
     Transfer(Option<NodeId>),
-    /// Retention drops through here.
+    /// Retention trims the log through this index.
     Trim(Index),
 }
 
@@ -48,9 +48,9 @@ pub struct Replica {
     pub config: Config,
     pub raft: Raft,
     pub disk: Disk,
-    /// What becomes of the next orders to replicate; `Sent` when it is empty.
+    /// The outcomes to report for the next `Replicate` outputs. An empty queue means `Sent`.
     pub outcomes: VecDeque<ReplicateOutcome>,
-    /// How many entries leave with one message at most.
+    /// The maximum number of entries in one message.
     pub batch_max: usize,
 }
 
@@ -60,12 +60,12 @@ impl Replica {
         Self { config, raft, disk, outcomes: VecDeque::new(), batch_max: usize::MAX }
     }
 
-    /// Starts again from what a crash left.
+    /// Restarts from the state that survived a crash.
     pub fn restart(&mut self, now: Monotonic) {
         self.restart_after(now, None);
     }
 
-    /// The same; whoever has left the group, which was settled without it in this term, begins after that.
+    /// Restarts like `restart`, and passes `left` to the engine as `Recovered::left`.
     pub fn restart_after(&mut self, now: Monotonic, left: Option<Term>) {
         self.outcomes.clear();
         let recovered = Recovered { left, ..self.disk.recover() };
@@ -86,7 +86,7 @@ impl Replica {
         (result, done)
     }
 
-    /// Goes on towards these members.
+    /// Takes the next step towards the membership `target`.
     pub fn pursue(&mut self, now: Monotonic, target: &Membership) -> (Pursuit, Done) {
         let (mut outputs, before) = (Vec::new(), self.raft.membership().clone());
         let pursuit = self.raft.pursue(now, target, &mut outputs);
@@ -95,7 +95,7 @@ impl Replica {
         (pursuit, done)
     }
 
-    /// One event, one batch.
+    /// Processes one event as a whole batch.
     pub fn handle(&mut self, now: Monotonic, event: &Event) -> Done {
         let (mut outputs, before) = (Vec::new(), self.raft.membership().clone());
         let mut beside: &[Stored] = &[];
@@ -132,7 +132,7 @@ impl Replica {
         done
     }
 
-    /// Carries out what a step ordered, ends the batch, and answers at once what is answered at once.
+    /// Performs a step's outputs, flushes, and feeds the driver's immediate replies back into the engine.
     fn finish(
         &mut self,
         now: Monotonic,
@@ -160,7 +160,7 @@ impl Replica {
             }
         }
         let durable = self.raft.durable();
-        assert!(durable <= self.disk.last_durable().index, "PERSIST: durable {durable} is not");
+        assert!(durable <= self.disk.last_durable().index, "PERSIST: {durable} is not durable on disk");
         assert_eq!(self.raft.last(), self.disk.live.last(), "engine and log disagree on the last entry");
         assert_eq!(self.raft.start(), self.disk.live.start, "engine and log disagree on the start");
     }
@@ -209,7 +209,7 @@ impl Replica {
             }
         }
         if let Some(last) = failed {
-            // Before anything else is told, as a turn writes before it hears of anything new.
+            // Report the failure first, because a real turn writes before it processes any new input.
             answers.insert(0, Input::AppendFailed { last });
         }
     }
@@ -222,7 +222,7 @@ impl Replica {
         }
     }
 
-    /// Fills an append from the log, as storage would.
+    /// Builds an append from the log, as storage would.
     fn replicate(&mut self, order: &Output, done: &mut Done) -> Input<'static> {
         let &Output::Replicate { to, term, previous, from, up_to, bytes_max, commit, ack, round, .. } = order
         else {
@@ -237,7 +237,7 @@ impl Replica {
         let mut bytes = 0;
         if outcome == ReplicateOutcome::Sent {
             let mut entries = Vec::new();
-            // A full disk keeps less than the engine thinks, until it is told.
+            // On a full disk, the log is shorter than the engine assumes until `AppendFailed` arrives.
             while left < up_to {
                 let Some(stored) = self.disk.live.get(left) else { break };
                 let fits = bytes + stored.entry.entry_bytes <= bytes_max && entries.len() < self.batch_max;
@@ -254,7 +254,7 @@ impl Replica {
         Input::Replicated(Replicated { to, term, from, up_to: left, bytes, outcome })
     }
 
-    /// VOTE-DUR and ACK: whatever promises something may leave only once that survives a crash.
+    /// Checks VOTE-DUR and ACK: a vote or acknowledgement is sent only after the state that it promises is durable.
     fn check_promise(&self, to: NodeId, message: &Message) {
         let saved = self.disk.hard_state;
         match message {
