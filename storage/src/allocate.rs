@@ -1,9 +1,9 @@
-//! Making room ahead of the writes, off the shard's thread: at the end of a segment, and the file of the next one. All of
-//! that may wait for the file system's journal.
+//! Preallocates disk space off the shard's thread: at the end of the active segment, and in the next segment's file.
+//! Both may block on the file system's journal.
 //!
-//! The filler and the log share a mark under a lock: the filler moves it on chunk by chunk, and the log may stop the
-//! filler where it stands. So the filler can never put zeros over bytes that the log has written: it only ever
-//! writes above the mark, the log only below.
+//! The filler (the thread that writes zeros) and the log share a mark under a lock. The filler advances it chunk by
+//! chunk, and the log may stop the filler at any point. The filler writes only above the mark and the log only below
+//! it, so zeros never overwrite entries.
 
 use crate::disk::{Disk, DiskFile};
 use parking_lot::Mutex;
@@ -13,67 +13,67 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// Room to be made. Run it on any thread, then give it back with [`crate::Log::allocated`].
+/// A preallocation job. Run it on any thread, then return it with [`crate::Log::allocated`].
 pub struct Allocation<D: Disk> {
     pub(crate) work: Work<D>,
     sync_failed: AtomicBool,
 }
 
-/// What room.
+/// The space that an allocation job provides.
 pub(crate) enum Work<D: Disk> {
-    /// At the end of a segment file.
+    /// Extends a segment file ahead of the writes.
     Grow { file: Arc<D::File>, progress: Arc<Progress>, made: Made },
-    /// For the first entries of a segment to come.
+    /// Creates the blank file for the next segment.
     Begin { disk: D, path: PathBuf, blank: BlankFile, made: Made },
-    /// At the end of a segment file, for entries that wait for it. If a filler is at work there, it goes on from `up_to`.
+    /// Extends a segment file for entries that are waiting. A running filler continues from `up_to`.
     Reserve { file: Arc<D::File>, progress: Arc<Progress>, up_to: u64 },
-    /// More in a file that was made for the first entries of a segment to come, for entries that wait for it.
+    /// Extends the next segment's blank file for entries that are waiting.
     Widen { file: Arc<D::File>, blank: BlankFile, bytes: u64 },
 }
 
-/// How room is made.
+/// How disk space is preallocated.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Made {
-    /// Filled with zeros, and synced: for little writes.
+    /// Filled with zeros and fsynced, which suits small writes.
     Filled,
-    /// Taken: for large ones.
+    /// Only reserved with `fallocate`, which suits large writes.
     Reserved,
 }
 
-/// A segment file that was made ahead: all zeros.
+/// A preallocated segment file that contains only zeros.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct BlankFile {
     pub(crate) sequence: u64,
     pub(crate) bytes: u64,
 }
 
-/// Shared by the filler and the log.
+/// The preallocation state of one segment, shared by the filler and the log.
 pub(crate) struct Progress {
     pub(crate) sequence: u64,
     mark: Mutex<Mark>,
-    /// [`Mark::filled`], for whoever may not wait.
+    /// A copy of [`Mark::filled`] that can be read without the lock.
     seen: AtomicU64,
-    /// Nothing will be written there any more.
+    /// Set once the log will not write to this file again.
     abandoned: AtomicBool,
 }
 
 struct Mark {
-    /// Everything below is filled.
+    /// The file is allocated up to this byte.
     filled: u64,
     /// Where the filler will stop.
     up_to: u64,
-    /// The log has taken over: nothing is made any more.
+    /// Set once the log has taken over. No job allocates after that.
     stopped: bool,
 }
 
-/// What one fill and sync covers. A sync of the same file by others waits for this much at most.
+/// The size of one fill and fsync. Another fsync of the same file waits for at most this much.
 const CHUNK_BYTES: u64 = 512 << 10;
 
-/// The first step of a log: an idle partition takes no more than this.
+/// The first growth step of a log, and so the size of an idle partition's file.
 pub(crate) const STEP_BYTES_MIN: u64 = 16 << 10;
-/// The largest step.
+/// The largest growth step.
 pub(crate) const STEP_BYTES_MAX: u64 = 4 << 20;
-/// The largest file that is made before the segment is: for what one message may bring.
+/// The largest blank file: enough for the entries of one message, plus one step.
 pub(crate) const BLANK_BYTES_MAX: u64 = MESSAGE_BYTES_MAX as u64 + STEP_BYTES_MAX;
 
 impl<D: Disk> Allocation<D> {
@@ -81,10 +81,11 @@ impl<D: Disk> Allocation<D> {
         Self { work, sync_failed: AtomicBool::new(false) }
     }
 
-    /// Makes it. What was filled at a segment's end is synced, so that the next sync of entries does not have to.
+    /// Allocates the space. Zeros at the end of a segment are fsynced, so that the next fsync of entries need not write
+    /// them.
     ///
     /// # Errors
-    /// `StorageFull` among others. What was made so far stays useful.
+    /// Any I/O error, including `StorageFull`. The space allocated so far remains usable.
     pub fn run(&self) -> io::Result<()> {
         match &self.work {
             Work::Begin { disk, path, blank, made } => make_file(disk, path, blank.bytes, *made).map(drop),
@@ -104,19 +105,19 @@ impl<D: Disk> Allocation<D> {
         }
     }
 
-    /// Whether it may take long, and nobody waits for it.
+    /// Returns whether this is slow background work that no write is waiting for.
     #[must_use]
     pub const fn can_wait(&self) -> bool {
         matches!(&self.work, Work::Grow { made: Made::Filled, .. })
     }
 
-    /// Whether entries wait for it.
+    /// Returns whether entries are waiting for this allocation.
     #[must_use]
     pub const fn is_awaited(&self) -> bool {
         matches!(&self.work, Work::Reserve { .. } | Work::Widen { .. })
     }
 
-    /// Whether it was a sync that failed: of entries, too, perhaps. Stop the process.
+    /// Returns whether an fsync failed, which may also have lost entries. If so, stop the process.
     #[must_use]
     pub fn sync_failed(&self) -> bool {
         self.sync_failed.load(Ordering::Relaxed)
@@ -134,22 +135,22 @@ impl Progress {
         })
     }
 
-    /// How far the file is filled at least. Waits for nothing.
+    /// Returns a lower bound on the allocated length, without blocking.
     pub(crate) fn seen(&self) -> u64 {
         self.seen.load(Ordering::Acquire)
     }
 
-    /// How far the file is filled, once the chunk under way is.
+    /// Returns the allocated length, after waiting for the chunk in progress.
     pub(crate) fn filled(&self) -> u64 {
         self.mark.lock().filled
     }
 
-    /// The log writes no more into this file: the filler may stop. Waits for nothing.
+    /// Lets the filler stop because the log will not write to this file again. Does not block.
     pub(crate) fn abandon(&self) {
         self.abandoned.store(true, Ordering::Relaxed);
     }
 
-    /// Makes the filler stop where it is, waiting for the chunk under way; says how far it came.
+    /// Stops the filler after the chunk in progress, and returns the allocated length.
     pub(crate) fn stop(&self) -> u64 {
         let mut mark = self.mark.lock();
         mark.up_to = mark.filled;
@@ -157,7 +158,7 @@ impl Progress {
         mark.filled
     }
 
-    /// Fills the next chunk while holding the lock; `false` when there is nothing left to fill.
+    /// Fills the next chunk while holding the lock. Returns `false` when nothing is left to fill.
     fn fill_chunk(&self, bytes_max: u64, fill: impl FnOnce(u64, u64) -> io::Result<()>) -> io::Result<bool> {
         let mut mark = self.mark.lock();
         if mark.filled >= mark.up_to || self.abandoned.load(Ordering::Relaxed) {
@@ -169,7 +170,7 @@ impl Progress {
         Ok(true)
     }
 
-    /// Takes room through there at once, ahead of the filler.
+    /// Reserves space up to `up_to` immediately, ahead of the filler.
     fn reserve_through(
         &self,
         up_to: u64,
@@ -190,7 +191,7 @@ impl Progress {
     }
 }
 
-/// Creates a segment file of so many zeros, or none.
+/// Creates a segment file of `bytes` zeros, and removes it again on failure.
 pub(crate) fn make_file<D: Disk>(disk: &D, path: &Path, bytes: u64, made: Made) -> io::Result<Arc<D::File>> {
     let file = disk.create(path)?;
     let sized = match made {
@@ -198,15 +199,15 @@ pub(crate) fn make_file<D: Disk>(disk: &D, path: &Path, bytes: u64, made: Made) 
         Made::Reserved => file.reserve(0, bytes),
     };
     if let Err(error) = sized {
-        // Best effort: a segment without a header is passed over, and removed at the next start.
+        // Best effort: recovery ignores and removes a segment without a header.
         let _ = disk.remove(path);
         return Err(error);
     }
     Ok(file)
 }
 
-/// How long a file of `allocated` bytes should become next, so that at least `needed` fit: doubled, in steps of at
-/// most [`STEP_BYTES_MAX`], not past `cap` unless an entry needs it, in whole pages.
+/// Returns the next length for a file of `allocated` bytes that must hold `needed`. The length doubles, in steps of at
+/// most [`STEP_BYTES_MAX`] and in whole pages. It exceeds `cap` only if `needed` does.
 pub(crate) fn next_length(allocated: u64, needed: u64, cap: u64) -> u64 {
     let step = allocated.clamp(STEP_BYTES_MIN, STEP_BYTES_MAX);
     let wanted = if allocated == 0 { STEP_BYTES_MIN } else { allocated + step };
@@ -235,17 +236,17 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_filler_writes_no_more() {
+    fn stopped_filler_allocates_nothing_more() {
         let progress = Progress::new(1, 0, 3 * CHUNK_BYTES);
         assert!(progress.fill_chunk(CHUNK_BYTES, |_, _| Ok(())).unwrap());
         assert_eq!(progress.stop(), CHUNK_BYTES);
         assert!(!progress.fill_chunk(CHUNK_BYTES, |_, _| panic!("filled after the stop")).unwrap());
-        progress.reserve_through(4 * CHUNK_BYTES, |_, _| panic!("took room after the stop")).unwrap();
+        progress.reserve_through(4 * CHUNK_BYTES, |_, _| panic!("reserved space after the stop")).unwrap();
         assert_eq!((progress.filled(), progress.seen()), (CHUNK_BYTES, CHUNK_BYTES));
     }
 
     #[test]
-    fn a_filler_goes_on_behind_what_was_taken_ahead_of_it() {
+    fn filler_resumes_after_space_reserved_ahead_of_it() {
         let progress = Progress::new(1, 0, 3 * CHUNK_BYTES);
         let made = std::cell::RefCell::new(Vec::new());
         let make = |from: u64, up_to: u64| {

@@ -1,17 +1,17 @@
-//! Bytes that were read into memory, counted for as long as anybody holds them.
+//! Counts the bytes that were read into memory and are still referenced.
 
 use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// How many bytes read from a disk are in memory. Clones share the count.
+/// The number of bytes read from a disk that are still in memory. Clones share the count.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BytesInMemory {
     bytes: Arc<AtomicU64>,
 }
 
 impl BytesInMemory {
-    /// How many there are now.
+    /// Returns the current count.
     pub(crate) fn bytes(&self) -> u64 {
         self.bytes.load(Ordering::Relaxed)
     }
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_count_until_their_last_slice_is_gone() {
+    fn bytes_are_counted_until_their_last_slice_is_dropped() {
         let held = BytesInMemory::default();
         let whole = held.hold(vec![7; 100]);
         let slice = whole.slice(10..20);

@@ -1,10 +1,10 @@
-//! Compaction: of the records at or below a point of the log, each key's last one is kept (docs/decisions/0007).
+//! Log compaction, which keeps only the last record of each key up to a compaction point (docs/decisions/0007).
 //!
-//! [`Log::compaction`] makes a job of the sealed segments up to that point; [`Compaction::run`] does the slow work on any
-//! thread, with files of its own; [`Log::adopt`] puts them in the place of the segments that they replace.
+//! [`Log::compaction`] creates a job for the sealed segments up to that point. [`Compaction::run`] rewrites them into
+//! temporary files on any thread. [`Log::adopt`] installs those files in place of the old segments.
 //!
-//! In reading order: this file, `adopt`, `job` (what is read and written), `survey` (what there is to know of the log
-//! beforehand), `keys`, `filter` (what becomes of an entry), `compacted_file` (the files made).
+//! Reading order: this file, `adopt`, `job` (the passes), `survey` (the scan before a pass), `keys`, `filter` (the
+//! decision for each entry), `compacted_file` (the output files).
 
 mod adopt;
 mod compacted_file;
@@ -31,64 +31,65 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// What to compact, and how.
+/// The parameters of one compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionRule {
-    /// The compaction point: of the records of entries up to and with this one, each key's last one is kept.
+    /// The compaction point. Up to and including this entry, only the last record of each key is kept.
     pub through: Index,
-    /// Of those, tombstones below go, too. Must never be lower than for an earlier point.
+    /// Tombstones below this offset are also removed. Must not be lower than in an earlier compaction.
     pub tombstones_before: Offset,
-    /// What the table of keys may take, in bytes. Where it is too little the log is read several times.
+    /// The memory limit of the key table. If the keys do not fit, the log is read several times.
     pub memory_bytes_max: u64,
 }
 
-/// How much of a log is compacted.
+/// The sizes and bounds of a log's compacted (clean) and uncompacted (dirty) parts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionFacts {
-    /// The last compaction point; 0 if there was none, or nothing of that part is left.
+    /// The last compaction point, or 0 if there was none or the compacted part has been trimmed.
     pub clean_through: Index,
-    /// The offset below which tombstones went with it.
+    /// The offset below which that compaction removed tombstones.
     pub tombstones_before: Offset,
     /// The size of the entries at or below that point.
     pub clean_bytes: u64,
-    /// The size of those above.
+    /// The size of the entries above that point.
     pub dirty_bytes: u64,
-    /// The time of the first batch above: the greatest in it. Not always known; `None` if there is no batch.
+    /// The maximum timestamp of the first batch above that point. `None` if it is unknown or there is no batch.
     pub dirty_since: Option<Timestamp>,
 }
 
-/// A job: segments to be rewritten. Run it on any thread, then give the result to [`Log::adopt`]. Dropping it, or its
-/// result, removes the files that it made.
+/// A job that rewrites segments. Run it on any thread, then pass the result to [`Log::adopt`]. Dropping the job or its
+/// result removes its temporary files.
 pub struct Compaction<D: Disk> {
     files: Arc<TempFiles<D>>,
     options: LogOptions,
     rule: CompactionRule,
-    /// What the log was compacted by before.
+    /// The compaction point and tombstone bound of the previous compaction.
     before: (Index, Offset),
-    /// What is to be rewritten, in log order.
+    /// The segments to rewrite, in log order.
     pieces: Vec<Piece>,
     cancelled: Arc<AtomicBool>,
 }
 
-/// The result of a job: files that are whole and synced, and have other names than segments.
+/// The result of a compaction job: complete, fsynced segments under temporary names.
 pub struct Compacted<D: Disk> {
     files: Arc<TempFiles<D>>,
-    /// In log order.
+    /// The output segments and their temporary paths, in log order.
     pieces: VecDeque<(MadeSegment, PathBuf)>,
 }
 
 impl<D: Disk> Compacted<D> {
-    /// The files that no log has taken. Whoever takes them removes them: dropping the job would do so at once.
+    /// Returns the files that were not installed, which the caller must remove. Dropping `self` would remove them
+    /// immediately.
     #[must_use]
     pub fn into_files(self) -> Vec<PathBuf> {
         std::mem::take(&mut *self.files.paths.lock())
     }
 }
 
-/// A file to be rewritten: a segment of the log, or one that an earlier round has made.
+/// An input of a pass: a segment of the log, or the output of an earlier pass.
 struct Piece {
     header: SegmentHeader,
-    /// The membership behind that.
+    /// The membership block after the header, if any.
     membership: Option<Bytes>,
     file: PathBuf,
     up_to: Index,
@@ -97,13 +98,13 @@ struct Piece {
     end_position: Position,
     time_first: Option<Timestamp>,
     time_max: Option<Timestamp>,
-    /// The segments of the log that it stands for.
+    /// The log's segments that this file replaces.
     replaced: Vec<Replaced>,
-    /// Of a file that was made: what the log will want to know of it.
+    /// For an output file, the index and dirty part that the log needs after installation.
     made: Option<(SparseIndex, Dirty)>,
 }
 
-/// A segment as it was when the job began. It must be the same when its successor takes its place.
+/// A segment's extent when the job began. It must be unchanged when its replacement is installed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Replaced {
     sequence: u64,
@@ -111,13 +112,13 @@ struct Replaced {
     end: u64,
 }
 
-/// A segment that was made.
+/// An output segment, with the segments that it replaces.
 struct MadeSegment {
     segment: Segment,
     replaced: Vec<Replaced>,
 }
 
-/// The files of a job. Removed when nobody wants them any more.
+/// The temporary files of a job, which are removed on drop.
 pub(crate) struct TempFiles<D: Disk> {
     pub(crate) disk: D,
     dir: PathBuf,
@@ -125,11 +126,11 @@ pub(crate) struct TempFiles<D: Disk> {
 }
 
 impl<D: Disk> Log<D> {
-    /// A job that compacts the log by `rule`. Seals the last segment if entries of it are concerned. `None`, without any
-    /// work, if the log is compacted as far already.
+    /// Creates a job that compacts the log by `rule`, and seals the active segment if the rule covers any of its
+    /// entries. Returns `None` without doing any work if the log is already compacted that far.
     ///
     /// # Errors
-    /// [`CompactionError::NotDurable`], [`CompactionError::Running`], or [`CompactionError::Io`] if the last segment
+    /// [`CompactionError::NotDurable`], [`CompactionError::Running`], or [`CompactionError::Io`] if the active segment
     /// could not be sealed.
     pub fn compaction(&mut self, rule: CompactionRule) -> Result<Option<Compaction<D>>, CompactionError> {
         let before = self.clean();
@@ -166,7 +167,7 @@ impl<D: Disk> Log<D> {
         }))
     }
 
-    /// How much of the log is compacted. Known after a restart, too.
+    /// Returns how much of the log is compacted. The result survives a restart.
     #[must_use]
     pub fn compaction_facts(&self) -> CompactionFacts {
         let (clean_through, tombstones_before) = self.clean();
@@ -191,7 +192,7 @@ impl<D: Disk> Log<D> {
         facts
     }
 
-    /// The last compaction point that some segment knows of, and the tombstones' bound with it.
+    /// Returns the latest compaction point recorded in any segment, and its tombstone bound.
     pub(crate) fn clean(&self) -> (Index, Offset) {
         let ranges = self.segments.iter().filter_map(|segment| segment.header.compacted);
         ranges.map(|range| (range.clean_through, range.tombstones_before)).max().unwrap_or_default()
@@ -209,7 +210,7 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> Compaction<D> {
-    /// Set to true, it stops the job soon: at the next batch.
+    /// Returns a flag that cancels the job at its next batch when set to true.
     #[must_use]
     pub fn canceller(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.cancelled)
@@ -233,7 +234,7 @@ impl Piece {
         }
     }
 
-    /// The file and the segment in it, if the job has made it.
+    /// Returns the segment and its path, if this is an output of the job.
     fn into_made(self) -> Option<(MadeSegment, PathBuf)> {
         let (index, dirty) = self.made?;
         let segment = Segment {
@@ -260,7 +261,7 @@ impl Piece {
         CompactionError::Corrupt { file, at, position: self.header.position(at), reason }
     }
 
-    /// Whether it holds an entry.
+    /// Returns whether the file covers the entry `index`.
     fn holds(&self, index: Index) -> bool {
         self.header.base_index() <= index && index < self.up_to
     }
@@ -273,23 +274,23 @@ impl Replaced {
 }
 
 impl<D: Disk> TempFiles<D> {
-    /// A path for the file that a round makes to begin with segment `sequence`.
+    /// Returns the temporary path for the output of pass `round` that starts with segment `sequence`.
     fn path(&self, sequence: u64, round: u32) -> PathBuf {
         self.dir.join(format!("{sequence:016x}.{round}{SUFFIX}"))
     }
 
-    /// Creates a file, in place of what an earlier job may have left under that name.
+    /// Creates a temporary file, replacing any leftover of an earlier job.
     fn create(&self, path: &Path) -> io::Result<Arc<D::File>> {
         self.paths.lock().push(path.to_path_buf());
         create_anew(&self.disk, path)
     }
 
-    /// The file is gone, or is another's now.
+    /// Stops tracking a file that was removed or installed.
     fn forget(&self, path: &Path) {
         self.paths.lock().retain(|held| held != path);
     }
 
-    /// Removes a file that is not wanted any more. What cannot be removed goes at the next start.
+    /// Removes a temporary file. If that fails, the next startup removes it.
     fn remove(&self, path: &Path) {
         self.forget(path);
         let _ = self.disk.remove(path);
@@ -304,7 +305,7 @@ impl<D: Disk> Drop for TempFiles<D> {
     }
 }
 
-/// Creates a file, in place of what a crash may have left under that name.
+/// Creates a file, replacing any leftover of a crash with the same name.
 pub(crate) fn create_anew<D: Disk>(disk: &D, path: &Path) -> io::Result<Arc<D::File>> {
     match disk.remove(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -313,7 +314,7 @@ pub(crate) fn create_anew<D: Disk>(disk: &D, path: &Path) -> io::Result<Arc<D::F
     disk.create(path)
 }
 
-/// Removes the files of jobs that a crash cut short.
+/// Removes the temporary files of jobs that a crash interrupted.
 pub(crate) fn remove_leftovers<D: Disk>(files: &OpenFiles<D>, names: &[String]) -> io::Result<()> {
     for name in names.iter().filter(|name| name.ends_with(SUFFIX)) {
         files.disk.remove(&files.dir.join(name))?;
@@ -321,5 +322,5 @@ pub(crate) fn remove_leftovers<D: Disk>(files: &OpenFiles<D>, names: &[String]) 
     Ok(())
 }
 
-/// What files of a job are named by, so that they are no segments.
+/// The suffix that distinguishes a job's temporary files from segments.
 pub(crate) const SUFFIX: &str = ".compacting";

@@ -1,5 +1,5 @@
-//! Walking through the frames of a log in order, checking each header against its place, and the bytes of those that
-//! are wanted against their checksum.
+//! Iterates over a log's frames (entries and gaps) in order. Checks each header against its position in the log, and
+//! verifies the checksum of each frame that is read in full.
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::{Damage, HeaderError, ReadError};
@@ -14,7 +14,7 @@ use raftline_proto::ids::{Index, Offset};
 use std::io;
 
 impl<D: Disk> Log<D> {
-    /// Walks from the frame on that holds the entry `from`.
+    /// Returns a cursor at the frame that holds the entry `from`.
     pub(crate) fn cursor_from_index(&self, from: Index) -> EntryCursor<'_, D> {
         if let Some(cursor) = self.cursor_in_copy(from) {
             return cursor;
@@ -29,8 +29,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The same in the copy that is kept for the journal, if the entry is there: what a leader has just written, it sends without
-    /// asking the kernel.
+    /// Returns a cursor over the in-memory copy kept for the journal, if that holds `from`. A leader can then send new
+    /// entries without a system call.
     fn cursor_in_copy(&self, from: Index) -> Option<EntryCursor<'_, D>> {
         let (last, redo) = (self.segments.last()?, self.durability.redo.as_ref()?);
         if (last.header.sequence, last.end) != (redo.sequence, redo.end())
@@ -55,7 +55,7 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Walks from a point of segment `nth`, or from its beginning.
+    /// Returns a cursor at `point` in segment `nth`, or at the segment's first frame.
     pub(crate) fn cursor_from(&self, nth: usize, point: Option<Point>) -> EntryCursor<'_, D> {
         let mut cursor = EntryCursor {
             log: self,
@@ -75,7 +75,7 @@ impl<D: Disk> Log<D> {
         cursor
     }
 
-    /// The bytes `[from, up_to)` of a segment's file.
+    /// Reads the bytes `[from, up_to)` of a segment's file.
     fn bytes_of(&self, segment: &Segment, from: u64, up_to: u64, within: Source) -> Result<Bytes, ReadError> {
         assert!(up_to <= segment.end, "bytes {from}..{up_to} of a segment that ends at {}", segment.end);
         let file = || self.files.path(segment.header.sequence);
@@ -91,32 +91,32 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Goes through frames in order, checking each header against its place.
+/// A cursor over frames that checks each header against its position in the log.
 pub(crate) struct EntryCursor<'a, D: Disk> {
     log: &'a Log<D>,
-    /// The segment, and the place in its file, of the next frame.
+    /// The segment and file offset of the next frame.
     nth: usize,
     at: u64,
-    /// What the next frame has to be.
+    /// The expected index and offset of the next frame.
     index: Index,
     offset: Offset,
-    /// Frames whose entries are all below are walked over in silence.
+    /// Frames whose entries are all below this index are skipped.
     skip_below: Index,
-    /// How much is read at once.
+    /// The read-ahead size in bytes.
     ahead: u64,
     source: Source,
     window: Window,
 }
 
-/// How far a read goes for its bytes.
+/// Whether a read may block on the disk.
 #[derive(Clone, Copy)]
 pub(crate) enum Source {
     Disk,
-    /// What is not there is an error of the kind `WouldBlock`.
+    /// Reads only the page cache, and otherwise fails with `WouldBlock`.
     Memory,
 }
 
-/// A piece of a segment that was read.
+/// A byte range of a segment that was read into memory.
 #[derive(Clone)]
 pub(crate) struct Window {
     bytes: Bytes,
@@ -129,17 +129,17 @@ impl Window {
         self.nth == nth && from >= self.at && up_to <= self.at + self.bytes.len() as u64
     }
 
-    /// Whether it is the very same bytes in memory.
+    /// Returns whether both windows refer to the same bytes in memory.
     pub(crate) fn is(&self, other: &Self) -> bool {
         (self.nth, self.at, self.bytes.as_ptr()) == (other.nth, other.at, other.bytes.as_ptr())
     }
 
-    /// The bytes `[from, up_to)` of the file, which it holds.
+    /// Returns the file's bytes `[from, up_to)`, which must be within the window.
     pub(crate) fn slice(&self, from: u64, up_to: u64) -> Bytes {
         self.bytes.slice(self.place(from)..self.place(up_to))
     }
 
-    /// The same, to look at.
+    /// Borrows the file's bytes `[from, up_to)`.
     fn view(&self, from: u64, up_to: u64) -> &[u8] {
         &self.bytes[self.place(from)..self.place(up_to)]
     }
@@ -149,11 +149,11 @@ impl Window {
     }
 }
 
-/// One frame on the way.
+/// The location and header of one frame.
 pub(crate) struct Step {
     pub(crate) nth: usize,
     pub(crate) at: u64,
-    /// Of the first entry, if it is a gap, with the offsets of all.
+    /// For a gap, the header of its first entry, with the offset count of the whole gap.
     pub(crate) header: EntryHeader,
     pub(crate) gap: Option<Gap>,
 }
@@ -167,31 +167,31 @@ impl Step {
         self.at + self.header.entry_bytes()
     }
 
-    /// One past its last entry.
+    /// Returns the index after the frame's last entry.
     pub(crate) fn up_to(&self) -> Index {
         self.gap.as_ref().map_or(self.header.id.index.next(), Gap::up_to)
     }
 }
 
-/// How much is read at once by who looks for one entry: as far as the index leads before its place.
+/// The read size for looking up one entry, equal to the spacing of the sparse index.
 const WINDOW_BYTES: u64 = 16 << 10;
 
-/// How much is read at once at most.
+/// The largest read-ahead.
 const WINDOW_BYTES_MAX: u64 = 1 << 20;
 
 impl<D: Disk> EntryCursor<'_, D> {
-    /// For who wants the next `bytes`: reads so much at once, within bounds.
+    /// Sets the read-ahead to `bytes`, clamped to the window limits.
     pub(crate) fn ahead(&mut self, bytes: u64) {
         self.ahead = bytes.clamp(WINDOW_BYTES, WINDOW_BYTES_MAX);
     }
 
-    /// For who may not wait for the disk.
+    /// Sets whether the cursor's reads may block on the disk.
     pub(crate) fn within(self, source: Source) -> Self {
         Self { source, ..self }
     }
 
-    /// As [`EntryCursor::frame`], for who compares the checksum anyway. That of a frame which no sync has begun for was computed, or
-    /// compared, a moment ago.
+    /// Like [`EntryCursor::frame`], for a peer that verifies checksums itself. Skips the check for a frame whose fsync
+    /// has not started, because its checksum was computed or verified a moment ago.
     pub(crate) fn frame_for_peer(&mut self, step: &Step) -> Result<&Window, ReadError> {
         match self.log.segments.get(step.nth) {
             Some(segment) if segment.position(step.at) >= self.log.durability.ticketed => {
@@ -201,7 +201,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         }
     }
 
-    /// The window with all bytes of a frame that [`EntryCursor::next`] gave, once their checksum is found to be right.
+    /// Verifies the checksum of a frame from [`EntryCursor::next`], and returns a window that holds all its bytes.
     pub(crate) fn frame(&mut self, step: &Step) -> Result<&Window, ReadError> {
         let Some(segment) = self.log.segments.get(step.nth) else { return Ok(&self.window) };
         self.look(segment, step.nth, step.at, step.end())?;
@@ -211,12 +211,12 @@ impl<D: Disk> EntryCursor<'_, D> {
         }
     }
 
-    /// The payload of a frame, once the frame's checksum is found to be right.
+    /// Verifies a frame's checksum and returns its payload.
     pub(crate) fn payload(&mut self, step: &Step) -> Result<Bytes, ReadError> {
         self.frame(step).map(|window| window.slice(step.payload_at(), step.end()))
     }
 
-    /// Reads the header of the segment that the walk is in, and compares it with what is known.
+    /// Reads the current segment's header and compares it with the copy in memory.
     pub(crate) fn segment_header(&self) -> Result<(), ReadError> {
         let Some(segment) = self.log.segments.get(self.nth) else { return Ok(()) };
         let head = self.log.bytes_of(segment, 0, segment.header.entries_at(), self.source)?;
@@ -230,7 +230,7 @@ impl<D: Disk> EntryCursor<'_, D> {
         }
     }
 
-    /// Makes the window one that holds these bytes.
+    /// Reads a new window unless the current one holds these bytes.
     fn look(&mut self, segment: &Segment, nth: usize, from: u64, up_to: u64) -> Result<(), ReadError> {
         if !self.window.holds(nth, from, up_to) {
             let end = segment.end.min(up_to.max(from + self.ahead));
@@ -260,8 +260,8 @@ impl<D: Disk> EntryCursor<'_, D> {
         }
     }
 
-    /// As [`EntryCursor::next`], up to the first frame that begins at `up_to` or later. What a header says of its own records counts
-    /// only once [`EntryCursor::payload`] has compared the checksum.
+    /// Like [`EntryCursor::next`], but stops at the first frame whose base offset is `up_to` or later. A header's
+    /// record count can be trusted only after [`EntryCursor::payload`] has verified the checksum.
     pub(crate) fn next_below(&mut self, up_to: Offset) -> Result<Option<Step>, ReadError> {
         Ok(self.next()?.filter(|step| step.header.base_offset < up_to))
     }

@@ -1,6 +1,7 @@
-//! Reads by index, searches and chunks that another thread does for a log, from an excerpt.
+//! Entry reads, searches and chunk reads that run on another thread, using a read-only view of the log.
 //!
-//! As with [`crate::Excerpt`], files may be removed or replaced meanwhile. So such a read never reports damage: it gives nothing.
+//! As with [`crate::Excerpt`], files may be removed or replaced meanwhile. Such a read therefore returns `None` instead
+//! of reporting corruption.
 
 use crate::disk::Disk;
 use crate::error::ReadError;
@@ -11,10 +12,10 @@ use crate::segment::Segment;
 use raftline_proto::ids::{Index, Offset, Term};
 use raftline_proto::time::Timestamp;
 
-/// A read of a log as it was when this was made. Holds at most one file open until it runs.
+/// A read of the log as it was when this value was created. Holds at most one file open until it runs.
 pub struct DeferredRead<T>(pub(crate) Box<dyn FnOnce() -> Option<T> + Send>);
 
-/// What a search looks for: its excerpt keeps the points of the index that lead there.
+/// The target of a search. The read view keeps only the index points that lead to it.
 #[derive(Clone, Copy, Debug)]
 pub enum SearchKey {
     /// For [`Log::offset_at_from`].
@@ -26,13 +27,14 @@ pub enum SearchKey {
 }
 
 impl<T: 'static> DeferredRead<T> {
-    /// Waits for the disk. `None` if anything was amiss: the log's own read tells what.
+    /// Performs the read, blocking on the disk. Returns `None` on any failure; a direct read of the log reports the
+    /// cause.
     #[must_use]
     pub fn run(self) -> Option<T> {
         self.0()
     }
 
-    /// The same read with its result wrapped.
+    /// Returns the same read with `wrap` applied to its result.
     #[must_use]
     pub fn map<U: 'static>(self, wrap: fn(T) -> U) -> DeferredRead<U> {
         DeferredRead(Box::new(move || self.run().map(wrap)))
@@ -40,7 +42,7 @@ impl<T: 'static> DeferredRead<T> {
 }
 
 impl<D: Disk> Log<D> {
-    /// [`Log::read_entries`] for another thread; `None` if the log does not hold `from`.
+    /// Prepares [`Log::read_entries`] for another thread. Returns `None` if the log does not hold `from`.
     #[must_use]
     pub fn defer_entries(
         &self,
@@ -58,7 +60,8 @@ impl<D: Disk> Log<D> {
         })))
     }
 
-    /// A search among the records from `from` on, for another thread. It sees all segments. With a wrong `key` it is only slower.
+    /// Prepares a search of the records from `from` onwards for another thread. The search sees all segments. A wrong
+    /// `key` only makes it slower.
     #[must_use]
     pub fn defer_search<T>(
         &self,

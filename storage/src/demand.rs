@@ -1,5 +1,5 @@
-//! Room for entries that are about to come, made before they are taken: taking room may wait for the file system's
-//! journal, and the thread that writes serves other logs as well.
+//! Reserves disk space before entries are accepted. Allocation may block on the file system's journal, which the
+//! writing thread must avoid because it serves other logs too.
 
 use crate::allocate::{Allocation, Made, Progress, Work, next_length, whole_pages};
 use crate::disk::Disk;
@@ -9,27 +9,27 @@ use raftline_proto::entry::{EntryBody, EntryInfo, HEADER_BYTES};
 use raftline_proto::time::Timestamp;
 use std::sync::Arc;
 
-/// Entries that are about to be appended to a log, as far as room for them goes.
+/// The disk space needs of entries that are about to be appended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demand {
     bytes: u64,
     /// The size of the largest entry.
     largest: u64,
-    /// The first and the last of the batches' greatest timestamps.
+    /// The lowest and highest of the batches' maximum timestamps.
     times: Option<(Timestamp, Timestamp)>,
-    /// One of them may have to begin a segment.
+    /// Whether one of the entries may have to start a new segment.
     begins: bool,
 }
 
 impl Demand {
-    /// A batch of so many bytes, with this greatest timestamp.
+    /// Returns the demand of a batch with this size and maximum timestamp.
     #[must_use]
     pub fn batch(bytes: u32, time_max: Timestamp) -> Self {
         let bytes = HEADER_BYTES as u64 + u64::from(bytes);
         Self { bytes, largest: bytes, times: Some((time_max, time_max)), begins: false }
     }
 
-    /// An entry as it is.
+    /// Returns the demand of an existing entry.
     #[must_use]
     pub fn entry(entry: &EntryInfo) -> Self {
         let time_max = match &entry.body {
@@ -45,19 +45,19 @@ impl Demand {
         }
     }
 
-    /// How many bytes the entries take.
+    /// Returns the total size of the entries.
     #[must_use]
     pub const fn bytes(self) -> u64 {
         self.bytes
     }
 
-    /// Whether there are none.
+    /// Returns whether the demand covers no entries.
     #[must_use]
     pub const fn is_empty(self) -> bool {
         self.bytes == 0
     }
 
-    /// Both.
+    /// Returns the combined demand of both.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         let times = match (self.times, other.times) {
@@ -72,7 +72,7 @@ impl Demand {
         }
     }
 
-    /// How long the file of a segment has to be that holds `end` bytes, for what it takes of this. A single larger entry
+    /// Returns the file length that a segment ending at `end` needs for its part of this demand. An oversized entry
     /// gets a segment of its own.
     fn needs(self, end: u64, is_empty: bool, segment_bytes: u64) -> u64 {
         let cap = if is_empty {
@@ -84,20 +84,20 @@ impl Demand {
     }
 }
 
-/// Whether there is room for a [`Demand`].
+/// Whether disk space is available for a [`Demand`].
 pub enum Room<D: Disk> {
-    /// There is.
+    /// The space is allocated.
     Here,
-    /// There is not yet, and it is being made.
+    /// An allocation is already in progress.
     BeingMade,
-    /// There is not: run this, on a thread that may wait.
+    /// The caller must run this allocation on a thread that may block.
     ToBeMade(Allocation<D>),
-    /// It cannot be made now. The write finds out why.
+    /// No allocation can start now. The write will report the cause.
     Unknown,
 }
 
 impl<D: Disk> Log<D> {
-    /// Looks for room, and waits for nothing.
+    /// Checks for space without blocking, and returns an allocation job if one is needed.
     pub fn room_for(&mut self, demand: Demand) -> Room<D> {
         if self.owed.is_some() {
             return Room::Unknown;
@@ -109,13 +109,13 @@ impl<D: Disk> Log<D> {
         self.begin_room(lacking, demand).map_or(Room::Unknown, |work| Room::ToBeMade(Allocation::new(work)))
     }
 
-    /// Whether all of it can be written into room that is there.
+    /// Returns whether the whole demand fits in space that is already allocated.
     #[must_use]
     pub fn has_room(&self, demand: Demand) -> bool {
         self.needs_one_file_at_most(demand) && self.lacking(demand).is_none()
     }
 
-    /// There is one ready at a time.
+    /// Returns whether the demand needs at most one new segment, since only one blank file is kept ready.
     fn needs_one_file_at_most(&self, demand: Demand) -> bool {
         let LogOptions { segment_bytes, segment_ms } = self.options;
         let is_spread =
@@ -149,7 +149,7 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// What is lacking first.
+    /// Returns the first place where space is missing.
     fn lacking(&self, demand: Demand) -> Option<Lacking> {
         let segment_bytes = self.options.segment_bytes;
         if let Some(active) = self.segments.last().filter(|_| !self.sealed) {
@@ -168,7 +168,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Whether some of it may have to stand in another segment.
+    /// Returns whether some of the entries may go into a new segment.
     fn may_go_on_in_the_next(&self, demand: Demand) -> bool {
         let Some(active) = self.segments.last().filter(|_| !self.sealed) else { return true };
         let is_late = demand.times.is_some_and(|(first, last)| {
@@ -178,16 +178,16 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// What room there is none of.
+/// The place where disk space is missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lacking {
-    /// In the last segment.
+    /// The active segment's file is too short.
     AtTheEnd,
-    /// In the file that was made for the next one.
+    /// The next segment's blank file is too short.
     InTheNextFile,
-    /// There is no such file.
+    /// The next segment has no file yet.
     AFile,
 }
 
-/// For what the shard appends of itself: a leader's first entry, where the log starts.
+/// Extra space for entries that the shard appends on its own, such as a leader's first entry or a trim command.
 const SLACK_BYTES: u64 = 1 << 10;

@@ -1,7 +1,7 @@
-//! What a log needs of a disk: two traits with two implementations, [`crate::RealDisk`] and [`crate::SimDisk`].
+//! The file system traits that storage uses, implemented by [`crate::RealDisk`] and [`crate::SimDisk`].
 //!
-//! A directory operation (create, rename, remove) survives a power cut only after [`Disk::sync_dir`] on the directory
-//! that holds the name; written bytes only after [`DiskFile::sync_data`]. The simulated disk takes both literally.
+//! A directory operation (create, rename, remove) is durable only after [`Disk::sync_dir`] on the containing directory.
+//! Written bytes are durable only after [`DiskFile::sync_data`]. The simulated disk enforces both rules.
 
 use bytes::Bytes;
 use std::any::Any;
@@ -12,39 +12,39 @@ use std::sync::Arc;
 /// Keeps a directory's descriptor open: see [`Disk::hold_dir`].
 pub type DirHold = Arc<dyn Any + Send + Sync>;
 
-/// The kind of the error that says that there is no descriptor left.
+/// The error kind used when no file descriptor is left.
 pub(crate) const SHORTAGE: io::ErrorKind = io::ErrorKind::ResourceBusy;
 
-/// Whether something could not be opened for want of a descriptor. It is no failed sync, and no damage: it may be tried
-/// again.
+/// Returns whether an open failed for lack of file descriptors. This is neither a failed fsync nor corruption, and may
+/// be retried.
 #[must_use]
 pub fn is_shortage(error: &io::Error) -> bool {
     error.kind() == SHORTAGE
 }
 
-/// Whether the device could not read or write (`EIO`).
+/// Returns whether the device failed to read or write (`EIO`).
 #[must_use]
 pub fn is_bad_sector(error: &io::Error) -> bool {
     error.raw_os_error() == Some(libc::EIO) || error.get_ref().is_some_and(|inner| inner.is::<BadSector>())
 }
 
-/// The text of an `EIO`: an error that has a text has no code any more, and this one has no kind of its own.
+/// Marks an `EIO`. An error with a custom message loses its OS code, and `EIO` has no error kind of its own.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct BadSector(pub(crate) String);
 
 /// A file system, or a part of one.
 pub trait Disk: Clone + Send + Sync + 'static {
-    /// Its open files.
+    /// The type of an open file.
     type File: DiskFile;
 
-    /// Creates a directory and those above it, where they are missing.
+    /// Creates a directory and any missing parents.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Any file system error.
     fn create_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// The names in a directory, sorted.
+    /// Returns the sorted names in a directory.
     ///
     /// # Errors
     /// `NotFound` if there is no such directory.
@@ -62,16 +62,16 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// `NotFound` if there is none.
     fn open(&self, path: &Path) -> io::Result<Arc<Self::File>>;
 
-    /// Gives a file another name, in place of whatever has that name.
+    /// Renames a file, replacing any existing file at `to`.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Any file system error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
-    /// Removes a file's name. Open files of it stay valid.
+    /// Unlinks a file. Open handles stay valid.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Any file system error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Removes a directory with everything in it.
@@ -80,54 +80,56 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// `NotFound` if there is none.
     fn remove_dir_all(&self, dir: &Path) -> io::Result<()>;
 
-    /// Takes a descriptor of a directory, for [`Disk::sync_dir`] to use as long as this is held: before a name in it changes
-    /// that must be made durable. Later there may be none left, and a name that cannot be made durable is a failed sync.
+    /// Opens a directory descriptor that [`Disk::sync_dir`] uses while the result is held. Call it before a name change
+    /// that must become durable: a later lack of descriptors would count as a failed fsync.
     ///
     /// # Errors
-    /// [`is_shortage`] if the process has no descriptor left. Nothing has happened: try again later.
+    /// [`is_shortage`] if the process has no descriptor left. Nothing has changed, so retry later.
     fn hold_dir(&self, dir: &Path) -> io::Result<DirHold> {
         let _ = dir;
         Ok(Arc::new(()))
     }
 
-    /// Makes the names in a directory durable as they are now.
+    /// Makes the directory's current names durable.
     ///
     /// # Errors
-    /// The names may or may not be durable then.
+    /// After an error, the names may or may not be durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// How many bytes are free where `dir` is.
+    /// Returns the free space of the file system that holds `dir`.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Any file system error.
     fn free_bytes(&self, dir: &Path) -> io::Result<u64>;
 
-    /// Makes everything on the file system durable, files and names, in one call; `None` where that is not
-    /// possible, or would pay for the writes of strangers.
+    /// Makes all files and names on the file system durable in one call. Returns `None` if that is unsupported, or
+    /// would also flush other programs' writes.
     fn sync_filesystem(&self) -> Option<io::Result<()>> {
         None
     }
 
-    /// Whether [`Disk::sync_filesystem`] does something.
+    /// Returns whether [`Disk::sync_filesystem`] is available.
     fn can_sync_filesystem(&self) -> bool {
         false
     }
 
-    /// How many bytes that [`DiskFile::read`] gave are in memory still: what waits for clients that take it slowly.
+    /// Returns how many bytes from [`DiskFile::read`] are still in memory, for example while they wait for slow
+    /// clients.
     fn bytes_held(&self) -> u64 {
         0
     }
 }
 
-/// An open file. Methods take `&self`: a sync may run beside writes, and covers those that came before it.
+/// An open file. Methods take `&self`: an fsync may run concurrently with writes, and covers those that finished before
+/// it.
 pub trait DiskFile: Send + Sync + 'static {
-    /// Its size in bytes.
+    /// Returns the file's size in bytes.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Any file system error.
     fn len(&self) -> io::Result<u64>;
 
-    /// Whether it has no bytes.
+    /// Returns whether the file's size is zero.
     ///
     /// # Errors
     /// As [`DiskFile::len`].
@@ -135,27 +137,27 @@ pub trait DiskFile: Send + Sync + 'static {
         Ok(self.len()? == 0)
     }
 
-    /// Writes all parts, back to back, from byte `at` on.
+    /// Writes all parts contiguously, starting at byte `at`.
     ///
     /// # Errors
-    /// Any part of the bytes may be in the file then.
+    /// After an error, any subset of the bytes may be in the file.
     fn write_at(&self, parts: &[IoSlice<'_>], at: u64) -> io::Result<()>;
 
-    /// Fills `into` from byte `at` on.
+    /// Fills `into` with the bytes starting at `at`.
     ///
     /// # Errors
-    /// `UnexpectedEof` if the file ends before.
+    /// `UnexpectedEof` if the file is too short.
     fn read_at(&self, into: &mut [u8], at: u64) -> io::Result<()>;
 
-    /// Makes `[from, up_to)` zeros that the file system has room for, and the file at least `up_to` long.
+    /// Allocates `[from, up_to)` and fills it with zeros, extending the file if necessary.
     ///
     /// # Errors
-    /// `StorageFull` if there is no room. A part may have been made then.
+    /// `StorageFull` if the disk is full. Part of the range may be allocated.
     fn allocate(&self, from: u64, up_to: u64) -> io::Result<()>;
 
-    /// Makes room for `[from, up_to)`, which reads as zeros, and the file at least `up_to` long. Quicker now than
-    /// [`DiskFile::allocate`], and slower at the sync after the first write into it: for large writes, which would
-    /// otherwise be paid for twice.
+    /// Reserves `[from, up_to)`, which reads as zeros, extending the file if necessary. Faster than
+    /// [`DiskFile::allocate`], but the fsync after the first write is slower. Suits large writes, whose bytes would
+    /// otherwise be written twice.
     ///
     /// # Errors
     /// As [`DiskFile::allocate`].
@@ -163,35 +165,36 @@ pub trait DiskFile: Send + Sync + 'static {
         self.allocate(from, up_to)
     }
 
-    /// A hint that a sync will follow: the disk may begin, and write many files side by side. Makes nothing durable. If
-    /// the disk fails in it, that sync does.
+    /// Hints that an fsync will follow, so that write-back can start for many files in parallel. Makes nothing durable.
+    /// A write-back error is reported by that fsync.
     fn expect_sync(&self) {}
 
-    /// A hint that the bytes below `up_to` will not be read soon: the memory of those that are on the disk may go to others.
+    /// Hints that the bytes below `up_to` will not be read soon, so their clean pages may leave the page cache.
     fn expect_no_read(&self, _up_to: u64) {}
 
-    /// Makes durable what was written so far, and the size with it. After one failure every later call fails too: the
-    /// kernel drops pages that it could not write, so that a second "success" would mean nothing.
+    /// Makes all writes so far and the file's size durable. After one failure, every later call fails too: the kernel
+    /// drops pages that it could not write, so a later success would mean nothing.
     ///
     /// # Errors
-    /// What was written since the last success may be lost. Never try again: stop the process.
+    /// Writes since the last success may be lost. Never retry: stop the process.
     fn sync_data(&self) -> io::Result<()>;
 
-    /// A number that a copy of the file does not have, nor any later file under its name; 0 if there is none.
+    /// Returns a number that distinguishes this file from its copies and from later files with the same name, or 0 if
+    /// unavailable.
     ///
     /// # Errors
-    /// As the file system says.
+    /// Any file system error.
     fn birth(&self) -> io::Result<u64> {
         Ok(0)
     }
 
-    /// The bytes `[from, up_to)`, read into memory.
+    /// Returns the bytes `[from, up_to)`.
     ///
     /// # Errors
     /// `UnexpectedEof` if the file ends before `up_to`.
     fn read(&self, from: u64, up_to: u64) -> io::Result<Bytes>;
 
-    /// The same, or `None` if that might wait for the disk.
+    /// Returns the bytes `[from, up_to)`, or `None` if the read might block on the disk.
     ///
     /// # Errors
     /// As [`DiskFile::read`].

@@ -1,25 +1,27 @@
-//! Outlines that are picked while their entries are written, so that a footer need not read its segment once more (docs/decisions/0022).
+//! Builds segment summaries while entries are written, so that writing a footer need not reread the segment
+//! (docs/decisions/0022).
 //!
-//! A draft covers a segment from some entry to its end. It may be dropped at any time: the next one begins later, and what lies before is read.
+//! A draft covers a segment from some entry to its end. It may be dropped at any time. The next draft then starts
+//! later, and the footer job reads the part before it.
 
 use crate::outline::{Outline, Outliner};
 use crate::segment::Segment;
 use raftline_proto::entry::{EntryHeader, EntryKind};
 
-/// Of one log's last segments, oldest first.
+/// The drafts of one log's most recent segments, oldest first.
 #[derive(Default)]
 pub(crate) struct Drafts(Vec<Draft>);
 
 struct Draft {
     sequence: u64,
-    /// The bytes of the file whose entries it has seen.
+    /// The byte range of the file that the draft covers.
     from: u64,
     up_to: u64,
     outliner: Outliner,
 }
 
 impl Drafts {
-    /// An entry was written where `segment`, which is sealed at `segment_bytes`, has ended so far.
+    /// Adds an entry that was just written at the end of `segment`, whose size limit is `segment_bytes`.
     pub(crate) fn note(
         &mut self,
         segment: &Segment,
@@ -27,7 +29,7 @@ impl Drafts {
         header: EntryHeader,
         payload: [&[u8]; 2],
     ) {
-        // A gap may stand for many entries: it is left to who reads.
+        // A gap may cover many entries, so leave it to the footer job's scan.
         if segment.end < UNDRAFTED_BYTES.min(segment_bytes / 16) || header.kind == EntryKind::Gap {
             return;
         }
@@ -43,7 +45,8 @@ impl Drafts {
         }
     }
 
-    /// A place in a sealed segment, and the outline of all that follows it.
+    /// Removes a sealed segment's draft. Returns the file offset where it starts, and the summary from there to the
+    /// end.
     pub(crate) fn take(&mut self, segment: &Segment) -> Option<(u64, Outline)> {
         let draft = self.0.remove(self.0.iter().position(|draft| draft.ends_with(segment))?);
         Some((draft.from, draft.outliner.finish()))
@@ -51,7 +54,7 @@ impl Drafts {
 }
 
 impl Draft {
-    /// Not so once the segment is truncated or compacted.
+    /// Returns whether the draft reaches the segment's end, which is false after truncation or compaction.
     fn ends_with(&self, segment: &Segment) -> bool {
         self.sequence == segment.header.sequence
             && self.up_to == segment.end
@@ -59,11 +62,11 @@ impl Draft {
     }
 }
 
-/// So much at a segment's beginning is read for its footer: a log that holds little spends no memory here.
+/// This many bytes at the start of a segment get no draft, so that a small log spends no memory on one.
 const UNDRAFTED_BYTES: u64 = 256 << 10;
 
-/// A draft with so many producers and kept entries is dropped.
+/// A draft is dropped when it reaches this many producers and kept entries.
 const DRAFT_COUNT_MAX: usize = 256;
 
-/// Segments whose footers are further behind are read.
+/// Drafts this many segments behind are dropped, and their footer jobs read the segments.
 const DRAFTS_MAX: u64 = 32;

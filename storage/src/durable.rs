@@ -1,12 +1,12 @@
-//! What is durable: tickets out, confirmations in.
+//! Tracks which entries are durable, by issuing sync tickets and processing their confirmations.
 //!
-//! A file stays on the list of those to sync until a sync through its last written position is *confirmed*. So a
-//! ticket that was dropped unrun, or that overtook another, can never make bytes count that were not synced.
+//! A file stays on the list to fsync until an fsync through its last written position is *confirmed*. A dropped or
+//! reordered ticket can therefore never make unsynced bytes count as durable.
 //!
-//! A confirmation names a position, and positions only grow. It is looked up in the log as it is *now*:
-//! 1. entries 1 to 5 are written, a sync begins through the position after 5;
-//! 2. a new leader has 4 and 5 truncated and others appended: those lie at higher positions;
-//! 3. the sync completes: the last entry at or below its position is now 3, and only 3 counts as durable.
+//! A confirmation carries a position, and positions only grow. It is resolved against the log's *current* contents:
+//! 1. Entries 1 to 5 are written, and an fsync starts through the position after 5.
+//! 2. A new leader truncates 4 and 5 and appends other entries, which get higher positions.
+//! 3. The fsync completes. The last entry at or below its position is now 3, so only 3 counts as durable.
 
 use crate::disk::{DirHold, Disk};
 use crate::journal::{REDO_BYTES_MAX, Redo};
@@ -19,11 +19,13 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// A follower keeps at least so much of its log's end in the page cache, for consumers in its rack and for when it takes over.
+/// A follower keeps at least this much of its log's tail in the page cache, for consumers in its rack and for a
+/// failover.
 const CACHED_BYTES: u64 = 1 << 20;
 
 impl<D: Disk> Log<D> {
-    /// What has to be synced for all that is written to be durable; `None` if it is. Several may be under way.
+    /// Returns a ticket for the fsyncs that make all written entries durable, or `None` if they already are. Several
+    /// tickets may be in flight.
     pub fn begin_sync(&mut self) -> Option<SyncTicket<D>> {
         let (through, unread) = (self.end_position(), self.unread());
         let durability = &mut self.durability;
@@ -38,7 +40,7 @@ impl<D: Disk> Log<D> {
         {
             files.push(Arc::clone(file));
         }
-        // It has to begin where a sync is confirmed: the ticket before may have been dropped.
+        // The redo bytes must start at the confirmed position, because the previous ticket may have been dropped.
         let is_all = |redo: &Redo| {
             (redo.base_position + redo.at, redo.base_position + redo.end()) == (durability.through, through)
         };
@@ -54,7 +56,8 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// What a follower has no more use for in memory, each time that its last segment has grown by [`CACHED_BYTES`]. Consumers read at the leader.
+    /// Returns the bytes that a follower can evict from the page cache, each time its active segment grows by
+    /// [`CACHED_BYTES`]. Consumers read from the leader.
     fn unread(&self) -> Option<Unread<D>> {
         let (active, (file, _)) = (self.segments.last()?, self.durability.files.last()?);
         let steps_before = self.durability.ticketed.since(active.header.base_position) / CACHED_BYTES;
@@ -62,8 +65,8 @@ impl<D: Disk> Log<D> {
         is_due.then(|| Unread { file: Arc::clone(file), up_to: (steps_before - 1) * CACHED_BYTES })
     }
 
-    /// A ticket was run with success: says through which entry the log, as it is now, is durable. Removes segments that
-    /// have been waiting for the durability of those in their place, and of the log's new beginning.
+    /// Confirms a ticket that ran successfully, and returns the last durable entry of the current log. Also removes the
+    /// segments that were waiting for their replacement, or for a new log start, to become durable.
     pub fn durable_through(&mut self, SyncPoint { position, ticket, is_for_journal }: SyncPoint) -> EntryId {
         let written = self.written_position();
         assert!(position <= written, "a sync through {position}, but nothing was written above {written}");
@@ -79,12 +82,12 @@ impl<D: Disk> Log<D> {
             durability.marks.pop_front();
         }
         if durability.marks.is_empty() {
-            // Most logs are idle from here on.
+            // Release the memory, because most logs now stay idle.
             durability.marks.shrink_to_fit();
             durability.files.shrink_to_fit();
             durability.dirs.shrink_to_fit();
         }
-        // A dead segment that cannot be removed now is tried again at the next confirmation, or at the next start.
+        // If a dead segment cannot be removed now, retry at the next confirmation or startup.
         let files = &self.files;
         durability.dead.retain(|(sequence, after)| *after > position || files.remove(*sequence).is_err());
         let last = durability.last;
@@ -96,7 +99,7 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> Durability<D> {
-    /// A ticket goes out.
+    /// Counts a new ticket and updates the mean fsync size.
     fn note_ticket(&mut self, through: Position) {
         let bytes = through.since(self.ticketed);
         self.ticketed = through;
@@ -104,7 +107,7 @@ impl<D: Disk> Durability<D> {
         self.sync_bytes_mean = self.sync_bytes_mean - self.sync_bytes_mean / 8 + bytes / 8;
     }
 
-    /// Entries were written into a segment, from `at` on.
+    /// Keeps a copy of entries written at file offset `at` for the journal, while they are small and contiguous.
     pub(crate) fn note_appended(&mut self, header: &SegmentHeader, at: u64, parts: &[IoSlice<'_>]) {
         let SegmentHeader { group, sequence, base_position, .. } = *header;
         let before = self.redo.take().filter(|redo| (redo.sequence, redo.end()) == (sequence, at));
@@ -118,7 +121,7 @@ impl<D: Disk> Durability<D> {
         }
     }
 
-    /// A file was written up to a position.
+    /// Records that `file` needs an fsync for the log to be durable through `up_to`.
     pub(crate) fn note_written(&mut self, file: &Arc<D::File>, up_to: Position) {
         match self.files.iter_mut().find(|(held, _)| Arc::ptr_eq(held, file)) {
             Some((_, through)) => *through = up_to,
@@ -126,7 +129,7 @@ impl<D: Disk> Durability<D> {
         }
     }
 
-    /// Names in these directories changed, and must be durable with the position.
+    /// Records that these directories need an fsync for the log to be durable through `position`.
     pub(crate) fn note_names(&mut self, dirs: Vec<(PathBuf, DirHold)>, position: Position) {
         for (dir, hold) in dirs {
             match self.dirs.iter_mut().find(|(held, ..)| *held == dir) {
@@ -136,7 +139,7 @@ impl<D: Disk> Durability<D> {
         }
     }
 
-    /// Entries after `last`, which ends at `end`, are gone from the log.
+    /// Forgets the entries after `last`, which ends at position `end`.
     pub(crate) fn truncate(&mut self, last: EntryId, end: Position) {
         while self.marks.back().is_some_and(|(_, id)| id.index > last.index) {
             self.marks.pop_back();
@@ -144,7 +147,7 @@ impl<D: Disk> Durability<D> {
         if self.last.index > last.index {
             self.last = last;
         }
-        // The cut may fall between two marks: the entry before it is vouched for by a sync that reaches its end.
+        // The truncation may fall between two marks. An fsync that reaches the end of `last` makes it durable.
         let marked = self.marks.back().map_or(self.last.index, |(_, id)| id.index);
         if marked < last.index {
             self.marks.push_back((end, last));

@@ -1,53 +1,51 @@
-//! What can be wrong, one type for each question that a caller can ask.
+//! Storage's error types, one for each kind of operation.
 
 use raftline_proto::entry::EntryError;
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What helps against damage of a log.
+/// The operator advice that is appended to messages about a corrupt log.
 pub const PUT_IT_BACK: &str = "Check the disk. A replica is repaired automatically if the other replicas form a majority and its \
  partition is not being reassigned. If this one stays closed: stop the broker, put the file back as it \
  was, and start it. If most replicas stay closed, see `raftline partition recover`";
 
-/// Why a log was not opened. Nothing on the disk was changed.
+/// The reason why a log could not be opened. Nothing on disk was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The disk failed.
+    /// A file system operation failed.
     #[error("{}: {source}", file.display())]
     Io {
         /// The file or directory.
         file: PathBuf,
-        /// What it said.
         source: io::Error,
     },
-    /// Bytes that were known to be durable are not there as they were written. They are not cut, because they may
-    /// have been acknowledged.
+    /// Bytes that were known to be durable are corrupt or missing. They are not truncated, because they may have been
+    /// acknowledged.
     #[error(
         "{}: damaged at byte {at} (log position {position}, durable floor {floor}): {reason}. Nothing was cut. \
          {PUT_IT_BACK}",
         file.display()
     )]
     Corrupt {
-        /// The segment file, or the directory where one is missing.
+        /// The segment file, or the directory if a segment is missing.
         file: PathBuf,
-        /// The byte within the file.
+        /// The offset within the file.
         at: u64,
         /// The same place as a log position.
         position: Position,
-        /// Everything below was known to be durable.
+        /// The position up to which the log was known to be durable.
         floor: Position,
-        /// What is wrong.
         reason: Damage,
     },
     /// Written by a newer Raftline.
     #[error("{}: {what} version {found} is newer than version {known} known here: run a newer Raftline", file.display())]
     NewerVersion {
         file: PathBuf,
-        /// What has the version: "segment format", "entry".
+        /// The versioned structure: "segment format" or "entry".
         what: &'static str,
         found: u16,
-        /// The newest known here.
+        /// The newest version that this build supports.
         known: u16,
     },
     /// The directory belongs to another group: it was moved or copied.
@@ -56,55 +54,55 @@ pub enum OpenError {
              replica is rebuilt from the others", file.display())]
     WrongGroup {
         file: PathBuf,
-        /// The group that was asked for.
+        /// The group whose log was being opened.
         expected: GroupId,
-        /// The group that it names.
+        /// The group in the segment's header.
         found: GroupId,
     },
 }
 
-/// What is wrong with bytes of a log.
+/// The way in which a log's bytes are invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
-    /// Not a valid entry.
+    /// The bytes are not a valid entry.
     #[error("{0}")]
     Entry(EntryError),
     /// A valid entry in a newer layout.
     #[error("entry version {found} is newer than known here: run a newer Raftline")]
     NewerEntry { found: u8 },
     /// A valid entry of another group.
-    #[error("an entry of group {found} where one of group {expected} belongs")]
+    #[error("found an entry of group {found} in the log of group {expected}")]
     Group {
-        /// Whose log this is.
+        /// The group that owns the log.
         expected: GroupId,
-        /// Whose entry it is.
+        /// The group in the entry's header.
         found: GroupId,
     },
-    /// A valid entry from another place.
-    #[error("entry {found} where entry {expected} belongs")]
+    /// A valid entry with an unexpected index.
+    #[error("expected entry {expected}, found entry {found}")]
     Index { expected: Index, found: Index },
-    /// Offsets that do not follow on.
-    #[error("base offset {found} where {expected} follows")]
+    /// A base offset that does not follow the previous entry.
+    #[error("expected base offset {expected}, found {found}")]
     Offset { expected: Offset, found: Offset },
-    /// A term lower than the one before: left over from an older history.
-    #[error("term {found} after term {previous}")]
+    /// A term lower than the previous entry's, left over from an older history.
+    #[error("the term decreases from {previous} to {found}")]
     Term {
-        /// The term of the entry before.
+        /// The term of the previous entry.
         previous: Term,
         found: Term,
     },
-    /// Not a segment header.
+    /// The segment header is invalid.
     #[error("{0}")]
     Header(#[from] HeaderError),
-    /// A segment that follows an entry which the log does not hold: one before it is missing or damaged.
+    /// The segment continues after an entry that the log lacks, so an earlier segment is missing or corrupt.
     #[error("this segment follows entry {previous}, which the log does not hold")]
     Detached {
-        /// The entry that it follows.
+        /// The entry after which the segment continues.
         previous: EntryId,
     },
-    /// The log ends before the floor, and no file says why.
+    /// The log ends below the durable floor, with no invalid bytes to explain it.
     #[error(
-        "the log ends here, though more was durable: the rest was zeroed, or the next segment is missing"
+        "the log ends here, below its durable floor: the rest was zeroed, or the next segment is missing"
     )]
     Missing,
 }
@@ -115,24 +113,24 @@ impl From<EntryError> for Damage {
     }
 }
 
-/// Why bytes are not a segment header.
+/// The reason why a segment header is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HeaderError {
     /// The file is too short, or its header was never written.
     #[error("the segment header was never written")]
     Absent,
-    /// Not a segment.
+    /// The file is not a segment.
     #[error("not a segment: magic {found:#010x}")]
     Magic {
-        /// What stands in its place.
+        /// The value in the magic field.
         found: u32,
     },
-    /// The header is not as it was written.
+    /// The header's checksum does not match.
     #[error("segment header checksum mismatch: {stored:08x} stored, {computed:08x} computed")]
     Crc {
-        /// What it says.
+        /// The checksum stored in the header.
         stored: u32,
-        /// What its bytes give.
+        /// The checksum of the header's bytes.
         computed: u32,
     },
     /// Written by a newer Raftline.
@@ -144,136 +142,116 @@ pub enum HeaderError {
     /// A header that was written for another file.
     #[error("the header of segment {found} in the file of segment {expected}")]
     Sequence {
-        /// What the file's name says.
+        /// The sequence in the file name.
         expected: u64,
-        /// What the header says.
+        /// The sequence in the header.
         found: u64,
     },
 }
 
-/// The log could not take what it was given, most often because the disk is full. It goes on as it was.
+/// A failed append, usually because the disk is full. The log remains usable and ends at `last`.
 ///
-/// If a write failed half-way, refused entries may stand whole in the file. They are void as soon as another entry is
-/// written; but a restart before that finds them, as it may find any entry that was never acknowledged.
+/// After a partial write, complete rejected entries may remain in the file. They become void once another entry is
+/// written. A restart before that recovers them, as it may recover any unacknowledged entry.
 #[derive(Debug, thiserror::Error)]
 #[error("the log ends at entry {last}: {source}")]
 pub struct AppendError {
     /// The last entry that the log really holds.
     pub last: EntryId,
-    /// What the disk said.
     pub source: io::Error,
 }
 
-/// Why a log was not compacted. It is as it was, and the job's files are gone.
+/// The reason why a compaction failed. The log is unchanged, and the job's files are removed.
 #[derive(Debug, thiserror::Error)]
 pub enum CompactionError {
-    /// Only what is durable is compacted.
-    #[error(
-        "compaction through entry {through} was asked for, but the log is durable through {durable} only"
-    )]
+    /// Only durable entries can be compacted.
+    #[error("cannot compact through entry {through}: the log is durable only through {durable}")]
     NotDurable {
-        /// How far was asked for.
+        /// The requested compaction point.
         through: Index,
-        /// How far it is durable.
+        /// The last durable entry.
         durable: EntryId,
     },
-    /// A job of this log is under way, or was finished and neither adopted nor dropped.
-    #[error("a compaction of this log is under way")]
+    /// Another job for this log is running, or its result has been neither installed nor dropped.
+    #[error("a compaction of this log is already running")]
     Running,
-    /// The job was told to stop.
+    /// The job's cancel flag was set.
     #[error("the compaction was cancelled")]
     Cancelled,
-    /// The log was trimmed or began anew while the job was at it.
-    #[error("{}: the log changed under its compaction", file.display())]
+    /// The log was trimmed or reset while the job ran.
+    #[error("{}: the log was trimmed or reset during its compaction", file.display())]
     Changed {
-        /// The segment file that is gone, or another one now.
+        /// The segment file that was removed or replaced.
         file: PathBuf,
     },
-    /// The disk failed, or is full.
+    /// A file system operation failed, for example on a full disk.
     #[error("{}: {source}", file.display())]
-    Io {
-        file: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
-    /// The bytes are not those that were written.
+    Io { file: PathBuf, source: io::Error },
+    /// An input segment is corrupt.
     #[error("{}: damaged at byte {at} (log position {position}): {reason}", file.display())]
     Corrupt {
-        /// The segment file.
         file: PathBuf,
-        /// The byte within it.
+        /// The offset within the file.
         at: u64,
         /// The same place as a log position.
         position: Position,
-        /// What is wrong.
         reason: Damage,
     },
 }
 
-/// Why the result of a compaction or a repair was not taken.
+/// The reason why the result of a compaction or repair was not installed.
 #[derive(Debug, thiserror::Error)]
 pub enum AdoptError {
-    /// The disk would not. A leading part may have been taken; the log is whole. Compact again later.
+    /// A file system operation failed. Some leading outputs may be installed, and the log is intact. Retry later.
     #[error("{}: {source}", file.display())]
-    Io {
-        file: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
-    /// A sync failed: stop the process.
+    Io { file: PathBuf, source: io::Error },
+    /// An fsync failed. Stop the process.
     #[error("{}: {source}", file.display())]
     SyncFailed {
         /// The file or directory.
         file: PathBuf,
-        /// What it said.
         source: io::Error,
     },
 }
 
-/// Why entries were not read.
+/// The reason why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
-    /// The log starts later.
+    /// The requested data is before the start of the log.
     #[error("the log starts after entry {previous} at offset {offset}: the requested data was trimmed away")]
     Trimmed {
-        /// The entry before the log's first.
+        /// The entry before the log's first entry.
         previous: EntryId,
-        /// The offset of its first record.
+        /// The offset of the log's first record.
         offset: Offset,
     },
-    /// The file could not be opened: there are too few descriptors, most often. What it holds may be sound.
+    /// The file could not be opened, usually for lack of descriptors. Its contents may be intact.
     #[error("{}: {source}", file.display())]
-    Io {
-        file: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
-    /// Bytes that were written cannot be read: the file is gone or was shortened, or a sector is bad.
-    #[error("{}: bytes from {at} on (log position {position}) cannot be read: {}", file.display(), words(file, source))]
+    Io { file: PathBuf, source: io::Error },
+    /// Written bytes cannot be read: the file is missing or was shortened, or a sector is bad.
+    #[error("{}: bytes from {at} on (log position {position}) cannot be read: {}", file.display(), without_path(file, source))]
     Unreadable {
         file: PathBuf,
-        /// The byte within the file.
+        /// The offset within the file.
         at: u64,
         /// The same place as a log position.
         position: Position,
-        /// What the disk said.
         source: io::Error,
     },
-    /// The bytes are not those that were written. They are not served.
+    /// The bytes failed verification and are not served.
     #[error("{}: damaged at byte {at} (log position {position}): {reason}", file.display())]
     Corrupt {
         file: PathBuf,
-        /// The byte within it.
+        /// The offset within the file.
         at: u64,
         /// The same place as a log position.
         position: Position,
-        /// What is wrong.
         reason: Damage,
     },
 }
 
 impl ReadError {
-    /// Whether the log has lost bytes that it held: no later read finds them either.
+    /// Returns whether the log has lost data, so that a retry would fail too.
     #[must_use]
     pub const fn is_damage(&self) -> bool {
         match self {
@@ -283,8 +261,8 @@ impl ReadError {
     }
 }
 
-/// What the system said of a file, without the file's name.
-fn words(file: &Path, said: &io::Error) -> String {
+/// Returns the error's message without its leading file name.
+fn without_path(file: &Path, said: &io::Error) -> String {
     let said = said.to_string();
     let name = format!("{}: ", file.display());
     said.strip_prefix(&name).map(str::to_owned).unwrap_or(said)
@@ -295,7 +273,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_named_once() {
+    fn unreadable_error_names_the_file_once() {
         let (file, position) = (PathBuf::from("/d/1.segment"), Position(64));
         for said in ["/d/1.segment: too short", "too short"] {
             let (file, source) = (file.clone(), io::Error::other(said));

@@ -1,4 +1,5 @@
-//! Reads that would hold the log's thread up, since they are large or wait for the disk: another thread does them from an excerpt.
+//! Moves large or uncached reads to another thread, using a read-only view of the log, so that they do not block the
+//! log's thread.
 
 use crate::cursor::Source;
 use crate::disk::Disk;
@@ -11,18 +12,18 @@ use crate::segment::Segment;
 use raftline_proto::ids::Offset;
 use std::io;
 
-/// So much is read and checked in about the time that waking another thread takes, and being woken by it.
+/// Reading and verifying this much takes about as long as a round trip to another thread.
 const AT_ONCE_BYTES_MAX: u64 = 128 << 10;
 
-/// What became of [`Log::begin_read`].
+/// The result of [`Log::begin_read`].
 pub enum BegunRead<D: Disk> {
-    /// It was little, and in memory.
+    /// The read was small and cached, and is complete.
     Done(BatchesRead),
-    /// It is to be done on another thread.
+    /// The read must run on another thread.
     Elsewhere(Box<Excerpt<D>>),
 }
 
-/// What one read needs to know of a log, as it was when the read began. Holds one file open until it is read.
+/// The part of a log that one read needs, as it was when the read began. Holds one file open until the read runs.
 pub struct Excerpt<D: Disk> {
     log: Log<D>,
     point: Option<Point>,
@@ -31,8 +32,8 @@ pub struct Excerpt<D: Disk> {
 }
 
 impl<D: Disk> Excerpt<D> {
-    /// As [`Log::read_batches`], but `None` unless there are batches and nothing was amiss: files may have been removed or replaced
-    /// meanwhile, so only the log itself can tell what is damage. What is given has passed the same checks of place and checksum.
+    /// Like [`Log::read_batches`], with the same checks, but returns `None` if there are no batches or anything fails.
+    /// Files may have been removed or replaced meanwhile, so only the log itself can diagnose corruption.
     #[must_use]
     pub fn read(self) -> Option<BatchesRead> {
         let cursor = self.log.cursor_from(0, self.point);
@@ -42,7 +43,8 @@ impl<D: Disk> Excerpt<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// As [`Log::read_batches`], where that is quickly done. It may open a file, and waits for none of its bytes.
+    /// Performs [`Log::read_batches`] if it is small and cached, and otherwise prepares it for another thread. May open
+    /// a file, but never blocks on file data.
     ///
     /// # Errors
     /// As [`Log::read_batches`].
@@ -64,11 +66,12 @@ impl<D: Disk> Log<D> {
         Ok(BegunRead::Elsewhere(Box::new(Excerpt { log, point, offsets: (from, up_to), bytes_max })))
     }
 
-    /// A log of segment `nth` and of those that hold the `bytes` after it, without their indexes.
+    /// Returns a read-only log of segment `nth` and the segments that hold the next `bytes`, without their indexes.
     pub(crate) fn excerpt_from(&self, nth: usize, bytes: u64) -> Self {
         let first = &self.segments[nth];
         let files = OpenFiles::new(self.files.disk.clone(), self.files.dir.clone());
-        // With its map. If it cannot be opened, the excerpt gives nothing, and the log's own read says why.
+        // Share the open file and its map. If it cannot be opened, the view returns nothing and a direct read reports
+        // why.
         if let Ok(file) = self.files.get(first.header.sequence) {
             files.created(first.header.sequence, &file);
         }

@@ -1,4 +1,4 @@
-//! The open files of one log: few, opened when needed, so that an idle log holds no descriptor and no map.
+//! A small cache of one log's open files. Files are opened on demand, so that an idle log holds no descriptor or map.
 
 use crate::disk::Disk;
 use crate::segment::file_name;
@@ -8,13 +8,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The directory that has all logs of a data directory.
+/// Returns the directory that holds all logs of a data directory.
 #[must_use]
 pub fn logs_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("groups")
 }
 
-/// The directory of a group's log.
+/// Returns the directory that holds a group's segments.
 #[must_use]
 pub fn log_dir(data_dir: &Path, group: GroupId) -> PathBuf {
     logs_dir(data_dir).join(group.to_string())
@@ -24,17 +24,17 @@ pub fn log_dir(data_dir: &Path, group: GroupId) -> PathBuf {
 pub(crate) struct OpenFiles<D: Disk> {
     pub(crate) disk: D,
     pub(crate) dir: PathBuf,
-    /// The most recently used last. At most [`OPEN_FILES_MAX`].
+    /// At most [`OPEN_FILES_MAX`] files by sequence, with the most recently used last.
     open: Mutex<Vec<(u64, Arc<D::File>)>>,
-    /// The file of a segment whose name is about to be another file's.
+    /// The file of a segment that is about to be replaced by a rename.
     pinned: Mutex<Option<(u64, Arc<D::File>)>>,
-    /// Files to be removed by whoever asks; `None`: they are removed here.
+    /// The files that the caller must remove, or `None` if they are removed immediately.
     removed: Mutex<Option<Vec<PathBuf>>>,
-    /// Files without a name, to be closed by whoever asks for the others: that is when their room is freed.
+    /// Unlinked files for the caller to close. Closing them frees their disk space, which may block.
     nameless: Mutex<Vec<Arc<D::File>>>,
 }
 
-/// The segment being written, and those that a few readers are in.
+/// The open file limit per log: enough for the active segment and a few readers.
 pub const OPEN_FILES_MAX: usize = 4;
 
 impl<D: Disk> OpenFiles<D> {
@@ -53,7 +53,7 @@ impl<D: Disk> OpenFiles<D> {
         self.dir.join(file_name(sequence))
     }
 
-    /// The file of segment `sequence`, opened if it is not open.
+    /// Returns the file of segment `sequence`, opening it if necessary.
     pub(crate) fn get(&self, sequence: u64) -> io::Result<Arc<D::File>> {
         if let Some((_, file)) = self.pinned.lock().as_ref().filter(|(pinned, _)| *pinned == sequence) {
             return Ok(Arc::clone(file));
@@ -71,12 +71,12 @@ impl<D: Disk> OpenFiles<D> {
         Ok(file)
     }
 
-    /// The file of segment `sequence` was just created.
+    /// Adds the newly created file of segment `sequence` to the cache.
     pub(crate) fn created(&self, sequence: u64, file: &Arc<D::File>) {
         Self::push(&mut self.open.lock(), sequence, file);
     }
 
-    /// Removes the file of segment `sequence`. One that is gone already is as good.
+    /// Removes the file of segment `sequence`. A missing file is not an error.
     pub(crate) fn remove(&self, sequence: u64) -> io::Result<()> {
         self.open.lock().retain(|(held, _)| *held != sequence);
         if let Some(removed) = &mut *self.removed.lock() {
@@ -89,34 +89,33 @@ impl<D: Disk> OpenFiles<D> {
         }
     }
 
-    /// From now on files are not removed here, but given out.
+    /// Queues future removals for the caller instead of performing them.
     pub(crate) fn remove_later(&self) {
         self.removed.lock().get_or_insert_default();
     }
 
-    /// The files that are to be removed.
+    /// Takes the queued paths, which the caller must remove.
     pub(crate) fn take_removed(&self) -> Vec<PathBuf> {
         self.removed.lock().as_mut().map(std::mem::take).unwrap_or_default()
     }
 
-    /// The files that are to be closed.
+    /// Takes the unlinked files, which the caller must close.
     pub(crate) fn take_nameless(&self) -> Vec<Arc<D::File>> {
         std::mem::take(&mut *self.nameless.lock())
     }
 
-    /// Keeps the file of segment `sequence` open, whatever becomes of its name.
+    /// Keeps using the current file of segment `sequence`, even if it is replaced by a rename.
     pub(crate) fn pin(&self, sequence: u64) -> io::Result<()> {
         let file = self.get(sequence)?;
         *self.pinned.lock() = Some((sequence, file));
         Ok(())
     }
 
-    /// Whether a file is pinned.
     pub(crate) fn is_pinned(&self) -> bool {
         self.pinned.lock().is_some()
     }
 
-    /// Lets go of the pinned file: its name may be another file's now.
+    /// Releases the pinned file, whose name may now belong to another file.
     pub(crate) fn unpin(&self) {
         if let Some((sequence, file)) = self.pinned.lock().take() {
             self.open.lock().retain(|(held, _)| *held != sequence);
@@ -126,19 +125,19 @@ impl<D: Disk> OpenFiles<D> {
         }
     }
 
-    /// How many are open.
+    /// Returns the number of cached open files.
     pub(crate) fn count(&self) -> usize {
         self.open.lock().len()
     }
 
-    /// Closes all but the one used last.
+    /// Closes all files except the most recently used.
     pub(crate) fn keep_one(&self) {
         let mut open = self.open.lock();
         let unused = open.len().saturating_sub(1);
         open.drain(..unused);
     }
 
-    /// Whoever needs one of the files opens it again.
+    /// Closes all cached files. They are reopened on demand.
     pub(crate) fn close(&self) {
         *self.open.lock() = Vec::new();
     }

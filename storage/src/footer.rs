@@ -1,7 +1,8 @@
-//! The footer of a sealed segment: all that a start would learn by reading the segment (docs/decisions/0022). `FORMAT.md` has the bytes.
+//! The footer of a sealed segment, which holds everything that recovery would learn by scanning it
+//! (docs/decisions/0022). `FORMAT.md` has the layout.
 //!
-//! A footer is a cache. It is written some time after the segment's last entry is committed, and never synced. One that is missing, torn or
-//! of another segment is ignored, and the segment is read.
+//! A footer is a cache. It is written some time after the segment's last entry commits, and is never fsynced. If it is
+//! missing, torn or from another segment, recovery scans the segment instead.
 
 use crate::allocate::whole_pages;
 use crate::disk::{Disk, DiskFile};
@@ -17,24 +18,25 @@ use raftline_proto::ids::{EntryId, Index, Offset, Term};
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 
-/// A footer to be written. That reads some or all of the segment, so it belongs on another thread than the log's.
+/// A job that writes one footer. It reads some or all of the segment, so run it off the log's thread.
 pub struct FooterJob<D: Disk> {
     disk: D,
     path: PathBuf,
     header: SegmentHeader,
-    /// Where the log's entries end in the file. Truncated ones may follow.
+    /// The file offset where the log's entries end. Truncated entries may follow.
     end: u64,
-    /// From where on nothing has to be read, and the segment as the log knows it, with the outline of that part.
+    /// The file offset from which a draft covers the segment, and the segment's metadata with that draft's summary.
     drafted: Option<(u64, Box<Scanned>)>,
 }
 
 impl<D: Disk> Log<D> {
-    /// The next footer to write: that of a sealed segment of at least `bytes_min` whose entries are `committed`. Each segment is given out once.
+    /// Returns the next footer job: a sealed segment of at least `bytes_min` whose entries are all `committed`. Each
+    /// segment is returned only once.
     pub fn footer_wanted(&mut self, committed: Index, bytes_min: u64) -> Option<FooterJob<D>> {
         let durable = self.durability.through;
         let wants = |pair: &[Segment]| {
             let (segment, next) = (&pair[0], &pair[1]);
-            // Until the next one is durable, a power cut may make this one the last again.
+            // Until the next segment is durable, a power cut may make this one the active segment again.
             let is_final = segment.up_to <= committed.next() && next.header.base_position < durable;
             !segment.has_footer && segment.end >= bytes_min && is_final && !segment.ends_before_its_range()
         };
@@ -53,7 +55,7 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// What a footer holds beside the outline, of a segment that is not compacted.
+    /// Returns the footer contents of an uncompacted segment, except for the summary.
     fn as_scanned(&self, segment: &Segment) -> Scanned {
         let (&Segment { header, up_to, end, next_offset, .. }, base) = (segment, segment.base_index());
         let first = self.term_at(base).map(|term| EntryId::new(term, base));
@@ -62,13 +64,14 @@ impl<D: Disk> Log<D> {
         Scanned { up_to, end, next_offset, terms, index, ..Scanned::empty(header, None) }
     }
 
-    /// In place of [`Log::replay`] for the segment that begins with `from`, if opening has found its footer. Given once, in log order.
+    /// Takes the footer's summary of the segment that starts at `from`, as a substitute for [`Log::replay`]. Summaries
+    /// exist only for footers used at open, and each is returned once, in log order.
     pub fn take_outline(&mut self, from: Index) -> Option<Outline> {
         let (first, _) = self.outlines.front()?.first()?;
         if first.id.index == from { self.outlines.pop_front() } else { None }
     }
 
-    /// Where the next outline begins.
+    /// Returns the first index of the next segment summary.
     #[must_use]
     pub fn next_outline(&self) -> Option<Index> {
         self.outlines.front()?.first().map(|(first, _)| first.id.index)
@@ -76,10 +79,11 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> FooterJob<D> {
-    /// Reads and checks what no draft covers, and appends the footer. A segment that is damaged there, or another one by now, gets none.
+    /// Scans the part that no draft covers, and appends the footer. Does nothing if that part is corrupt or the file
+    /// was replaced.
     ///
     /// # Errors
-    /// As the disk says. No harm is done: the next start reads the segment.
+    /// Any I/O error. It is harmless: the next startup scans the segment.
     pub fn run(self) -> io::Result<()> {
         let file = self.disk.open(&self.path)?;
         let undrafted = self.drafted.as_ref().map_or(self.end, |(from, _)| *from);
@@ -99,22 +103,23 @@ impl<D: Disk> FooterJob<D> {
     }
 }
 
-/// Appends the footer of what was scanned and outlined, unless it would be too large.
+/// Appends the footer for `scanned`, unless it would be too large.
 pub(crate) fn append<F: DiskFile>(file: &F, scanned: &Scanned) -> io::Result<()> {
     let footer = encode(scanned);
     let bytes = footer.len() as u64;
     if bytes > BODY_BYTES_MAX {
         return Ok(());
     }
-    // In pages of its own: a torn write touches no entry.
+    // The footer gets its own pages, so that a torn write cannot affect an entry.
     let mut at = whole_pages(file.len()?);
-    // The file's length tells that there is a footer: see `may_have_one`.
+    // The file's length must signal that there is a footer. See `may_have_one`.
     at += u64::from(!may_have_one(at + bytes, scanned.header));
     file.reserve(at, at + bytes)?;
     file.write_at(&[IoSlice::new(&footer)], at)
 }
 
-/// The footer of a file of `len` bytes: where it begins, and what it says. `None` if there is no valid one.
+/// Reads the footer of a file of `len` bytes. Returns its file offset and contents, or `None` if there is no valid
+/// footer.
 pub(crate) fn read<F: DiskFile>(
     file: &F,
     len: u64,
@@ -137,18 +142,18 @@ pub(crate) fn read<F: DiskFile>(
     Ok(scanned.filter(|scanned| scanned.end <= at).map(|scanned| (at, scanned)))
 }
 
-/// Whether a file's last bytes cannot be those of a record: a producer could make that look like a footer. Room for entries is made in whole
-/// pages, and a compacted segment says where its entries end.
+/// Returns whether the file's last bytes cannot belong to a record, which a producer could craft to look like a footer.
+/// Space for entries is allocated in whole pages, and a compacted segment's header says where its entries end.
 fn may_have_one(len: u64, header: SegmentHeader) -> bool {
     header.compacted.map_or(len != whole_pages(len), |range| len > range.end)
 }
 
-/// A header without the one byte of it that changes.
+/// Encodes a header with its only mutable field, `start`, cleared.
 pub(crate) fn identity(header: SegmentHeader) -> Vec<u8> {
     SegmentHeader { start: SegmentStart::Continues, ..header }.encode()
 }
 
-/// Body and trailer.
+/// Encodes the footer's body and trailer.
 pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
     let mut writer = Writer::after(identity(scanned.header));
     for field in [scanned.up_to.0, scanned.end, scanned.next_offset.0, scanned.dirty.at] {
@@ -162,7 +167,7 @@ pub(crate) fn encode(scanned: &Scanned) -> Vec<u8> {
         writer.u64(start.index.0);
     }
     for (header, payload) in &scanned.outline {
-        // As an entry of its own, with as much payload as is kept, and then how much it really has.
+        // Encode it as an entry with the kept part of the payload, followed by the real payload size.
         let payload_bytes = u32::try_from(payload.len()).unwrap_or(u32::MAX);
         writer.bytes(&EntryHeader { payload_bytes, ..*header }.encode(&[payload]));
         writer.bytes(payload);
@@ -202,8 +207,8 @@ fn decode(body: &[u8], header: SegmentHeader) -> Option<Scanned> {
     Some(scanned)
 }
 
-/// "RFT1". Another layout gets another magic, and older versions read its segment.
+/// "RFT1". A new layout needs a new magic, so that older versions fall back to scanning.
 const MAGIC: u32 = 0x3154_4652;
 const TRAILER_BYTES: u64 = 16;
-/// A segment with so much to tell is as quickly read itself.
+/// The size limit of a footer. Beyond it, scanning the segment is just as fast.
 const BODY_BYTES_MAX: u64 = 16 << 20;

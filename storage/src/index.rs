@@ -1,23 +1,23 @@
-//! The sparse index of one segment: a point each 16 KiB, found by entry index, record offset or time.
+//! The sparse index of one segment, with a point every 16 KiB. Searchable by entry index, record offset or time.
 //!
-//! It lives in memory and comes from the footer at start, or from a scan. A search gives a point at or before the place; the
-//! caller walks the entry headers from there.
+//! The index lives in memory and is loaded from the footer or built by a scan. A search returns a point at or before
+//! the target, and the caller walks the entry headers from there.
 
 use raftline_proto::cursor::{CursorError, Reader, Writer};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, Offset};
 use raftline_proto::time::Timestamp;
 
-/// One entry that the search can land on.
+/// An indexed entry, from which a search starts walking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Point {
     pub(crate) index: Index,
-    /// Its base offset.
+    /// The entry's base offset.
     pub(crate) offset: Offset,
-    /// Its place in the file.
+    /// The entry's offset in the file.
     pub(crate) at: u64,
-    /// The greatest timestamp in the segment from its start to the last entry before the next point. Record times may
-    /// jump back; their running maximum does not, so that it can be searched.
+    /// The maximum timestamp from the segment's start up to the next point. Record timestamps may decrease, but their
+    /// running maximum does not, so it can be binary-searched.
     time_max: Option<Timestamp>,
 }
 
@@ -25,15 +25,15 @@ pub(crate) struct Point {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SparseIndex {
     points: Vec<Point>,
-    /// The first entry that has a time, and that.
+    /// The first entry that has a timestamp, and that timestamp.
     time_first: Option<(Index, Timestamp)>,
 }
 
-/// Walking this much of headers costs a few microseconds at most; a point costs 40 bytes.
+/// The spacing of points. Walking the headers between two takes a few microseconds, and a point costs 40 bytes.
 pub(crate) const POINT_EVERY_BYTES: u64 = 16 << 10;
 
 impl SparseIndex {
-    /// Takes note of the next entry, at `at` in the file.
+    /// Adds the next entry, which is at file offset `at`.
     pub(crate) fn note(&mut self, header: &EntryHeader, at: u64, time_max: Option<Timestamp>) {
         let running = self.time_max();
         if self.time_first.is_none() {
@@ -41,7 +41,7 @@ impl SparseIndex {
         }
         if self.points.last().is_none_or(|last| at - last.at >= POINT_EVERY_BYTES) {
             let offset = header.base_offset;
-            // The segment of an idle log has one.
+            // An idle log's segment has only one point, so do not over-allocate.
             self.points.reserve_exact(usize::from(self.points.is_empty()));
             self.points.push(Point { index: header.id.index, offset, at, time_max: running });
         }
@@ -50,43 +50,44 @@ impl SparseIndex {
         }
     }
 
-    /// The greatest timestamp in the segment.
+    /// Returns the maximum timestamp in the segment.
     pub(crate) fn time_max(&self) -> Option<Timestamp> {
         self.points.last().and_then(|last| last.time_max)
     }
 
-    /// The timestamp of the first entry that has one: the greatest of its batch.
+    /// Returns the maximum timestamp of the first batch that has one.
     pub(crate) fn time_first(&self) -> Option<Timestamp> {
         self.time_first.map(|(_, time)| time)
     }
 
-    /// The last point at or before the entry `index`.
+    /// Returns the last point at or before the entry `index`.
     pub(crate) fn by_index(&self, index: Index) -> Option<Point> {
         self.last_where(|point| point.index <= index)
     }
 
-    /// The last point at or before the record `offset`.
+    /// Returns the last point at or before the record `offset`.
     pub(crate) fn by_offset(&self, offset: Offset) -> Option<Point> {
         self.last_where(|point| point.offset <= offset)
     }
 
-    /// The last point at or before the byte `at` of the file.
+    /// Returns the last point at or before file offset `at`.
     pub(crate) fn by_place(&self, at: u64) -> Option<Point> {
         self.last_where(|point| point.at <= at)
     }
 
-    /// The point from which the first entry with a timestamp of `time` or later is found by walking.
+    /// Returns the point from which a walk reaches the first entry with a timestamp of `time` or later.
     pub(crate) fn by_time(&self, time: Timestamp) -> Option<Point> {
         let at = self.points.partition_point(|point| point.time_max < Some(time));
         self.points.get(at).copied()
     }
 
-    /// A copy with the first point and those `kept`. Each search finds the same entry by it, though the walk may be longer.
+    /// Returns a copy with only the first point and those in `kept`. Searches find the same entries, after a longer
+    /// walk.
     pub(crate) fn thinned(&self, kept: &[Option<Point>]) -> Self {
         let mut points: Vec<Point> = kept.iter().flatten().chain(self.points.first()).copied().collect();
         points.sort_unstable_by_key(|point| point.at);
         points.dedup();
-        // A point's time covers all entries up to the next point that is left.
+        // A point's timestamp covers all entries up to the next remaining point.
         let mut time_max = self.time_max();
         for point in points.iter_mut().rev() {
             point.time_max = time_max;
@@ -95,8 +96,8 @@ impl SparseIndex {
         Self { points, time_first: self.time_first }
     }
 
-    /// Forgets the last point at or before the entry `from` and all after it. The caller walks from the point
-    /// returned and notes again the entries that stay.
+    /// Removes the last point at or before the entry `from`, and all later points. The caller walks from the returned
+    /// point and adds the surviving entries again.
     pub(crate) fn truncate(&mut self, from: Index) -> Option<Point> {
         let keep = self.points.partition_point(|point| point.index <= from).saturating_sub(1);
         let point = self.points.get(keep).copied();
@@ -106,7 +107,7 @@ impl SparseIndex {
         point
     }
 
-    /// As it stands in a footer.
+    /// Encodes the index for a footer.
     pub(crate) fn encode(&self, writer: &mut Writer) {
         put_timed(writer, self.time_first);
         writer.u64(self.points.len() as u64);
@@ -141,7 +142,7 @@ fn get_time(reader: &mut Reader<'_>) -> Result<Option<Timestamp>, CursorError> {
     Ok(is_some.then_some(time))
 }
 
-/// An entry and its time, or none, as that stands in a footer.
+/// Encodes an optional index and timestamp for a footer.
 pub(crate) fn put_timed(writer: &mut Writer, timed: Option<(Index, Timestamp)>) {
     writer.u64(timed.map_or(0, |(index, _)| index.0));
     put_time(writer, timed.map(|(_, time)| time));
@@ -152,9 +153,8 @@ pub(crate) fn get_timed(reader: &mut Reader<'_>) -> Result<Option<(Index, Timest
     Ok(get_time(reader)?.map(|time| (index, time)))
 }
 
-/// The greatest timestamp of a data entry, read from its record batch: `max_timestamp` stands at bytes 35..43 of a
-/// Kafka record batch, big-endian. The payload comes in two parts. A batch that compaction left without records has
-/// none.
+/// Returns the maximum timestamp of a data entry whose payload is in two parts. `max_timestamp` is at bytes 35..43 of a
+/// Kafka record batch, big-endian. Returns `None` for a batch that compaction has emptied.
 pub(crate) fn batch_time_max(kind: EntryKind, payload: [&[u8]; 2]) -> Option<Timestamp> {
     if kind != EntryKind::Data || payload[0].len() + payload[1].len() < BATCH_HEADER_BYTES {
         return None;
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn searches_land_at_or_before_the_place() {
+    fn searches_return_a_point_at_or_before_the_target() {
         let index = index_of(&[1, 2, 3, 4, 5, 6]);
         assert_eq!(index.points.len(), 3);
         for wanted in 1..=6 {
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn times_may_jump_back() {
+    fn time_search_handles_decreasing_timestamps() {
         let index = index_of(&[5, 9, 1, 2, 7, 12]);
         assert_eq!(index.by_time(Timestamp(9)).unwrap().index, Index(1));
         assert_eq!(index.by_time(Timestamp(10)).unwrap().index, Index(5));
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_gives_the_point_to_walk_from() {
+    fn truncate_returns_the_point_to_rescan_from() {
         let mut index = index_of(&[1, 2, 3, 4, 5, 6]);
         assert_eq!(index.truncate(Index(4)).unwrap().index, Index(3));
         assert_eq!(index.points.len(), 1);
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_time_is_forgotten_with_its_entry() {
+    fn first_timestamp_is_truncated_with_its_entry() {
         let mut index = SparseIndex::default();
         let every = POINT_EVERY_BYTES;
         index.note(&header(1, 0), 64, None);
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn time_is_found_across_parts() {
+    fn batch_timestamp_is_read_across_payload_parts() {
         let mut batch = vec![0; 61];
         batch[35..43].copy_from_slice(&0x0102_0304_0506_0708_i64.to_be_bytes());
         assert_eq!(batch_time_max(EntryKind::Data, [&batch, &[]]), None, "it has no records");

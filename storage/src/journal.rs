@@ -1,12 +1,14 @@
-//! The shared journal: one write and one sync make the small appends of many logs durable (docs/decisions/0030).
+//! The shared journal, which makes small appends to many logs durable with one write and one fsync
+//! (docs/decisions/0030).
 //!
-//! Entries go to their segments as ever. A round puts a copy of them here, and the segments are synced later, in a *checkpoint*. The file has two
-//! halves, each of which holds a *lap*: one takes records while the other's checkpoint runs. A start writes what it finds back into the segments.
+//! Entries are still written to their segments. A sync round copies them into the journal, and a later *checkpoint*
+//! fsyncs the segments. The file has two halves, each holding one *lap*. One half accepts records while the other is
+//! checkpointed. Startup replays the records into the segments.
 //!
-//! A record names a file and a place in it, and bytes there never change. So the order of records means nothing, and one that is written
-//! back twice does no harm, as long as its file is the same: see [`SharedJournal::release`].
+//! A record names a file and an offset, and the bytes there never change. The order of records is therefore irrelevant,
+//! and replaying one twice is harmless as long as the file is the same. See [`SharedJournal::release`].
 //!
-//! In reading order: this, `jobs`, `layout`, `replay`, `overlay`.
+//! Reading order: this file, `jobs`, `layout`, `replay`, `overlay`.
 
 mod jobs;
 mod layout;
@@ -31,43 +33,47 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// More than this of one log in one round is synced where it is. Measured: the sync of one more file costs as much as writing this a second time.
+/// A log that appends more than this in one round fsyncs its own file. In measurements, one more fsync costs as much as
+/// writing this many bytes twice.
 pub(crate) const REDO_BYTES_MAX: u64 = 128 << 10;
 
-/// From so many logs in a round on the journal is cheaper than their own files. One alone costs a sync either way, and is written once.
+/// The number of logs in a round at which the journal becomes cheaper. A single log needs one fsync either way, and is
+/// then written only once.
 const LOGS_WORTH_A_LAP: usize = 2;
 
-/// When a lap ends.
+/// The limits at which a lap ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LapLimits {
-    /// Its size, in a journal that is yet to be made: a multiple of 8, at most 1 GiB.
+    /// The size of each half in a newly created journal: a multiple of 8, at most 1 GiB.
     pub bytes: u64,
-    /// After its first record.
+    /// How long a lap accepts records after its first one.
     pub age: Duration,
-    /// How many segment files it may hold open. They stay so until they are synced: a closed file may forget that its write-back failed.
+    /// The number of segment files that a lap may hold open. They stay open until they are fsynced, because a closed
+    /// file may lose its write-back error.
     pub files: usize,
 }
 
-/// One shard's, and owned by its thread: writes and jobs go to others.
+/// One shard's journal, owned by the shard's thread. Its writes and jobs run on other threads.
 pub struct SharedJournal<D: Disk> {
     disk: D,
     dir: PathBuf,
     owner: Incarnation,
-    /// May change at any time.
+    /// The limits for laps, which may change at any time.
     pub limits: LapLimits,
     file: JournalFile<D>,
-    /// None without a file, else two.
+    /// Two laps if the file is open, otherwise none.
     laps: Vec<Lap<D>>,
-    /// The disk has refused the last round's write. Nothing is written behind such a hole: a start would take it for damage, or for the end.
+    /// Set if the last round's write failed. Nothing is written after such a hole, because replay would take it for
+    /// corruption or for the end.
     has_hole: Arc<AtomicBool>,
 }
 
 enum JournalFile<D: Disk> {
-    /// No round has missed it, or not since it was refused.
+    /// No round has needed the file yet, or none since its creation last failed.
     Absent,
     Wanted,
     BeingMade,
-    /// It could not be made, and is not tried before then.
+    /// Creation failed, and is not retried before this time.
     Refused(Monotonic),
     Open(Arc<D::File>),
 }
@@ -76,9 +82,9 @@ enum JournalFile<D: Disk> {
 struct Lap<D: Disk> {
     header: LapHeader,
     stage: LapStage,
-    /// How many bytes its records take.
+    /// The total size of the lap's records.
     end: u64,
-    /// Whose records these are, and the files that they belong in.
+    /// The segment files that the lap's records belong to, by group.
     files: BTreeMap<GroupId, Vec<Arc<D::File>>>,
     file_count: usize,
 }
@@ -86,12 +92,12 @@ struct Lap<D: Disk> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LapStage {
     Empty,
-    /// It takes records until then. Invariant: so for one lap at most.
+    /// The lap accepts records until this time. Invariant: at most one lap is open.
     Open(Monotonic),
-    /// It waits for its checkpoint.
+    /// The lap awaits its checkpoint.
     Ended,
     InCheckpoint,
-    /// The disk refused the next header, which is tried again then.
+    /// Writing the next header failed, and is retried at this time.
     Refused(Monotonic),
 }
 
@@ -104,7 +110,7 @@ impl<D: Disk> Lap<D> {
         matches!(self.stage, LapStage::Open(_))
     }
 
-    /// Takes a record that belongs in `file`, if it fits.
+    /// Accounts for a record that belongs to `file`. Returns false if it does not fit.
     fn take(&mut self, redo: &Redo, file: &Arc<D::File>, files_max: usize) -> bool {
         let held = self.files.get(&redo.group);
         let is_new = !held.is_some_and(|held| held.iter().any(|held| Arc::ptr_eq(held, file)));
@@ -121,7 +127,8 @@ impl<D: Disk> Lap<D> {
 }
 
 impl<D: Disk> SharedJournal<D> {
-    /// Opens the journal in a shard's directory `dir`, after [`replay`]ing it into the logs of `data_dir`. None of the shard's logs may be open.
+    /// Opens the journal in the shard directory `dir`, after [`replay`]ing it into the logs of `data_dir`. None of the
+    /// shard's logs may be open.
     ///
     /// # Errors
     /// As [`replay`].
@@ -152,8 +159,10 @@ impl<D: Disk> SharedJournal<D> {
         (self.file, self.laps) = (JournalFile::Open(file), headers.map(Lap::new).into());
     }
 
-    /// Decides which way the tickets of a round go. Those that the journal carries have nothing left to sync: they are done when the write is.
-    /// One round at a time. Without a file, one is made if the round would have been cheaper with it, and `may_make` allows it.
+    /// Moves the small appends among a round's tickets into one journal write. Those tickets have nothing left to
+    /// fsync, and are done when the write is. Only one round may be in flight.
+    ///
+    /// If the file does not exist, schedules its creation when the round would have benefited and `may_make` allows it.
     pub fn carry<'t>(
         &mut self,
         now: Monotonic,
@@ -171,10 +180,12 @@ impl<D: Disk> SharedJournal<D> {
         };
         let mut small: Vec<_> = tickets.filter(|ticket| ticket.redo.is_some()).collect();
         if small.len() >= LOGS_WORTH_A_LAP {
-            // Those that find no room, too. Else they would fill their files with zeros just when the disk is behind with a checkpoint.
+            // Also mark the tickets that will not fit. Otherwise their logs would start zero-filling just when the disk
+            // is behind with a checkpoint.
             small.iter_mut().for_each(|ticket| ticket.through.is_for_journal = true);
         }
-        // While a lap is open it takes a single log, too: the sync of its own file would have all to write that the lap has spared it.
+        // An open lap also accepts a single log, because an fsync of that log's file would have to write all its
+        // journaled bytes.
         let half = self.laps.iter().position(Lap::is_open).or_else(|| {
             let empty = self.laps.iter().position(|lap| lap.stage == LapStage::Empty);
             empty.filter(|_| small.len() >= LOGS_WORTH_A_LAP)
@@ -191,7 +202,7 @@ impl<D: Disk> SharedJournal<D> {
                 None => is_full = true,
             }
         }
-        // A round like this one should fit in whole.
+        // End the lap if another round of this size would not fit.
         is_full |= lap.end + write.bytes() > lap.header.bytes;
         lap.stage = match lap.stage {
             _ if lap.end == 0 => LapStage::Empty,
@@ -202,9 +213,10 @@ impl<D: Disk> SharedJournal<D> {
         (write.logs() > 0).then_some(write)
     }
 
-    /// Whether no record of the group is left; if one is, its checkpoint is the next job. Until then its closed log must get no other files:
-    /// 1. a replica is deleted, and begins anew with a segment of the same name and header;
-    /// 2. a start writes the old replica's entries over the new one's.
+    /// Returns whether the journal holds no record of the group. If it does, schedules the checkpoint. Until then, the
+    /// group's closed log must not get new files. Otherwise:
+    /// 1. A replica is deleted and recreated, with a segment of the same name and header.
+    /// 2. Replay writes the old replica's entries over the new one's.
     pub fn release(&mut self, group: GroupId) -> bool {
         if self.laps.iter().any(|lap| lap.is_open() && lap.files.contains_key(&group)) {
             self.end_lap();
@@ -212,12 +224,12 @@ impl<D: Disk> SharedJournal<D> {
         !self.laps.iter().any(|lap| lap.files.contains_key(&group))
     }
 
-    /// Ends the open lap now: its descriptors are needed, or the process stops.
+    /// Ends the open lap now, because its descriptors are needed or the process is stopping.
     pub fn end_lap(&mut self) {
         self.laps.iter_mut().filter(|lap| lap.is_open()).for_each(|lap| lap.stage = LapStage::Ended);
     }
 
-    /// When [`SharedJournal::tick`] has something to do.
+    /// Returns when [`SharedJournal::tick`] must be called next.
     #[must_use]
     pub fn deadline(&self) -> Option<Monotonic> {
         let of_lap = |lap: &Lap<D>| match lap.stage {
@@ -227,7 +239,7 @@ impl<D: Disk> SharedJournal<D> {
         self.laps.iter().filter_map(of_lap).min()
     }
 
-    /// Time has passed.
+    /// Ends laps that are too old, and allows failed jobs to be retried.
     pub fn tick(&mut self, now: Monotonic) {
         for lap in &mut self.laps {
             if matches!(lap.stage, LapStage::Open(until) | LapStage::Refused(until) if until <= now) {
@@ -239,7 +251,8 @@ impl<D: Disk> SharedJournal<D> {
         }
     }
 
-    /// What is to be done on another thread: a checkpoint, or making the file. Ask only while no round is in flight.
+    /// Returns the next job for another thread: a checkpoint, or creating the file. Call it only while no round is in
+    /// flight.
     pub fn next_job(&mut self) -> Option<JournalJob<D>> {
         if !matches!(self.file, JournalFile::Wanted) {
             return self.next_checkpoint();
@@ -252,7 +265,7 @@ impl<D: Disk> SharedJournal<D> {
         Some(JournalJob { disk: self.disk.clone(), task })
     }
 
-    /// As [`SharedJournal::next_job`], but checkpoints alone.
+    /// Like [`SharedJournal::next_job`], but returns only checkpoints.
     pub fn next_checkpoint(&mut self) -> Option<JournalJob<D>> {
         let JournalFile::Open(file) = &self.file else { return None };
         let lap = self.laps.iter_mut().find(|lap| lap.stage == LapStage::Ended)?;
@@ -262,10 +275,10 @@ impl<D: Disk> SharedJournal<D> {
         Some(JournalJob { disk: self.disk.clone(), task })
     }
 
-    /// A job came back, at about `now`.
+    /// Applies the result of a job that finished at about `now`.
     ///
     /// # Errors
-    /// A sync failed. Never try again: stop the process.
+    /// An fsync failed. Never retry: stop the process.
     pub fn done(&mut self, now: Monotonic, done: JournalJobDone<D>) -> io::Result<()> {
         let later = now + self.limits.age;
         match done.0? {
@@ -278,7 +291,7 @@ impl<D: Disk> SharedJournal<D> {
     }
 }
 
-/// The journal in a shard's directory.
+/// Returns the path of the journal in a shard's directory.
 #[must_use]
 pub fn path(dir: &Path) -> PathBuf {
     dir.join("journal")

@@ -1,18 +1,19 @@
-//! Raftline's storage: one segmented log per group, the hard states of a shard in one file, and the disks beneath.
+//! Raftline's storage: one segmented log per group, one state file per shard, and the disk abstraction beneath them.
 //!
-//! What it never does: start threads, open sockets, read a clock, or decide anything about the protocol.
+//! This crate opens no sockets, reads no clock and makes no protocol decisions. It starts threads only to replay the
+//! journal at startup.
 //!
-//! To drive it: [`Log::open`], then per turn any number of [`Log::append`] and one [`Log::write`]; then
-//! [`Log::begin_sync`], run the ticket on any thread, and [`Log::durable_through`] with what it covered. Hard states go
-//! the same way through [`StateFile`]. [`SyncSet`] merges the tickets of many logs into one round, and the
-//! [`SharedJournal`] carries the small ones in one write. A failed sync is
-//! final: stop the process.
+//! After [`Log::open`], each turn makes any number of [`Log::append`] calls and one [`Log::write`]. [`Log::begin_sync`]
+//! then returns a ticket, which runs on any thread and is confirmed with [`Log::durable_through`]. Hard states use the
+//! same pattern through [`StateFile`]. [`SyncSet`] merges the tickets of many logs into one round, and the
+//! [`SharedJournal`] covers the small ones with one write. A failed fsync is fatal: stop the process.
 //!
-//! [`compact`] makes a log smaller the same way: a job to run, and its result to adopt.
+//! [`compact`] follows the same pattern: run a job on any thread, then install its result.
 //!
-//! In reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`, `recover`, [`log`],
-//! `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`, `outline`, `drafts`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `excerpt`, `deferred`, [`scrub`], `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. The
-//! byte layouts are in `FORMAT.md`.
+//! Reading order: [`disk`] (the traits), [`real`] with `bytes_in_memory` and `map`, [`sim`], [`segment`], `index`,
+//! `recover`, [`log`], `write_buffer`, `roll`, `allocate`, `demand`, `files`, `durable`, `truncate`, `trim`, `footer`,
+//! `outline`, `drafts`, `mend`, `strays`, [`repair`], [`ship`], `cursor`, [`read`], `excerpt`, `deferred`, [`scrub`],
+//! `listing`, [`compact`], [`sync`], [`journal`], [`state`], [`error`]. `FORMAT.md` has the byte layouts.
 mod allocate;
 mod bytes_in_memory;
 pub mod compact;

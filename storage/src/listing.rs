@@ -1,5 +1,5 @@
-//! Which segment files there are. A log does not notice by itself that one has gone: it reads and writes one that it has open as ever, and
-//! a scrub comes by those only that have a name.
+//! Detects segment files that were deleted externally. A log keeps using an open file after it is unlinked, and the
+//! scrubber visits only files that still have a name.
 
 use crate::disk::Disk;
 use crate::error::ReadError;
@@ -10,15 +10,16 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-/// The segment files of all logs, as they were a moment ago.
+/// A recent listing of the segment files of all logs.
 #[derive(Debug, Default)]
 pub struct Listing {
-    /// Ascending for each group.
+    /// The sorted segment sequences of each group.
     sequences: BTreeMap<GroupId, Vec<u64>>,
 }
 
 impl Listing {
-    /// Lists the directories in `groups_dir`, on any thread beside the logs. One that cannot be listed passes for empty.
+    /// Lists the directories in `groups_dir`. May run on any thread while the logs are in use. An unreadable directory
+    /// counts as empty.
     #[must_use]
     pub fn of<D: Disk>(disk: &D, groups_dir: &Path) -> Self {
         let of_group = |name: String| {
@@ -33,7 +34,7 @@ impl Listing {
         }
     }
 
-    /// How many directories were listed.
+    /// Returns the number of directories that were listed.
     #[must_use]
     pub fn groups(&self) -> usize {
         self.sequences.len()
@@ -41,10 +42,11 @@ impl Listing {
 }
 
 impl<D: Disk> Log<D> {
-    /// Whether each segment of this log of `group` has its file. Asks the disk only for those that are not listed: they may be newer.
+    /// Checks that each segment of this log has a file. Opens only those missing from the listing, which may be newer
+    /// than it.
     ///
     /// # Errors
-    /// [`ReadError::Unreadable`] for the first one that is gone.
+    /// [`ReadError::Unreadable`] for the first missing file.
     pub fn check_listed(&self, group: GroupId, listing: &Listing) -> Result<(), ReadError> {
         let listed = listing.sequences.get(&group).map_or(&[][..], Vec::as_slice);
         for segment in self.segments.iter().filter(|it| listed.binary_search(&it.header.sequence).is_err()) {

@@ -1,7 +1,7 @@
-//! One group's log: a directory of segments, written at the end, read anywhere.
+//! One group's log: a directory of append-only segments.
 //!
-//! Entries are buffered by [`Log::append`] and written together by [`Log::write`]. Reads see what was written. Positions
-//! of bytes only grow, and a byte once written never changes: truncation seals the segment and opens a new one.
+//! [`Log::append`] buffers entries, and [`Log::write`] writes them together. Reads see only written entries. Byte
+//! positions only grow, and a written byte never changes: truncation seals the segment and opens a new one.
 
 use crate::allocate::{BlankFile, Progress};
 use crate::compact::{self, TempFiles};
@@ -26,91 +26,89 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
-/// How a log is stored. May change while the log is open.
+/// The limits at which a segment is sealed. They may change while the log is open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogOptions {
-    /// A segment is sealed once the next entry would take it past this; a single larger entry gets a segment of its
-    /// own.
+    /// A segment is sealed when the next entry would exceed this size. An oversized entry gets its own segment.
     pub segment_bytes: u64,
-    /// A segment is sealed before a batch whose time is more than this many milliseconds after that of the segment's
-    /// first one, by the records' own times. So retention by age finds segments to delete in a log that grows slowly.
+    /// A segment is sealed before a batch whose record timestamp is more than this many milliseconds after that of its
+    /// first batch. This gives time-based retention segments to delete in a slowly growing log.
     pub segment_ms: i64,
 }
 
-/// One group's log. Owned by one thread; tickets, allocations and slices may go to others.
+/// One group's log, owned by one thread. Its tickets, allocations and read slices may be sent to others.
 pub struct Log<D: Disk> {
     pub(crate) group: GroupId,
     pub(crate) options: LogOptions,
     pub(crate) files: OpenFiles<D>,
-    /// The log as it is now, ascending. Empty until the first write.
+    /// The live segments, oldest first. Empty until the first write.
     pub(crate) segments: Vec<Segment>,
-    /// Whether the last segment takes no more: what follows its last entry is not all zeros.
+    /// Whether the last segment accepts no more entries, because the bytes after its end may not be zeros.
     pub(crate) sealed: bool,
     pub(crate) next_sequence: u64,
-    /// The entry before the first, and the first record's offset.
+    /// The entry before the first entry, and the first record's offset.
     pub(crate) start: (EntryId, Offset),
     /// The first entry of each term. Invariant: strictly ascending in term and index.
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
-    /// Of the segments that opening did not read, until they are taken.
+    /// The footer summaries of the segments that were not scanned at open, until they are taken.
     pub(crate) outlines: VecDeque<Outline>,
     pub(crate) drafts: Drafts,
     pub(crate) write_buffer: WriteBuffer,
     pub(crate) durability: Durability<D>,
-    /// It was cut, or thrown away, and there was no room for the segment that goes on from there.
+    /// Set if a truncation or reset had no disk space for its new segment.
     pub(crate) owed: Option<Box<Owed>>,
-    /// The log is about to begin later.
+    /// The trim that takes effect at the next confirmed fsync.
     pub(crate) beginning: Option<Beginning<D>>,
-    /// What it let go of last, until that is asked for.
+    /// The result of recent trims, until the caller takes it.
     pub(crate) let_go: Option<Box<LetGo>>,
-    /// The filler at work on the last segment.
+    /// The preallocation in progress on the last segment.
     pub(crate) filling: Option<Arc<Progress>>,
-    /// The file of the segment to come, if it is made.
+    /// The preallocated file of the next segment, if it exists.
     pub(crate) blank: Option<BlankFile>,
-    /// That file is being made elsewhere.
+    /// Whether another thread is creating or extending that file.
     pub(crate) making_blank: bool,
     recovery: Recovery,
     pub(crate) read_only: bool,
     /// Whether the last entry came from another replica.
     pub(crate) is_following: bool,
-    /// The files of the compaction under way.
+    /// The temporary files of the compaction in progress.
     pub(crate) compacting: Weak<TempFiles<D>>,
 }
 
-/// What is durable, and what has to be synced for more to be.
+/// The durable part of a log, and the fsyncs that the rest needs.
 pub(crate) struct Durability<D: Disk> {
-    /// The last entry of the present view that is on stable storage.
+    /// The last durable entry of the current log.
     pub(crate) last: EntryId,
-    /// The highest position for which a sync was confirmed.
+    /// The highest position for which an fsync was confirmed.
     pub(crate) through: Position,
-    /// Entries not known durable yet, each with the position after it. Invariant: ascending, all after `last`.
+    /// Entries not yet known to be durable, each with its end position. Invariant: ascending, all after `last`.
     pub(crate) marks: VecDeque<(Position, EntryId)>,
-    /// Files written since their last confirmed sync, with the position up to which.
+    /// The files written since their last confirmed fsync, each with its last written position.
     pub(crate) files: Vec<(Arc<D::File>, Position)>,
-    /// Directories with new names, until a sync through the position is confirmed.
+    /// The directories with new names, kept until an fsync through the position is confirmed.
     pub(crate) dirs: Vec<(PathBuf, Position, DirHold)>,
-    /// How far the last ticket went, and how much a ticket covers as a rule: a mean over about the last eight.
+    /// The end position of the last ticket, and the mean size of about the last eight tickets.
     pub(crate) ticketed: Position,
     pub(crate) sync_bytes_mean: u64,
-    /// Segments that are not part of the log any more, to be removed once the position is durable: that of the header
-    /// of the segment that took their place.
+    /// The segments that left the log. Each is removed once the position, the end of its replacement's header, is
+    /// durable.
     pub(crate) dead: Vec<(u64, Position)>,
-    /// How many tickets went out.
+    /// The number of tickets issued.
     pub(crate) tickets: u64,
-    /// A copy of the last bytes written since the last ticket, as long as they are few and in one piece.
+    /// A copy of the bytes written since the last ticket, while they are small and contiguous.
     pub(crate) redo: Option<Box<Redo>>,
-    /// Of the last ticket that was confirmed: see [`crate::SyncPoint`].
+    /// Whether the last confirmed ticket was eligible for the journal. See [`crate::SyncPoint`].
     pub(crate) is_for_journal: bool,
 }
 
 impl<D: Disk> Log<D> {
-    /// Opens the log of `group` in `dir`; there need not be one. `floor` is the highest position known durable, from
-    /// [`crate::StateFile`]. What is above it and damaged is a torn tail, and cut. When this returns, all of the log
-    /// is durable.
+    /// Opens the log of `group` in `dir`, which need not exist. `floor` is the durable floor from [`crate::StateFile`].
+    /// Invalid data above it is a torn tail and is truncated. On return, the whole log is durable.
     ///
     /// # Errors
-    /// [`OpenError::Corrupt`] if anything below the floor is not as it was written; nothing is changed then. A segment that
-    /// has a footer is not read: damage in it is found by who reads it, or by a scrub.
+    /// [`OpenError::Corrupt`] if data below the floor is invalid, in which case nothing is changed. A segment with a
+    /// footer is not scanned, so only a later read or scrub detects corruption in it.
     pub fn open(
         disk: D,
         dir: &Path,
@@ -131,16 +129,16 @@ impl<D: Disk> Log<D> {
         if !dead.is_empty() {
             log.settle_start().map_err(|source| OpenError::Io { file: dir.to_path_buf(), source })?;
         }
-        // Only now: what takes their place is durable.
+        // Remove dead segments only now that their replacements are durable.
         for sequence in &dead {
             let file = log.files.path(*sequence);
             log.files.remove(*sequence).map_err(|source| OpenError::Io { file, source })?;
         }
         if !dead.is_empty() {
-            // And gone for good before anything is appended. Else a power cut could bring one back that fits again:
-            // 1. segment 33 goes on after entry 2.272; that entry is lost in a power cut, so 33 is dead;
-            // 2. its name is removed, not durably; a leader sends 2.272 again and 4.273 after it; both are synced;
-            // 3. the next power cut undoes the removal: 33 goes on after 2.272, and 4.273 is cut though acknowledged.
+            // Make the removal durable before any append. Otherwise a dead segment could rejoin the log:
+            // 1. Segment 33 continues after entry 2.272. A power cut loses that entry, so 33 is dead.
+            // 2. Its file is removed, not durably. A leader resends 2.272, followed by 4.273, and both are fsynced.
+            // 3. Another power cut restores 33, which continues after 2.272 and so truncates the acknowledged 4.273.
             log.files
                 .disk
                 .sync_dir(dir)
@@ -150,8 +148,8 @@ impl<D: Disk> Log<D> {
         Ok(log)
     }
 
-    /// Opens the log for reading only: reads every byte, changes nothing, cuts nothing, syncs nothing. For offline tools, and for
-    /// checkers that look into a disk's durable image.
+    /// Opens the log read-only. Scans every byte, and never writes, truncates or fsyncs. For offline tools, and for
+    /// checkers that inspect a disk's durable image.
     ///
     /// # Errors
     /// As [`Log::open`].
@@ -162,7 +160,8 @@ impl<D: Disk> Log<D> {
         Ok(log)
     }
 
-    /// Whether [`Log::open`] would find the log damaged below this floor. Reads as little as that, and changes nothing.
+    /// Returns whether [`Log::open`] would report corruption below `floor`. Reads no more than it would, and changes
+    /// nothing.
     #[must_use]
     pub fn ends_below(disk: &D, dir: &Path, group: GroupId, floor: Position) -> bool {
         let found = recover::recover(disk, dir, group, floor, Footers { below: floor, except: None });
@@ -198,7 +197,7 @@ impl<D: Disk> Log<D> {
         Ok((log, recovered.dead))
     }
 
-    /// A log that knows these of its segments alone, for reading.
+    /// Returns a read-only view of this log that has only the given segments.
     pub(crate) fn with_only(&self, files: OpenFiles<D>, segments: Vec<Segment>) -> Self {
         let log = Self::of(self.group, self.options, files, self.start, segments);
         Self { terms: self.terms.clone(), read_only: true, ..log }
@@ -250,17 +249,16 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Makes durable what was found above the floor. It was read from the page cache, perhaps: the process that wrote
-    /// it may have been killed before its sync, or after a sync that failed and left pages marked clean that are not
-    /// on the disk. So the bytes are written once more, then synced. Little, as a rule: the floor is noted about
-    /// once a second.
+    /// Makes the data found above the floor durable. It may have come from the page cache: its writer may have been
+    /// killed before the fsync, or a failed fsync may have marked unwritten pages clean. The bytes are therefore
+    /// rewritten and then fsynced. There are usually few, because the floor is recorded about once a second.
     fn settle(&mut self, floor: Position) -> io::Result<()> {
         let is_compacted = |segment: &Segment| segment.header.compacted.is_some();
         if self.end_position() <= floor && !self.segments.iter().any(is_compacted) {
             return Ok(());
         }
-        // A compacted segment was synced before it got its name, but its name may not have been. It has to be before the
-        // files that it replaces go, and before any later one takes another's place.
+        // A compacted segment was fsynced before its rename, but the rename may not be durable. It must be, before the
+        // replaced files are removed and before a later output is installed.
         let unsettled =
             |segment: &&Segment| segment.end_position() > floor && segment.header.compacted.is_none();
         for segment in self.segments.iter().filter(unsettled) {
@@ -282,10 +280,10 @@ impl<D: Disk> Log<D> {
         dir.ancestors().take(depth).try_for_each(|dir| self.files.disk.sync_dir(dir))
     }
 
-    /// Makes durable that the log begins with its first segment. That was read from the page cache, perhaps:
-    /// 1. retention says so in the segment's header, and the sync of that fails: the process stops;
-    /// 2. the next start believes it, and removes the segments before;
-    /// 3. a power cut undoes the header: the segment goes on after entries that are nowhere.
+    /// Makes the start flag of the first segment durable, because it may have come from the page cache. Otherwise:
+    /// 1. Retention sets the flag, the fsync fails, and the process stops.
+    /// 2. The next startup trusts the flag and removes the earlier segments.
+    /// 3. A power cut clears the flag, so the segment continues after entries that no longer exist.
     fn settle_start(&mut self) -> io::Result<()> {
         let Some(header) = self.segments.first().map(|first| first.header) else { return Ok(()) };
         if header.start != SegmentStart::Begins {
@@ -296,61 +294,61 @@ impl<D: Disk> Log<D> {
         file.sync_data()
     }
 
-    /// What opening found.
+    /// Returns the findings of recovery.
     #[must_use]
     pub fn recovery(&self) -> &Recovery {
         &self.recovery
     }
 
-    /// What opening found, for who keeps the log open for long: [`Log::recovery`] tells nothing of the segments from here on.
+    /// Takes the findings of recovery to free their memory. Afterwards [`Log::recovery`] lists no segments.
     pub fn take_recovery(&mut self) -> Recovery {
         Recovery { segments: std::mem::take(&mut self.recovery.segments), ..self.recovery }
     }
 
-    /// Whose log this is.
+    /// Returns the group that owns the log.
     #[must_use]
     pub fn group(&self) -> GroupId {
         self.group
     }
 
-    /// The entry before the first one, and the offset of the first record.
+    /// Returns the entry before the first entry, and the offset of the first record.
     #[must_use]
     pub fn start(&self) -> (EntryId, Offset) {
         self.start
     }
 
-    /// The membership in force before the first entry, as its entry's payload had it; `None` if that is what the group began with.
+    /// Returns the encoded membership in force before the first entry, or `None` for the group's initial membership.
     #[must_use]
     pub fn start_membership(&self) -> Option<&Bytes> {
         self.memberships.start()
     }
 
-    /// The last entry written; that before the first, if there is none. Staged ones do not count yet.
+    /// Returns the last written entry, or the entry before the start if there is none. Buffered entries do not count.
     #[must_use]
     pub fn last(&self) -> EntryId {
         let index = self.segments.last().map_or(self.start.0.index, |last| Index(last.up_to.0 - 1));
         self.id_of(index).unwrap_or(self.start.0)
     }
 
-    /// The offset after the last record written.
+    /// Returns the offset after the last written record.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.segments.last().map_or(self.start.1, |last| last.next_offset)
     }
 
-    /// The first entry of each term in the log, ascending.
+    /// Returns the first entry of each term in the log, in ascending order.
     #[must_use]
     pub fn term_starts(&self) -> Vec<EntryId> {
         self.terms.clone()
     }
 
-    /// The term of an entry; `None` if the log does not hold it. Answers for the entry before the first, too.
+    /// Returns the term of an entry in the log or of the entry before the start, and `None` otherwise.
     #[must_use]
     pub fn term_at(&self, index: Index) -> Option<Term> {
         self.id_of(index).map(|id| id.term)
     }
 
-    /// Whether the log holds this very entry.
+    /// Returns whether the log has an entry with this index and term.
     #[must_use]
     pub fn holds(&self, id: EntryId) -> bool {
         self.id_of(id.index) == Some(id)
@@ -368,13 +366,13 @@ impl<D: Disk> Log<D> {
         count.checked_sub(1).map(|nth| EntryId::new(self.terms[nth].term, index))
     }
 
-    /// The size of all entries, with the segments' headers.
+    /// Returns the size of all entries and segment headers.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.segments.iter().map(|segment| segment.end).sum()
     }
 
-    /// The size of the entries after one, or up to 16 KiB more.
+    /// Returns the size of the entries after `index`, overestimated by up to 16 KiB.
     #[must_use]
     pub fn bytes_after(&self, index: Index) -> u64 {
         let later = self.segments.iter().rev().take_while(|segment| segment.up_to > index.next());
@@ -383,76 +381,75 @@ impl<D: Disk> Log<D> {
             .sum()
     }
 
-    /// How many segments there are.
     #[must_use]
     pub fn segment_count(&self) -> usize {
         self.segments.len()
     }
 
-    /// The last entry of the present log that is on stable storage.
+    /// Returns the last durable entry of the current log.
     #[must_use]
     pub fn durable(&self) -> EntryId {
         self.durability.last
     }
 
-    /// The highest position known durable, to be noted as the next start's floor.
+    /// Returns the highest position known to be durable, which the caller records as the floor for the next startup.
     #[must_use]
     pub fn durable_position(&self) -> Position {
         self.durability.through
     }
 
-    /// Changes the options for segments still to be opened.
+    /// Replaces the limits at which segments are sealed from now on.
     pub fn configure(&mut self, options: LogOptions) {
         self.options = options;
     }
 
-    /// From now on files that are no part of the log any more are not removed by it, but given out by [`Log::take_removed`]:
-    /// unlinking may take long. Left behind, they are void, and removed by the next [`Log::open`].
+    /// Queues obsolete files for [`Log::take_removed`] instead of removing them, because unlinking may be slow. Any
+    /// files left behind are ignored, and removed by the next [`Log::open`].
     pub fn remove_later(&mut self) {
         self.files.remove_later();
     }
 
-    /// Files that are to be removed. Their names are not used again.
+    /// Takes the queued files, which the caller must remove. Their names are never reused.
     pub fn take_removed(&mut self) -> Vec<PathBuf> {
         self.files.take_removed()
     }
 
-    /// Files that have no name any more since a compacted segment took it, to be dropped where that may take long: whoever
-    /// closes such a file waits until its room is freed.
+    /// Takes the open files that compacted segments have replaced. Drop them on a thread that may block, because
+    /// closing one waits until its disk space is freed.
     pub fn take_nameless(&mut self) -> Vec<Arc<D::File>> {
         self.files.take_nameless()
     }
 
-    /// How many files are open, at most [`OPEN_FILES_MAX`](crate::OPEN_FILES_MAX).
+    /// Returns the number of open files, at most [`OPEN_FILES_MAX`](crate::OPEN_FILES_MAX).
     #[must_use]
     pub fn files_open(&self) -> usize {
         self.files.count()
     }
 
-    /// Closes all files but the one used last, until they are needed again. For a group that others need descriptors beside.
+    /// Closes all files except the most recently used, to free descriptors for other groups.
     pub fn keep_one_file(&mut self) {
         self.files.keep_one();
     }
 
-    /// Closes files and maps until they are needed again. For a group that has gone idle.
+    /// Closes the files and maps of an idle log. They are reopened on demand.
     pub fn rest(&mut self) {
         self.stop_filling();
         self.drafts = Drafts::default();
         self.files.close();
     }
 
-    /// Stages an entry, its payload in two parts that stand back to back (the second may be empty).
+    /// Buffers an entry. The payload is the concatenation of both parts, of which the second may be empty.
     ///
     /// # Panics
-    /// If the entry does not follow on in group, index, offset and term, or the parts do not add up: bugs of the
-    /// caller.
+    /// If the entry's group, index, offset or term does not continue the log, or the parts do not add up to its payload
+    /// size.
     pub fn append(&mut self, header: EntryHeader, payload: [Bytes; 2]) {
         self.assert_follows(&header);
         self.is_following = false;
         self.write_buffer.push(header, payload);
     }
 
-    /// Stages entries in a leader's encoding, byte for byte. The caller has verified their checksums.
+    /// Buffers entries in the leader's encoding, byte for byte. The caller must have verified their checksums.
     ///
     /// # Panics
     /// As [`Log::append`].
@@ -473,14 +470,14 @@ impl<D: Disk> Log<D> {
         assert!(!self.read_only, "the log of group {} was opened for reading only", self.group);
         assert_eq!(header.group, self.group, "an entry of another group");
         assert_eq!(header.id.index, last.index.next(), "entry {} after entry {last}", header.id);
-        assert_eq!(header.base_offset, offset, "the base offset of entry {} does not follow on", header.id);
+        assert_eq!(header.base_offset, offset, "entry {} has an unexpected base offset", header.id);
         assert!(header.id.term >= last.term, "entry {} after entry {last}: the term falls", header.id);
     }
 
-    /// Writes everything buffered. It is readable then, and durable after the next sync.
+    /// Writes all buffered entries. They are then readable, and durable after the next fsync.
     ///
     /// # Errors
-    /// The disk is full, most often. The error names the last entry that the log holds; nothing is buffered any more.
+    /// Usually a full disk. The error names the last entry that the log holds, and the buffer is cleared.
     pub fn write(&mut self) -> Result<(), AppendError> {
         while let Some((bytes, time_max, place)) = self.write_buffer.first() {
             let written = self.make_room(bytes, time_max, place).and_then(|()| self.write_run());
@@ -493,7 +490,7 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Writes as many buffered entries as the last segment takes, at least one, in one call.
+    /// Writes as many buffered entries as fit in the last segment, at least one, in one call.
     fn write_run(&mut self) -> io::Result<()> {
         let LogOptions { segment_bytes, segment_ms } = self.options;
         let Some(active) = self.segments.last_mut() else { return Ok(()) };
@@ -504,8 +501,8 @@ impl<D: Disk> Log<D> {
         let file = self.files.get(active.header.sequence)?;
         let slices = self.write_buffer.slices(&run);
         if let Err(error) = file.write_at(&slices, active.end) {
-            // Some of the bytes may be there. Were they written over by other entries, what remains of them behind
-            // those could be taken for entries by a later scan.
+            // Some bytes may have been written. If other entries overwrote part of them, a later scan could mistake the
+            // rest for entries, so seal the segment.
             self.sealed = true;
             active.written = active.end + run.bytes;
             return Err(error);
@@ -535,18 +532,18 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// The position after the last entry; after the last that there was, while a segment is owed.
+    /// Returns the position after the last entry. While a new segment is pending, truncated entries still count.
     pub(crate) fn end_position(&self) -> Position {
         let owed = self.owed.as_ref().map_or(Position::ZERO, |owed| owed.end);
         self.segments.last().map_or(Position::ZERO, Segment::end_position).max(owed)
     }
 
-    /// The position that nothing of the log reaches, dead bytes included.
+    /// Returns the position after all bytes ever written to the log, including dead ones.
     pub(crate) fn written_position(&self) -> Position {
         let owed = self.owed.as_ref().map_or(Position::ZERO, |owed| owed.written);
         self.segments.last().map_or(Position::ZERO, Segment::written_position).max(owed)
     }
 }
 
-/// How much is written again at once.
+/// The chunk size for rewriting data above the floor.
 const SETTLE_BYTES: u64 = 256 << 10;

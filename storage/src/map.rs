@@ -1,12 +1,12 @@
-//! The read-only map of a segment file, and what becomes of its pages that get lost: the one place with `unsafe` code in
-//! Raftline's storage. So two more calls stand here, which have no safe wrapper: [`begin_write_back`] and [`lease_file`].
+//! Read-only memory maps of segment files, and the SIGBUS handling for their lost pages. This is the only `unsafe`
+//! module in storage, so it also holds two calls that have no safe wrapper: [`begin_write_back`] and [`lease_file`].
 //!
-//! A read of a mapped page that is not in memory makes the kernel read it from the disk: the thread waits, and if that fails
-//! there is no error to return. So bytes are given out of the map only if the kernel says that all their pages are in memory;
-//! all else is read by `pread`. Pages that are lost after that, while somebody still has them, become zeros: see [`Guarded`].
+//! Touching a mapped page that is not resident blocks on the disk, and a failed read cannot return an error. The map
+//! therefore serves bytes only if the kernel reports all their pages as resident, and other reads use `pread`. A page
+//! that is lost later, while still borrowed, becomes zeros. See [`Guarded`].
 //!
-//! Bytes that a `&[u8]` covers must not change (undefined behaviour). That is a promise of the log: an appended byte never
-//! changes. [`crate::real::RealFile`] keeps it by assertion: it refuses to write into the range that it has handed out.
+//! Changing bytes behind a `&[u8]` is undefined behaviour. The log guarantees that appended bytes never change, and
+//! [`crate::real::RealFile`] asserts that no write touches the range that it has handed out.
 #![allow(unsafe_code)]
 
 use bytes::Bytes;
@@ -21,7 +21,8 @@ use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Has the kernel begin to write the file's dirty pages. It waits for none of them, and so takes no error away from a later sync.
+/// Starts write-back of the file's dirty pages. Does not wait, so it never consumes an error that a later fsync must
+/// see.
 pub(crate) fn begin_write_back(file: &File) -> io::Result<()> {
     // SAFETY: the descriptor is open while `file` is borrowed, and no memory is passed.
     match unsafe { libc::sync_file_range(file.as_raw_fd(), 0, 0, libc::SYNC_FILE_RANGE_WRITE) } {
@@ -30,14 +31,15 @@ pub(crate) fn begin_write_back(file: &File) -> io::Result<()> {
     }
 }
 
-/// Proves that nobody else has the file open or mapped, in any process. Whoever opens it waits until `file` is closed.
+/// Takes a write lease, which proves that no other descriptor or map of the file exists in any process. Later opens
+/// block until `file` is closed.
 ///
 /// # Errors
-/// `WouldBlock` if somebody has; another kind if the file system cannot tell.
+/// `WouldBlock` if the file is in use, or another kind if the file system does not support leases.
 pub fn lease_file(file: &File) -> io::Result<()> {
-    /// Linux's number, which `libc` lacks.
+    /// The Linux constant, which `libc` lacks.
     const F_SETSIG: c_int = 10;
-    // The kernel announces an opener by a signal. SIGIO, its default, would end the process; SIGURG is ignored.
+    // The kernel signals a lease break. The default, SIGIO, would end the process, whereas SIGURG is ignored.
     for (command, argument) in [(F_SETSIG, libc::SIGURG), (libc::F_SETLEASE, libc::F_WRLCK)] {
         // SAFETY: the descriptor is open while `file` is borrowed, and both commands take a number.
         if unsafe { libc::fcntl(file.as_raw_fd(), command, argument) } != 0 {
@@ -47,29 +49,29 @@ pub fn lease_file(file: &File) -> io::Result<()> {
     Ok(())
 }
 
-/// A file's first `len` bytes, as they were when the map was made and as they grow beneath it.
+/// A shared map of a file's first `len` bytes, which also sees later writes to that range.
 pub(crate) struct Map {
-    /// Before the map itself: dropped first.
+    /// Declared before `raw`, so that it is dropped first.
     guarded: Guarded,
-    /// Handed out as pointers only, so that no reference ever covers bytes that are still to be written.
+    /// Accessed only through pointers, so that no reference covers bytes that are still to be written.
     raw: MmapRaw,
 }
 
 impl Map {
-    /// Maps the first `len` bytes of a file that has at least as many.
+    /// Maps the first `len` bytes of a file that is at least that long.
     pub(crate) fn new(file: &File, len: u64) -> io::Result<Arc<Self>> {
         let len = usize::try_from(len).map_err(io::Error::other)?;
         let raw = MmapOptions::new().len(len).map_raw_read_only(file)?;
         Ok(Arc::new(Self { guarded: Guarded::new(raw.as_ptr(), raw.len())?, raw }))
     }
 
-    /// How many bytes are mapped.
+    /// Returns the mapped length in bytes.
     pub(crate) fn len(&self) -> u64 {
         self.raw.len() as u64
     }
 
-    /// The bytes `[from, up_to)`, which keep the map alive, if all of them are in memory and none of the map was ever
-    /// lost. The caller keeps the module's promise for them.
+    /// Returns the bytes `[from, up_to)` if they are all resident and the map has never lost a page. The result keeps
+    /// the map alive. The caller must ensure that these bytes never change.
     pub(crate) fn resident(self: &Arc<Self>, from: usize, up_to: usize) -> Option<Bytes> {
         assert!(from <= up_to && up_to <= self.raw.len(), "{from}..{up_to} of a map of {}", self.raw.len());
         if !self.guarded.is_whole() {
@@ -90,7 +92,7 @@ impl Map {
     }
 }
 
-/// More pages at once are read by `pread`.
+/// Reads that span more pages than this use `pread`.
 const PAGES_MAX: usize = 512;
 
 /// The owner behind a [`Bytes`]. Invariant: `from + len <= map.len()`.
@@ -109,7 +111,7 @@ impl AsRef<[u8]> for Slice {
     }
 }
 
-/// How many pages of maps could not be read when they were touched, since the process began.
+/// Returns the number of mapped pages that were unreadable when touched, since the process started.
 #[must_use]
 pub fn pages_lost() -> u64 {
     PAGES_LOST.load(Ordering::Acquire)
@@ -117,16 +119,16 @@ pub fn pages_lost() -> u64 {
 
 static PAGES_LOST: AtomicU64 = AtomicU64::new(0);
 
-/// Where a map is, for the signal's handler, which may take no lock and no memory.
+/// The address range of one map, readable by the signal handler, which must not lock or allocate.
 struct MapSlot {
     from: AtomicUsize,
-    /// 0 while the place is free.
+    /// 0 while the slot is free.
     up_to: AtomicUsize,
-    /// Pages of it that were lost.
+    /// The number of pages that the map has lost.
     lost: AtomicU64,
 }
 
-/// Places are made in rows, which stay for good.
+/// A block of slots. Blocks form a linked list and are never freed.
 struct Row {
     places: [MapSlot; ROW],
     next: AtomicPtr<Row>,
@@ -149,22 +151,22 @@ impl MapSlot {
 
 static FIRST: Row = Row::new();
 
-/// Places that are free, and the last row; `None` before the first map.
+/// The free slots and the last block, or `None` before the first map.
 static FREE: Mutex<Option<(Vec<&'static MapSlot>, &'static Row)>> = Mutex::new(None);
 
-/// A map whose pages may be lost without harm: the file was shortened, or a page was dropped from memory and its sector is bad.
-/// The kernel tells whoever touches such a page by a signal (SIGBUS), which ends the process if nobody does anything about it.
+/// Protects a map against lost pages, which occur if the file is shortened or an evicted page has a bad sector.
+/// Touching such a page raises SIGBUS, which by default ends the process.
 ///
-/// Here the page is replaced by one of zeros, and counted. What reads it goes on: a checksum does not match, one replica is
-/// closed, and the file is read by `pread` from then on. A signal for an address that is in no map of ours is left to whoever
-/// cared for it before.
+/// The handler replaces the page with zeros and counts it. The reader continues and finds a checksum mismatch, which
+/// closes one replica. The file is read with `pread` from then on. A signal for an address outside our maps is left to
+/// the previous handler.
 struct Guarded(&'static MapSlot);
 
 impl Guarded {
-    /// Guards `len` bytes at `from`, which are to be unmapped only after this is dropped.
+    /// Guards `len` bytes at `from`, which must stay mapped until the guard is dropped.
     ///
     /// # Errors
-    /// If the process cannot handle the signal.
+    /// Fails if the signal handler cannot be installed.
     fn new(from: *const u8, len: usize) -> io::Result<Self> {
         handle_signal()?;
         let mut free = FREE.lock();
@@ -182,7 +184,7 @@ impl Guarded {
         Ok(Self(place))
     }
 
-    /// Whether all pages could be read so far.
+    /// Returns whether the map has lost no page so far.
     fn is_whole(&self) -> bool {
         self.0.lost.load(Ordering::Acquire) == 0
     }
@@ -197,7 +199,7 @@ impl Drop for Guarded {
     }
 }
 
-/// What was done about the signal before, and the size of a page; `None` if it cannot be handled.
+/// The previous SIGBUS action and the page size, or `None` if the handler could not be installed.
 static BEFORE: OnceLock<Option<(libc::sigaction, usize)>> = OnceLock::new();
 
 fn handle_signal() -> io::Result<()> {
@@ -207,31 +209,31 @@ fn handle_signal() -> io::Result<()> {
         let (mut action, mut before): (libc::sigaction, libc::sigaction) = unsafe { std::mem::zeroed() };
         action.sa_sigaction = handler as usize;
         action.sa_flags = libc::SA_SIGINFO | libc::SA_ONSTACK;
-        // SAFETY: the handler has the type that SA_SIGINFO asks for, and does only what a handler may.
+        // SAFETY: the handler has the signature that SA_SIGINFO requires, and is async-signal-safe.
         let set = unsafe { libc::sigaction(libc::SIGBUS, &raw const action, &raw mut before) };
         (set == 0).then(|| (before, rustix::param::page_size()))
     });
     if before.is_some() { Ok(()) } else { Err(io::Error::other("the process cannot handle SIGBUS")) }
 }
 
-/// Runs on the thread that touched the page, between two of its instructions: the one that touched it comes again after.
+/// Handles SIGBUS on the faulting thread. The faulting instruction is retried after it returns.
 extern "C" fn on_signal(_: c_int, info: *mut libc::siginfo_t, _: *mut libc::c_void) {
     // SAFETY: the kernel gives a valid `info` to a handler that was set with SA_SIGINFO.
     let address = unsafe { (*info).si_addr() }.addr();
-    // Not known yet: the instruction comes again, and the signal with it.
+    // Installation has not finished. The instruction is retried and raises the signal again.
     let Some(Some((before, page))) = BEFORE.get() else { return };
     if let Some(place) = place_of(address) {
         let flags = MapFlags::PRIVATE | MapFlags::FIXED;
         let first = std::ptr::with_exposed_provenance_mut(address / page * page);
-        // SAFETY: the page lies in a map that is only ever read through pointers, and is alive: somebody just read it. A system
-        // call that takes no lock and leaves `errno` alone.
+        // SAFETY: the page is in a map that is only read through pointers, and that is alive because it was just
+        // accessed. The system call takes no lock and does not change `errno`.
         if unsafe { mmap_anonymous(first, *page, ProtFlags::READ, flags) }.is_ok() {
             place.lost.fetch_add(1, Ordering::Release);
             PAGES_LOST.fetch_add(1, Ordering::Release);
             return;
         }
     }
-    // SAFETY: `before` is what the kernel gave. It is asked the next time.
+    // SAFETY: `before` came from the kernel. It handles the signal when the instruction is retried.
     unsafe { libc::sigaction(libc::SIGBUS, before, null_mut()) };
 }
 
@@ -241,7 +243,7 @@ fn place_of(address: usize) -> Option<&'static MapSlot> {
         let has = |place: &&MapSlot| {
             let up_to = place.up_to.load(Ordering::Acquire);
             let inside = place.from.load(Ordering::Acquire) <= address && address < up_to;
-            // It may have become another map's meanwhile.
+            // Check again, because another map may have taken the slot meanwhile.
             inside && place.up_to.load(Ordering::Acquire) == up_to
         };
         if let Some(place) = row.places.iter().find(has) {
@@ -268,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_a_file_that_is_shortened_under_them_become_zeros() {
+    fn mapped_bytes_become_zeros_when_the_file_is_shortened() {
         let page = rustix::param::page_size();
         let file = file_of_ones();
         let maps: Vec<_> = (0..2 * ROW).map(|_| Map::new(&file, (PAGES * page) as u64).unwrap()).collect();
@@ -289,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_signal_for_memory_of_others_ends_the_process_as_before() {
+    fn sigbus_outside_our_maps_still_ends_the_process() {
         const CHILD: &str = "RAFTLINE_TEST_TOUCHES_A_LOST_PAGE";
         if std::env::var_os(CHILD).is_some() {
             let page = rustix::param::page_size();
@@ -297,10 +299,10 @@ mod tests {
             let _ours = Map::new(&file, page as u64).unwrap();
             let foreign = MmapOptions::new().len(PAGES * page).map_raw_read_only(&file).unwrap();
             file.set_len(0).unwrap();
-            // SAFETY: the byte is mapped; that it cannot be read is what this is about.
+            // SAFETY: the byte is mapped. The test relies on the read raising SIGBUS.
             std::process::exit(i32::from(unsafe { foreign.as_ptr().read_volatile() }));
         }
-        let name = "map::tests::a_signal_for_memory_of_others_ends_the_process_as_before";
+        let name = "map::tests::sigbus_outside_our_maps_still_ends_the_process";
         let child =
             Command::new(std::env::current_exe().unwrap()).args(["--exact", name]).env(CHILD, "1").output();
         let status = child.unwrap().status;

@@ -1,20 +1,20 @@
-//! Who votes, as far as a log says it: the payloads of its membership entries, and of the one that was in force before its first entry.
-//! They are the caller's to read.
+//! Tracks the payloads of a log's membership entries, and the membership in force before its first entry. Storage does
+//! not decode them.
 
 use bytes::Bytes;
 use raftline_proto::ids::Index;
 
-/// Empty, but for a group whose voters were ever changed.
+/// The memberships in a log. Empty unless the group's membership has ever changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Memberships {
-    /// In force before the first entry; `None` if that is what the group began with.
+    /// The membership in force before the first entry, or `None` for the group's initial membership.
     start: Option<Bytes>,
-    /// Ascending.
+    /// The membership entries, sorted by index.
     entries: Vec<(Index, Bytes)>,
 }
 
 impl Memberships {
-    /// Those of a log without entries.
+    /// Creates the state of a log without entries.
     pub(crate) fn starting_with(start: Option<Bytes>) -> Self {
         Self { start, entries: Vec::new() }
     }
@@ -27,14 +27,14 @@ impl Memberships {
         self.start.as_ref()
     }
 
-    /// The one in force before an entry.
+    /// Returns the membership in force before the entry `index`.
     pub(crate) fn before(&self, index: Index) -> Option<&Bytes> {
         let count = self.entries.partition_point(|(at, _)| *at < index);
         count.checked_sub(1).map(|nth| &self.entries[nth].1).or(self.start.as_ref())
     }
 
-    /// Takes note of a membership entry. That of a log's very first entry is the one that the group began with: it is not kept, so that
-    /// segments of groups whose voters never change are as they always were.
+    /// Adds a membership entry. Entry 1 holds the initial membership and is not kept, so that the segments of groups
+    /// that never change need no membership block.
     pub(crate) fn push(&mut self, index: Index, payload: Bytes) {
         if index > Index(1) {
             self.entries.reserve_exact(1);
@@ -42,12 +42,12 @@ impl Memberships {
         }
     }
 
-    /// `from` and all after it are gone.
+    /// Removes the entries from `from` onwards.
     pub(crate) fn truncate(&mut self, from: Index) {
         self.entries.truncate(self.entries.partition_point(|(at, _)| *at < from));
     }
 
-    /// All before `first` is gone.
+    /// Removes the entries before `first`, and keeps the membership in force there.
     pub(crate) fn begin_with(&mut self, first: Index) {
         self.start = self.before(first).cloned();
         self.entries.drain(..self.entries.partition_point(|(at, _)| *at < first));
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_membership_before_an_entry_outlives_its_own_entry() {
+    fn membership_in_force_survives_trimming_its_entry() {
         let named = |name: &'static str| Some(Bytes::from_static(name.as_bytes()));
         let mut memberships = Memberships::default();
         assert_eq!(memberships.before(Index(9)), None);

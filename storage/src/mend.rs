@@ -1,8 +1,8 @@
-//! Doing without bytes that went bad, where a snapshot in the log says the same (docs/decisions/0014). A log that has snapshots holds
-//! two, so one of these is true of whatever is damaged up to the last one:
+//! Repairs a corrupt log using the redundancy of its snapshots (docs/decisions/0014). A log with snapshots holds two,
+//! so any corruption up to the last one falls into one of two cases:
 //!
-//! - it is below a whole snapshot: the log begins with that from now on;
-//! - it is in a snapshot, and what that says is in the log in front of it: gaps take its place.
+//! - It is before a complete snapshot. The log then starts at that snapshot.
+//! - It is in a snapshot whose contents follow from the preceding entries. Gaps then replace the snapshot.
 
 use crate::compact::create_anew;
 use crate::disk::{Disk, DiskFile};
@@ -19,10 +19,10 @@ use std::fmt;
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
-/// What a log does without.
+/// The part of a log that a repair discarded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Mended {
-    /// All before the snapshot in this file.
+    /// All entries before the snapshot in this file.
     Before(PathBuf),
     /// The snapshot in this file.
     Snapshot(PathBuf),
@@ -31,17 +31,18 @@ pub enum Mended {
 impl fmt::Display for Mended {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Before(file) => write!(formatter, "all before the snapshot in {}", file.display()),
+            Self::Before(file) => write!(formatter, "the entries before the snapshot in {}", file.display()),
             Self::Snapshot(file) => write!(formatter, "the snapshot in {}", file.display()),
         }
     }
 }
 
-/// Has a log that [`Log::open`](crate::Log::open) calls corrupt do without what is damaged, if a snapshot allows it. Open it again
-/// then; if that fails too, more is damaged. `committed` is an entry up to which the log is known to be committed.
+/// Discards the corrupt part of a log that [`Log::open`](crate::Log::open) rejected, if a snapshot makes that part
+/// redundant. Open the log again afterwards; another failure means further corruption. `committed` is an index known to
+/// be committed.
 ///
 /// # Errors
-/// If the files cannot be read or written. The log is as it was.
+/// Fails if the files cannot be read or written. The log is unchanged.
 pub fn mend<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -79,7 +80,7 @@ pub fn mend<D: Disk>(
                 base_offset: offset,
                 base_position: position,
                 snapshot_before: 0,
-                // A snapshot has no memberships in it.
+                // A snapshot contains no membership entries, so the next segment's membership applies.
                 has_membership: next.has_membership,
                 compacted: Some(range),
             };
@@ -89,7 +90,7 @@ pub fn mend<D: Disk>(
     }
 }
 
-/// Has the log begin with a segment, durably.
+/// Durably marks a segment as the start of the log.
 fn begin_with<D: Disk>(disk: &D, file: &Path, header: SegmentHeader) -> io::Result<()> {
     let header = SegmentHeader { start: SegmentStart::Begins, ..header };
     let file = disk.open(file)?;
@@ -97,7 +98,7 @@ fn begin_with<D: Disk>(disk: &D, file: &Path, header: SegmentHeader) -> io::Resu
     file.sync_data()
 }
 
-/// Puts a segment in the place of a file that has a gap for each entry through `last`, durably.
+/// Durably replaces the file `name` with a segment that has a gap for each entry through `last`.
 fn leave_out<D: Disk>(
     disk: &D,
     name: &Path,
@@ -108,7 +109,7 @@ fn leave_out<D: Disk>(
     let mut entries = Vec::new();
     let mut index = header.base_index();
     while index <= last.index {
-        // One frame each: what is not committed may still be cut anywhere.
+        // Write one frame per entry, because uncommitted entries may still be truncated at any index.
         let gap = EntryHeader {
             group: header.group,
             id: EntryId::new(last.term, index),

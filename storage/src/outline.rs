@@ -1,4 +1,4 @@
-//! The few entries of a segment that say all that a replica remembers of it.
+//! Summarises a segment as the few entries from which a replica can rebuild its state.
 
 use crate::recover::Frame;
 use bytes::Bytes;
@@ -8,11 +8,11 @@ use raftline_proto::ids::{Index, ProducerId};
 use raftline_proto::limits::BATCHES_REMEMBERED;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Of a segment's entries, ascending: the first and the last, all commands and memberships, and the last batches of each idempotent producer.
-/// Of a batch there is its header alone. All entries through the last one are committed.
+/// A subset of a committed segment's entries in index order: the first and the last, all commands and memberships, and
+/// the last batches of each idempotent producer. Batches are reduced to their headers.
 pub type Outline = Vec<(EntryHeader, Bytes)>;
 
-/// Picks an outline from a segment's frames.
+/// Builds a summary from a segment's frames.
 #[derive(Default)]
 pub(crate) struct Outliner {
     kept: Outline,
@@ -30,7 +30,7 @@ impl Outliner {
         }
     }
 
-    /// The payload comes in two parts that stand back to back.
+    /// Adds an entry whose payload is the concatenation of both parts.
     pub(crate) fn note_entry(&mut self, header: EntryHeader, [first, second]: [&[u8]; 2]) {
         let is_batch = header.kind == EntryKind::Data;
         let needed = if is_batch { batch::HEADER_BYTES } else { usize::MAX };
@@ -50,7 +50,7 @@ impl Outliner {
         self.last = Some(entry);
     }
 
-    /// How many producers, and entries that are kept for good.
+    /// Returns the number of tracked producers plus the entries that are always kept.
     pub(crate) fn count(&self) -> usize {
         self.producers.len() + self.kept.len()
     }

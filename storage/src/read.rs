@@ -1,11 +1,11 @@
-//! Reading: entries by index for peers, batches by offset for consumers, offsets by time.
+//! Reads entries by index for peers, batches by offset for consumers, and offsets by timestamp.
 //!
-//! What is given away is read from the disk and its checksum compared, each time: a bit may flip where nothing else would
-//! ever see it. Each entry header on the way is checked against its place (group, index, offset, term), so that a stale or
-//! misdirected block is never served as something else. What is sound before the damage is given, and the damage with it.
+//! Every read verifies the checksums of the data that it returns, because a bit may flip at any time. Each entry header
+//! on the way is checked for the expected group, index, offset and term, so that a stale or misdirected block is never
+//! served. A read that hits corruption returns the valid data before it, together with the error.
 //!
-//! Where compaction dropped entries, a reader by index sees one of kind gap for each, and a reader by offset goes on with
-//! the next batch.
+//! Where compaction dropped entries, a read by index returns a gap entry for each, and a read by offset skips to the
+//! next batch.
 
 use crate::cursor::{EntryCursor, Source, Window};
 use crate::disk::Disk;
@@ -20,34 +20,34 @@ use raftline_proto::entry::{EntryHeader, EntryKind};
 use raftline_proto::ids::{Index, Offset, Term};
 use raftline_proto::time::Timestamp;
 
-/// Entries as they stand in the log.
+/// The result of a read by index: encoded entries as stored in the log.
 #[derive(Debug, Default)]
 pub struct EntriesRead {
-    /// Whole entries back to back: pieces of segments, and what was made for gaps.
+    /// Buffers of complete, contiguous entries: slices of segments, and entries generated for gaps.
     pub parts: Vec<Bytes>,
     /// One past the last entry read.
     pub up_to: Index,
     /// The size of all parts.
     pub bytes: u64,
-    /// Why there is no more, if what follows cannot be read.
+    /// The error that ended the read early, if any.
     pub failed: Option<ReadError>,
 }
 
 /// Record batches, each the payload of one data entry.
 #[derive(Debug, Default)]
 pub struct BatchesRead {
-    /// The batches, whole, in offset order. Of compacted ones records may be missing, even all.
+    /// Complete batches in offset order. A compacted batch may lack some or all of its records.
     pub batches: Vec<Bytes>,
-    /// Their size.
+    /// The total size of the batches.
     pub bytes: u64,
-    /// Why there is no more, if what follows cannot be read.
+    /// The error that ended the read early, if any.
     pub failed: Option<ReadError>,
 }
 
-/// How much that is no batch a read goes past, once it has one: snapshots are large.
+/// How many bytes of other entries a read skips after its first batch. Snapshots can be large.
 pub(crate) const PASSED_OVER_BYTES_MAX: u64 = 1 << 20;
 
-/// Whether who is given entries compares their checksums.
+/// Whether the recipient of entries verifies their checksums itself.
 #[derive(Clone, Copy)]
 pub enum Receiver {
     /// As for [`Log::read_entries`].
@@ -56,7 +56,7 @@ pub enum Receiver {
     Checks,
 }
 
-/// Entries of one window that stand back to back.
+/// Contiguous entries within one window.
 struct Part {
     window: Window,
     from: u64,
@@ -64,17 +64,17 @@ struct Part {
 }
 
 impl<D: Disk> Log<D> {
-    /// Reads the entries `[from, up_to)`, as many whole ones as fit into `bytes_max`, but at least one. Nothing, if
+    /// Reads as many complete entries of `[from, up_to)` as fit in `bytes_max`, but at least one. Returns none if
     /// `from` is past the end.
     ///
     /// # Errors
-    /// [`ReadError::Trimmed`] if the log starts later; another one if not even the first can be read.
+    /// [`ReadError::Trimmed`] if the log starts after `from`, or another error if the first entry cannot be read.
     pub fn read_entries(&self, from: Index, up_to: Index, bytes_max: u64) -> Result<EntriesRead, ReadError> {
         self.read_entries_for(Receiver::Trusts, Source::Disk, from, up_to, bytes_max)
     }
 
-    /// The same for another replica, which compares all checksums: those of entries that were written since the last sync began are not
-    /// compared here as well.
+    /// Reads entries for another replica, which verifies all checksums. Entries written since the last fsync began are
+    /// not verified here.
     ///
     /// # Errors
     /// As [`Log::read_entries`].
@@ -82,8 +82,8 @@ impl<D: Disk> Log<D> {
         self.read_entries_for(Receiver::Checks, Source::Disk, from, up_to, bytes_max)
     }
 
-    /// One of these two reads, or `None` if it would wait for the disk. Entries that are not durable yet were written a moment ago:
-    /// they count as in memory, however large they are.
+    /// Reads entries for `receiver`, or returns `None` if that would block on the disk. Entries that are not durable
+    /// yet were just written, so they count as cached whatever their size.
     pub fn read_entries_in_memory(
         &self,
         receiver: Receiver,
@@ -171,11 +171,11 @@ impl<D: Disk> Log<D> {
         outcome
     }
 
-    /// Reads batches from the one that holds `from` on, as long as they end at or below `up_to` and fit into
-    /// `bytes_max`, but at least one. Nothing, if there is none.
+    /// Reads batches from the one that holds `from`, while they end at or below `up_to` and fit in `bytes_max`. Returns
+    /// at least one batch if there is any.
     ///
     /// # Errors
-    /// [`ReadError::Trimmed`] if the log starts later; another one if not even the first can be read.
+    /// [`ReadError::Trimmed`] if the log starts after `from`, or another error if the first batch cannot be read.
     pub fn read_batches(
         &self,
         from: Offset,
@@ -186,7 +186,7 @@ impl<D: Disk> Log<D> {
         self.cursor_from(nth, point).read_batches((from, up_to), bytes_max)
     }
 
-    /// The segment, and the point in it, from which a walk comes to an offset; `None` if there is no segment.
+    /// Returns the segment and index point from which a walk reaches `offset`, or `None` if the log has no segment.
     pub(crate) fn place_of(&self, offset: Offset) -> Result<Option<(usize, Option<Point>)>, ReadError> {
         if offset < self.start.1 {
             return Err(self.trimmed());
@@ -194,11 +194,11 @@ impl<D: Disk> Log<D> {
         Ok(self.segment_of_offset(offset).map(|nth| (nth, self.segments[nth].index.by_offset(offset))))
     }
 
-    /// The first record with a timestamp of `timestamp` or later, among the batches that end at or below `up_to`: its
-    /// offset and its timestamp.
+    /// Returns the offset and timestamp of the first record at or after `timestamp`, among the batches that end at or
+    /// below `up_to`.
     ///
     /// # Errors
-    /// If the log cannot be read.
+    /// Fails if the log cannot be read.
     pub fn offset_at(
         &self,
         timestamp: Timestamp,
@@ -225,11 +225,11 @@ impl<D: Disk> Log<D> {
         Ok(None)
     }
 
-    /// The first record with the greatest timestamp, among the batches that end at or below `up_to`: its offset and
-    /// its timestamp.
+    /// Returns the offset and timestamp of the first record with the maximum timestamp, among the batches that end at
+    /// or below `up_to`.
     ///
     /// # Errors
-    /// If the log cannot be read.
+    /// Fails if the log cannot be read.
     pub fn newest(&self, up_to: Offset) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         let mut newest = None;
         for (nth, segment) in self.segments.iter().enumerate() {
@@ -252,11 +252,11 @@ impl<D: Disk> Log<D> {
         newest.map_or(Ok(None), |newest| self.offset_at(newest, up_to))
     }
 
-    /// The last term at or below `term` that wrote anything here, and the offset after its last record below `up_to`:
-    /// where a reader's log that ends in that term parts from this one. `None` if the log begins in a later term.
+    /// Returns the last term at or below `term` that has entries here, and its end offset, capped at `up_to`. A reader
+    /// whose log ends in that term diverges from this log there. Returns `None` if the log starts in a later term.
     ///
     /// # Errors
-    /// If the log cannot be read.
+    /// Fails if the log cannot be read.
     pub fn end_of_term(&self, term: Term, up_to: Offset) -> Result<Option<(Term, Offset)>, ReadError> {
         let count = self.terms.partition_point(|start| start.term <= term);
         let Some(found) = count.checked_sub(1).map(|nth| self.terms[nth].term) else { return Ok(None) };
@@ -270,7 +270,8 @@ impl<D: Disk> Log<D> {
         Ok(Some((found, end.min(up_to))))
     }
 
-    /// All entries from `from` on, or from the first if that is later: header and payload. Ends after an error.
+    /// Iterates over the header and payload of each entry from `from`, or from the start if that is later. Stops after
+    /// an error.
     pub fn replay(&self, from: Index) -> impl Iterator<Item = Result<(EntryHeader, Bytes), ReadError>> + '_ {
         let first = from.max(self.start.0.index.next());
         let mut replay = Replay { cursor: self.cursor_from_index(first), gap: None, from: first };
@@ -286,7 +287,7 @@ impl<D: Disk> Log<D> {
         ReadError::Trimmed { previous: self.start.0, offset: self.start.1 }
     }
 
-    /// The last segment that begins at or before an offset. It may hold no records; then the next entries do.
+    /// Returns the last segment that starts at or before `offset`. If it holds no records, they are in later entries.
     fn segment_of_offset(&self, offset: Offset) -> Option<usize> {
         let first = self.segments.first()?;
         let count = self.segments.partition_point(|segment| segment.header.base_offset <= offset);
@@ -296,7 +297,7 @@ impl<D: Disk> Log<D> {
 }
 
 impl<D: Disk> EntryCursor<'_, D> {
-    /// [`Log::read_batches`], from where this stands.
+    /// Performs [`Log::read_batches`] from the cursor's position.
     pub(crate) fn read_batches(
         mut self,
         offsets: (Offset, Offset),
@@ -326,7 +327,7 @@ impl<D: Disk> EntryCursor<'_, D> {
             if read.bytes > 0 && (read.bytes + bytes > bytes_max || passed_over > PASSED_OVER_BYTES_MAX) {
                 break;
             }
-            // Also of what is passed over: a count of records that is not right would hide some.
+            // Verify skipped entries too, because a corrupt record count would hide records.
             let payload = self.payload(&step)?;
             if header.next_offset() > up_to {
                 break;
@@ -342,10 +343,10 @@ impl<D: Disk> EntryCursor<'_, D> {
     }
 }
 
-/// Entry by entry through the log.
+/// An iterator over a log's entries that expands gaps.
 struct Replay<'a, D: Disk> {
     cursor: EntryCursor<'a, D>,
-    /// The gap that reading is in, with entries from `from` on left, or none.
+    /// The gap being expanded. Its entries from `from` onwards, if any, come next.
     gap: Option<Gap>,
     from: Index,
 }
@@ -373,7 +374,7 @@ fn push_part(read: &mut EntriesRead, part: Option<Part>) {
     }
 }
 
-/// Makes the entries of a gap from where reading stands, as far as they are asked for and fit.
+/// Appends one generated entry per index of `gap`, from the read's position until `up_to` or `bytes_max` is reached.
 fn push_gap(read: &mut EntriesRead, gap: &Gap, up_to: Index, bytes_max: u64) {
     let mut made = Vec::new();
     for header in gap.entries(read.up_to) {
@@ -390,8 +391,8 @@ fn push_gap(read: &mut EntriesRead, gap: &Gap, up_to: Index, bytes_max: u64) {
     }
 }
 
-/// The first record of a batch with a timestamp of `timestamp` or later. Where the records cannot be read, the first
-/// one: a little early is no harm.
+/// Returns a batch's first record at or after `timestamp`. Falls back to the batch's first offset if the records are
+/// unreadable, because a slightly early result is harmless.
 fn first_record_at(header: &EntryHeader, batch: &Bytes, timestamp: Timestamp) -> (Offset, Timestamp) {
     let first = (header.base_offset, timestamp);
     let Ok(view) = BatchView::open(batch) else { return first };

@@ -1,4 +1,4 @@
-//! The disk of the operating system.
+//! Implements the disk traits on the operating system's file system.
 
 use crate::bytes_in_memory::BytesInMemory;
 use crate::disk::{BadSector, DirHold, Disk, DiskFile, SHORTAGE, is_bad_sector};
@@ -21,26 +21,27 @@ use std::time::UNIX_EPOCH;
 /// The real file system.
 #[derive(Clone, Debug)]
 pub struct RealDisk {
-    /// The data directory, open, if it has a file system of its own. Held open for the life of the process: `syncfs`
-    /// reports an error of the past only to descriptors that were open when it happened.
+    /// The open data directory, if it has a dedicated file system. It stays open for the life of the process, because
+    /// `syncfs` reports a past error only to descriptors that were open at the time.
     own_filesystem: Option<Arc<File>>,
-    /// Whether a `syncfs` has failed. Locked for each: the kernel tells an error once, and the other of two would come back as if all were well.
+    /// Whether a `syncfs` has failed. Locked during each call, because the kernel reports an error once and a
+    /// concurrent call would appear to succeed.
     syncfs_failed: Arc<Mutex<bool>>,
-    /// It has one, and this kernel's `syncfs` is not to be relied on.
+    /// True if the file system is dedicated but this kernel's `syncfs` is unreliable.
     kernel_is_too_old: bool,
     held: BytesInMemory,
-    /// Directories whose descriptor somebody holds.
+    /// The directories whose descriptors are currently held.
     dirs: Arc<Mutex<BTreeMap<PathBuf, Weak<File>>>>,
 }
 
 impl RealDisk {
-    /// The disk that holds `data_dir`, which must exist.
+    /// Opens the disk that holds `data_dir`, which must exist.
     ///
     /// # Errors
-    /// If the directory cannot be opened.
+    /// Fails if the directory cannot be opened.
     pub fn new(data_dir: &Path) -> io::Result<Self> {
         let directory = File::open(data_dir).map_err(|error| named(data_dir, &error))?;
-        // Older kernels tell syncfs of no error of the past, so there it proves nothing.
+        // On older kernels `syncfs` does not report past errors, so its success proves nothing.
         let (own, tells) = (mounts::is_dedicated(data_dir), syncfs_tells_errors());
         let own_filesystem = (own && tells).then(|| Arc::new(directory));
         Ok(Self {
@@ -52,8 +53,8 @@ impl RealDisk {
         })
     }
 
-    /// Whether rounds over many files are slower here than they could be: the data directory has a file system of its own, but
-    /// before Linux 5.8 `syncfs` tells of no error of the past, so that each file is synced by itself.
+    /// Returns whether an old kernel slows down large sync rounds. The data directory has a dedicated file system, but
+    /// before Linux 5.8 `syncfs` does not report past errors, so each file is fsynced separately.
     #[must_use]
     pub fn kernel_is_too_old(&self) -> bool {
         self.kernel_is_too_old
@@ -141,7 +142,8 @@ impl Disk for RealDisk {
         if *failed {
             return Some(Err(io::Error::other("an earlier sync of the file system failed")));
         }
-        // Without a journal ext4 writes inodes and extents after the flush of `syncfs`: the directory's sync flushes again.
+        // Without a journal, ext4 writes inodes and extents after the flush in `syncfs`. The directory fsync flushes
+        // again.
         let synced =
             rustix::fs::syncfs(directory).map_err(io::Error::from).and_then(|()| directory.sync_all());
         Some(synced.inspect_err(|_| *failed = true))
@@ -158,25 +160,25 @@ impl Disk for RealDisk {
 
 /// An open file of a [`RealDisk`].
 ///
-/// What is in the page cache is read through a map, without a copy; the rest by `pread`: a bad sector or a file that was
-/// shortened is an error of that read then, where a map would give zeros.
+/// Cached data is read through a memory map, without a copy. Other data is read with `pread`, so that a bad sector or a
+/// shortened file gives an error instead of zeros.
 pub struct RealFile {
     file: File,
     path: PathBuf,
-    /// Covers the file as it was when last asked; made anew when it has grown past that.
+    /// A map of the file at its last known length. Recreated when a read extends beyond it.
     map: Mutex<Option<Arc<Map>>>,
-    /// The range that holds all bytes ever handed out of the map: nothing is written there any more.
+    /// The range that covers all bytes ever handed out from the map. It must never be written again.
     sliced_from: AtomicU64,
     sliced_up_to: AtomicU64,
     held: BytesInMemory,
-    /// Set by the first failed sync, for good.
+    /// Set permanently by the first failed fsync.
     sync_failed: AtomicBool,
-    /// One sync at a time: the kernel tells an error once. Of two side by side one would come back as if all were well.
+    /// Serialises fsyncs, because the kernel reports an error once and a concurrent fsync would appear to succeed.
     syncing: Mutex<()>,
 }
 
 impl RealFile {
-    /// The soundness of the map rests on this: see `map.rs`.
+    /// Panics if the range overlaps bytes handed out from the map. The soundness of `map.rs` depends on this check.
     fn assert_not_sliced(&self, from: u64, up_to: u64) {
         let sliced_from = self.sliced_from.load(Ordering::Acquire);
         let sliced_up_to = self.sliced_up_to.load(Ordering::Acquire);
@@ -187,13 +189,13 @@ impl RealFile {
         );
     }
 
-    /// The bytes out of the map, if all of them are in memory.
+    /// Returns the bytes from the map, if they are all resident.
     fn mapped(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
         let mut map = self.map.lock();
         if map.as_ref().is_none_or(|map| map.len() < up_to) {
             let len = self.len()?;
             if len < up_to {
-                // Shortened: the read says so.
+                // The file was shortened. The fallback read reports that.
                 return Ok(None);
             }
             *map = Some(Map::new(&self.file, len).map_err(|error| self.named(&error))?);
@@ -214,7 +216,7 @@ impl RealFile {
         named(&self.path, error)
     }
 
-    /// Takes room for a range that was never written, as unwritten extents, which read as zeros.
+    /// Reserves a never-written range as unwritten extents, which read as zeros.
     fn take_room(&self, from: u64, up_to: u64) -> io::Result<Reservation> {
         if from >= up_to {
             return Ok(Reservation::Taken);
@@ -241,7 +243,7 @@ impl RealFile {
     fn write_some(&self, parts: &[IoSlice<'_>], mut at: u64) -> io::Result<()> {
         let mut rest: Vec<IoSlice<'_>> = parts.to_vec();
         let mut rest: &mut [IoSlice<'_>] = &mut rest;
-        // Drops leading empty parts, so that a write of nothing is not taken for a failed one.
+        // Drop leading empty parts, so that an empty write is not mistaken for a failure.
         IoSlice::advance_slices(&mut rest, 0);
         while !rest.is_empty() {
             match rustix::io::pwritev(&self.file, rest, at) {
@@ -266,7 +268,7 @@ impl DiskFile for RealFile {
     fn birth(&self) -> io::Result<u64> {
         let facts = self.file.metadata().map_err(|error| self.named(&error))?;
         let since = facts.created().ok().and_then(|born| born.duration_since(UNIX_EPOCH).ok());
-        // Inodes are used again, and within the same moment none is.
+        // Inode numbers are reused, but not with the same birth time.
         let born = since.map_or(0, |since| since.as_secs() << 30 | u64::from(since.subsec_nanos()));
         Ok(facts.ino().rotate_left(32) ^ born)
     }
@@ -285,8 +287,8 @@ impl DiskFile for RealFile {
     }
 
     fn allocate(&self, from: u64, up_to: u64) -> io::Result<()> {
-        // First the room, in as few extents as possible and with a clear "full"; then zeros, because the first write
-        // into an unwritten extent costs a metadata update in the sync that follows (docs/benchmarks.md).
+        // Reserve first, for few extents and a clear disk-full error. Then write zeros, because the first write to an
+        // unwritten extent adds a metadata update to the next fsync (docs/benchmarks.md).
         self.take_room(from, up_to)?;
         self.fill_zeros(from, up_to)
     }
@@ -299,7 +301,7 @@ impl DiskFile for RealFile {
     }
 
     fn expect_sync(&self) {
-        // A sandbox may forbid the call, which harms nothing.
+        // A sandbox may forbid the call, which is harmless.
         let is_harm = |error: io::Error| {
             !matches!(
                 error.raw_os_error(),
@@ -313,7 +315,7 @@ impl DiskFile for RealFile {
     }
 
     fn expect_no_read(&self, up_to: u64) {
-        // Without a length the advice would be for the whole file.
+        // A length of zero would apply the advice to the whole file.
         if let Some(bytes) = NonZeroU64::new(up_to) {
             let _ = rustix::fs::fadvise(&self.file, 0, Some(bytes), Advice::DontNeed);
         }
@@ -345,7 +347,7 @@ impl DiskFile for RealFile {
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(count).map_err(io::Error::other)?;
         while bytes.len() < count {
-            // The buffer may be larger than was asked for.
+            // The buffer's capacity may exceed `count`.
             let at = from + bytes.len() as u64;
             match rustix::io::pread(&self.file, spare_capacity(&mut bytes), at) {
                 Ok(0) => {
@@ -366,24 +368,25 @@ impl DiskFile for RealFile {
     }
 }
 
-/// What became of a call for room.
+/// The outcome of an `fallocate` call.
 enum Reservation {
     Taken,
-    /// The file system cannot do that without writing.
+    /// The file system cannot reserve space without writing.
     NotSupported,
 }
 
-/// While readers hold so much that came from the disk, further ones get the pages that their read has brought in, which the kernel can take
-/// back. Whoever touches such a page then waits for the disk, but the process is not killed for its memory.
+/// The limit on copied bytes that readers hold. Beyond it, reads return mapped pages, which the kernel can reclaim.
+/// Touching a reclaimed page blocks on the disk, but the process does not run out of memory.
 const COPIED_BYTES_MAX: u64 = 64 << 20;
 
 /// Linux takes at most this many parts in one `pwritev`.
 const PARTS_MAX: usize = 1024;
 
-/// A larger write gets a larger piece of page cache, and each small write and sync there walks through all its blocks.
+/// The zero-fill buffer. A larger write would get a larger page cache folio, all of whose blocks each later small write
+/// and fsync must walk.
 static ZEROS: [u8; 16 << 10] = [0; 16 << 10];
 
-/// Whether `syncfs` tells of write-back errors: since Linux 5.8.
+/// Returns whether `syncfs` reports write-back errors, which it does since Linux 5.8.
 fn syncfs_tells_errors() -> bool {
     let release = rustix::system::uname().release().to_string_lossy().into_owned();
     is_since_5_8(&release)
@@ -397,7 +400,7 @@ fn is_since_5_8(release: &str) -> bool {
     }
 }
 
-/// The error with the file's name before it, and the same kind; one kind for all that say that no descriptor is left.
+/// Prefixes the error with the path. Keeps its kind, except that `EMFILE` and `ENFILE` share one kind.
 fn named(path: &Path, error: &io::Error) -> io::Error {
     let none_left = [rustix::io::Errno::MFILE, rustix::io::Errno::NFILE].map(rustix::io::Errno::raw_os_error);
     let is_short = error.raw_os_error().is_some_and(|code| none_left.contains(&code));
@@ -411,7 +414,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bad_sector_is_known_with_its_files_name() {
+    fn bad_sector_is_still_recognised_after_adding_the_path() {
         for (errno, is_bad) in [(rustix::io::Errno::IO, true), (rustix::io::Errno::ACCESS, false)] {
             let error = named(Path::new("1.segment"), &errno.into());
             assert_eq!(is_bad_sector(&error), is_bad);
@@ -436,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn syncfs_is_believed_since_linux_5_8() {
+    fn syncfs_is_trusted_from_linux_5_8() {
         for (release, believed) in [
             ("5.8.0", true),
             ("5.7.19-generic", false),

@@ -1,10 +1,12 @@
-//! What a log's directory holds: every segment scanned and checked, or known by its footer, and the chain of those that make up the log.
+//! Recovers a log from its directory: scans each segment or loads its footer, and finds the chain of segments that form
+//! the log.
 //!
-//! Reads only. [`crate::Log::open`] acts on the result; the offline tools and the simulator's checkers only look.
+//! This module only reads. [`crate::Log::open`] acts on the result, whereas the offline tools and the simulator's
+//! checkers just inspect it.
 //!
-//! The rule is the durable floor's. The scan stops at the first bytes that are not the next entry. If everything up
-//! to the floor was found, the rest was never vouched for: it is cut. If not, bytes are gone that may have been
-//! acknowledged: nothing is cut, and the error names the place.
+//! The scan stops at the first bytes that are not the next entry. If it has reached the durable floor, the rest was
+//! never acknowledged and is truncated. Otherwise acknowledged data may be missing: nothing is truncated, and the error
+//! names the location.
 
 mod chain;
 mod damaged;
@@ -28,54 +30,54 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// What opening a log found, for logging and for the offline tools.
+/// The findings of opening a log, for logging and for the offline tools.
 #[derive(Clone, Debug, Default)]
 pub struct Recovery {
     /// The segment files found, in order of their sequence.
     pub segments: Vec<SegmentFacts>,
-    /// Bytes after the end of the log that are neither entries nor zeros' space: a torn tail, cut.
+    /// The length of the torn tail that was truncated, up to its last non-zero byte.
     pub bytes_cut: u64,
-    /// Whether damage followed the last entry: a write that was not done, or entries that went bad.
+    /// Whether invalid data followed the last entry: an incomplete write, or corrupt entries.
     pub torn: bool,
-    /// Bytes written again and synced, because it was not known whether they were durable.
+    /// The bytes that were rewritten and fsynced because they were not known to be durable.
     pub bytes_settled: u64,
-    /// Whether shipped segments lie beside the log ([`crate::ship::Staging`]).
+    /// Whether the directory holds staged shipped segments ([`crate::ship::Staging`]).
     pub has_staged: bool,
 }
 
-/// What was found in one segment file.
+/// The findings for one segment file.
 #[derive(Clone, Debug)]
 pub struct SegmentFacts {
     pub file: PathBuf,
     pub bytes: u64,
-    /// Its header, if it is readable.
+    /// The header, if it is valid.
     pub header: Option<SegmentHeader>,
-    /// One past the last valid entry, and the file offset after it.
+    /// The index and the file offset after the last valid entry.
     pub end: Option<(Index, u64)>,
-    /// Why the scan ended there. `EntryError::Empty` is the normal end.
+    /// The reason why the scan stopped. `EntryError::Empty` is the normal end.
     pub stop: Damage,
-    /// Whether it is a part of the log as it is now.
+    /// Whether the segment is part of the current log.
     pub live: bool,
-    /// Whether it was made ahead, for the segment to come.
+    /// Whether the file was preallocated for the next segment.
     pub blank: bool,
 }
 
-/// The result of a scan of a directory.
+/// The result of scanning a log's directory.
 pub(crate) struct Recovered {
-    /// The log's segments, ascending, each cut to what the next one leaves of it.
+    /// The log's segments in order, each truncated to where the next one starts.
     pub(crate) segments: Vec<Segment>,
     /// The first entry of each term.
     pub(crate) terms: Vec<EntryId>,
     pub(crate) memberships: Memberships,
-    /// Of the segments that were not read.
+    /// The footer summaries of the segments that were not scanned.
     pub(crate) outlines: VecDeque<Outline>,
     /// Sequences of the files that are not part of the log.
     pub(crate) dead: Vec<u64>,
-    /// A file that was made ahead and never used: the last one.
+    /// The last file, if it was preallocated and never used.
     pub(crate) blank: Option<BlankFile>,
     /// Higher than any sequence in use.
     pub(crate) next_sequence: u64,
-    /// Whether what follows the last entry is only zeros, so that the last segment may be written on.
+    /// Whether only zeros follow the last entry, so that the last segment can be appended to.
     pub(crate) tail_is_zero: bool,
     pub(crate) facts: Recovery,
 }
@@ -123,8 +125,8 @@ pub(crate) fn recover<D: Disk>(
     Ok(recovered)
 }
 
-/// The last sequence that a file stands for. None of them is given out again: while a compacted segment is there, files
-/// with those that it replaced are void.
+/// Returns the last sequence that a file covers. These sequences are never reused, because a compacted segment voids
+/// any file with a sequence that it replaced.
 fn last_sequence(scan: &Scan) -> u64 {
     scan.state.as_ref().map_or(scan.sequence, |scanned| scanned.header.last_sequence()).max(scan.sequence)
 }
@@ -142,7 +144,7 @@ fn facts_of(scan: &Scan, path: &Path, live: bool) -> SegmentFacts {
     }
 }
 
-/// Adds the next live segment: cuts the one before to what this one leaves of it.
+/// Adds the next live segment, and truncates the previous one to where this one starts.
 fn push_live<D: Disk>(
     disk: &D,
     path: &Path,
@@ -169,7 +171,7 @@ fn push_live<D: Disk>(
             recovered.terms.push(start);
         }
     }
-    // Nothing is ever written behind a compacted segment's entries: its header says where they end.
+    // A compacted segment is never appended to, because its header records where its entries end.
     let is_compacted = scanned.header.compacted.is_some();
     recovered.tail_is_zero = scanned.tail_used == 0 && !is_compacted && !scanned.has_footer;
     recovered.outlines.extend(Some(scanned.outline).filter(|outline| !outline.is_empty()));
@@ -179,7 +181,7 @@ fn push_live<D: Disk>(
         up_to: scanned.up_to,
         end: scanned.end,
         next_offset: scanned.next_offset,
-        // Where something stands behind the last entry, the whole file counts as written.
+        // If any data follows the last entry, the whole file counts as written.
         written: if scanned.tail_used == 0 { scanned.end } else { len },
         allocated: len,
         index: scanned.index,

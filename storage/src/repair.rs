@@ -1,8 +1,8 @@
-//! Filling a hole in a closed log with another replica's entries (docs/decisions/0024).
+//! Fills a corrupt range (a hole) in a closed log with another replica's entries (docs/decisions/0024).
 //!
-//! A hole lies between two things that are sound: the last entry that a scan reaches, and a later entry of the same file or the header of a later
-//! segment. What comes for it has to follow on, have its checksums, end with the very entry that is known, and fill the room that there is. It is
-//! written into a copy of the segment, which takes the segment's name once it is durable.
+//! A hole starts after the last entry that a scan reaches. It ends at a later valid entry in the same file, or at a
+//! later segment's header. The replacement entries must be consecutive, have valid checksums, end with the known entry,
+//! and fill the hole exactly. They are written into a copy of the segment, which is renamed into place once durable.
 
 use crate::allocate::whole_pages;
 use crate::compact::{SUFFIX, create_anew};
@@ -22,39 +22,39 @@ use std::io::{self, IoSlice};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-/// The first hole of a log, while it is filled. Nobody else may have the log open.
+/// The repair of a log's first hole. The log must not be open elsewhere.
 pub struct Repair<D: Disk> {
     disk: D,
     path: PathBuf,
     group: GroupId,
     lacks: EntryRange,
-    /// The hole's bytes in the file, which may have to grow for them.
+    /// The hole's byte range in the file, which may extend past the file's end.
     hole: Range<u64>,
-    /// Where the next entry goes.
+    /// The file offset for the next entry.
     at: u64,
-    /// So much of the hole may stay empty: the headers of segments that are lost.
+    /// How much of the hole may stay empty: the size of the lost segments' headers.
     headers_bytes: u64,
-    /// Files without a sound header whose entries the hole takes.
+    /// The files without a valid header whose entries are written into the hole.
     superseded: Vec<PathBuf>,
-    /// What follows the hole in the file stays, up to here.
+    /// The file's bytes after the hole are kept up to this offset.
     kept_up_to: u64,
 }
 
-/// What became of entries that were to fill a hole.
+/// The result of applying entries to a hole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patched {
-    /// These are lacking still: the same as before, if what came does not fit.
+    /// These entries are still missing. The range is unchanged if the supplied entries were rejected.
     Lacks(EntryRange),
     /// The hole is filled, durably. The log may have another one.
     Whole,
 }
 
 impl<D: Disk> Repair<D> {
-    /// Looks for the first hole. `suspect` is a file that is to be read though it has a footer. `None` if there is no hole that can be filled: the
-    /// damage is at either end of the log, or in a compacted segment.
+    /// Finds the first hole. `suspect` is a file to scan even if it has a footer. Returns `None` if no hole can be
+    /// filled, because the corruption is at either end of the log or in a compacted segment.
     ///
     /// # Errors
-    /// If the files cannot be read.
+    /// Fails if the files cannot be read.
     pub fn locate(
         disk: D,
         dir: &Path,
@@ -76,7 +76,7 @@ impl<D: Disk> Repair<D> {
             .map_err(|source| OpenError::Io { file: path, source })
     }
 
-    /// The hole behind the entries of a file of `len` bytes, where `next` is the next sound header.
+    /// Locates the hole after the valid entries of a file of `len` bytes. `next` is the next valid segment header.
     fn behind(
         disk: D,
         path: &Path,
@@ -89,7 +89,7 @@ impl<D: Disk> Repair<D> {
         let previous = EntryId::new(term, up_to.previous().unwrap_or_default());
         let file = disk.open(path)?;
         let len = footer::read(&*file, len, header)?.map_or(len, |(footer_at, _)| footer_at);
-        // What the next segment has cut off, nobody else has any more.
+        // Entries that the next segment truncated no longer exist on any replica.
         let is_later = |entry: &EntryHeader| {
             entry.group == header.group
                 && entry.id.index >= up_to
@@ -133,16 +133,17 @@ impl<D: Disk> Repair<D> {
         }))
     }
 
-    /// What is to be fetched.
+    /// Returns the range of entries to fetch.
     #[must_use]
     pub const fn lacks(&self) -> EntryRange {
         self.lacks
     }
 
-    /// Takes the next entries, from a replica that holds the last one lacking.
+    /// Applies the next entries, which must come from a replica that holds the last missing entry.
     ///
     /// # Errors
-    /// [`AdoptError::Io`]: the log is as it was, and the same may be tried again. After [`AdoptError::SyncFailed`], stop the process.
+    /// After [`AdoptError::Io`], the log is unchanged and the call may be retried. After [`AdoptError::SyncFailed`],
+    /// stop the process.
     pub fn patch(&mut self, entries: &[u8]) -> Result<Patched, AdoptError> {
         let Some(last) = self.check(entries) else { return Ok(Patched::Lacks(self.lacks)) };
         let aside = aside(&self.path);
@@ -153,7 +154,8 @@ impl<D: Disk> Repair<D> {
         let file = self.disk.open(&aside).map_err(failed)?;
         file.write_at(&[IoSlice::new(entries)], self.at).map_err(failed)?;
         if last == self.lacks.last {
-            // One that was damaged only in the page cache would cut the log after a power cut. What stays goes when the log is opened.
+            // A file that was corrupt only in the page cache would truncate the log after a power cut. Opening the log
+            // removes any that remain.
             self.superseded.iter().for_each(|lost| drop(self.disk.remove(lost)));
             return swap_in(&self.disk, &*file, &self.path).map(|()| Patched::Whole);
         }
@@ -161,7 +163,7 @@ impl<D: Disk> Repair<D> {
         Ok(Patched::Lacks(self.lacks))
     }
 
-    /// The last of the entries, if they are what stood in the hole.
+    /// Validates `entries` as the hole's next contents, and returns the last one's id.
     fn check(&self, entries: &[u8]) -> Option<EntryId> {
         let room_left = (self.hole.end - self.at).checked_sub(entries.len() as u64)?;
         let (mut rest, mut last) = (entries, self.lacks.previous);
@@ -172,7 +174,7 @@ impl<D: Disk> Repair<D> {
             let follows = header.group == self.group
                 && header.id.index == last.index.next()
                 && header.id.term >= last.term;
-            // A snapshot has segments to itself.
+            // A snapshot must have its own segments.
             let is_misplaced = header.kind == EntryKind::Snapshot && self.headers_bytes > 0;
             if !follows || is_misplaced || is_compacted(&header, &entry[HEADER_BYTES..]) {
                 return None;
@@ -183,7 +185,8 @@ impl<D: Disk> Repair<D> {
         (last.index < self.lacks.last.index || last == self.lacks.last && fills).then_some(last)
     }
 
-    /// Without the footer: the next opening reads all of the file, and finds what else is damaged.
+    /// Copies the bytes around the hole. Omits the footer, so that the next open scans the whole file for further
+    /// corruption.
     fn copy_sound_parts(&self, aside: &Path) -> io::Result<()> {
         let (damaged, copy) = (self.disk.open(&self.path)?, create_anew(&self.disk, aside)?);
         copy.reserve(0, whole_pages(self.hole.end.max(self.kept_up_to)))?;
@@ -199,10 +202,11 @@ impl<D: Disk> Repair<D> {
     }
 }
 
-/// The entries of a range out of a log that is damaged elsewhere, if they are sound, in one file, and no more than `bytes_max`.
+/// Reads a range of entries from a log that is corrupt elsewhere. Returns `None` unless its ends are valid and in one
+/// file, and it fits in `bytes_max`.
 ///
 /// # Errors
-/// If the files cannot be read.
+/// Fails if the files cannot be read.
 pub fn salvage<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -219,7 +223,7 @@ pub fn salvage<D: Disk>(
         let mut reader = Reader::new(&*file, len);
         let is_first = |entry: &EntryHeader| entry.id.index == range.previous.index.next();
         let Some((from, _)) = find_frame(&mut reader, header.entries_at(), is_first)? else { break };
-        // One file holds one history. Who has asked checks what is between.
+        // One file holds only one history. The requester verifies the entries in between.
         let Some((at, last)) = find_frame(&mut reader, from, |entry| entry.id == range.last)? else { break };
         let bytes = at + last.entry_bytes() - from;
         return Ok(if bytes <= bytes_max {
@@ -231,10 +235,11 @@ pub fn salvage<D: Disk>(
     Ok(None)
 }
 
-/// Removes a closed log, and begins an empty one above its durable floor. The replica must not vote until it has all again.
+/// Replaces a closed log with an empty one that starts at its durable floor. The replica must not vote until it has
+/// caught up.
 ///
 /// # Errors
-/// As [`Repair::patch`], but that the log may be gone.
+/// As [`Repair::patch`], except that the old log may already be removed.
 pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -> Result<(), AdoptError> {
     let begin = || {
         disk.create_dir_all(dir)?;
@@ -263,7 +268,8 @@ pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -
         Ok((file, path, held))
     };
     let (file, path, _held) = begin().map_err(|source| AdoptError::Io { file: dir.to_path_buf(), source })?;
-    // All directories of logs may have been lost. First these: a start that finds the segment takes them for durable.
+    // The parent directories may be new too. Fsync them first, because a startup that finds the segment assumes they
+    // are durable.
     dir.ancestors()
         .take(NEW_LOG_DIRS)
         .skip(1)
@@ -272,7 +278,7 @@ pub fn discard<D: Disk>(disk: &D, dir: &Path, group: GroupId, floor: Position) -
     swap_in(disk, &*file, &path)
 }
 
-/// The first sound frame from `at` on that is wanted, and where it is. Damage is passed byte by byte.
+/// Returns the offset and header of the first valid, wanted frame from `at`. Skips corrupt data byte by byte.
 fn find_frame<F: DiskFile>(
     reader: &mut Reader<'_, F>,
     mut at: u64,
@@ -292,21 +298,22 @@ fn find_frame<F: DiskFile>(
     Ok(None)
 }
 
-/// Such an entry may have lost a tombstone for a record that this log still has.
+/// Returns whether compaction changed the entry. It may then have lost a tombstone for a record that this log still
+/// has.
 fn is_compacted(header: &EntryHeader, payload: &[u8]) -> bool {
     let lacks_records = |batch: BatchHeader| batch.record_count < batch.offset_count;
     header.kind == EntryKind::Gap
         || header.kind == EntryKind::Data && BatchHeader::decode(payload).is_ok_and(lacks_records)
 }
 
-/// What a crash leaves under this name goes as what a compaction leaves.
+/// Returns the temporary path for a replacement of `path`. After a crash, it is removed like a compaction leftover.
 pub(crate) fn aside(path: &Path) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(SUFFIX);
     name.into()
 }
 
-/// Gives a file that was written [`aside`] its name, durably.
+/// Durably renames a file that was written under its [`aside`] path into place.
 fn swap_in<D: Disk>(disk: &D, file: &D::File, path: &Path) -> Result<(), AdoptError> {
     let failed = |source| AdoptError::Io { file: path.to_path_buf(), source };
     let not_synced = |source| AdoptError::SyncFailed { file: path.to_path_buf(), source };

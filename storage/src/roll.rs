@@ -1,4 +1,4 @@
-//! Room for entries: new segments, and growing the last one.
+//! Provides space for entries by rolling to a new segment or growing the active one.
 
 use crate::allocate::{
     Allocation, BlankFile, Made, Progress, STEP_BYTES_MAX, Work, make_file, next_length, whole_pages,
@@ -34,14 +34,14 @@ impl<D: Disk> Log<D> {
         if fits {
             return Ok(());
         }
-        // An empty segment that takes no more is of no use: the new one takes its place.
+        // Replace an empty sealed segment, which is useless.
         let used = self.segments.last().is_some_and(|active| !active.is_empty());
         let keep = if used { self.segments.len() } else { self.segments.len().saturating_sub(1) };
         self.open_segment(keep, self.last(), self.next_offset())
     }
 
-    /// Creates a segment file that holds what comes after `previous`, and puts it behind the first `keep` segments.
-    /// The others are not part of the log any more; their files go once the new one is durable.
+    /// Creates a segment that continues after `previous`, and places it after the first `keep` segments. The other
+    /// segments leave the log, and their files are removed once the new one is durable.
     pub(crate) fn open_segment(
         &mut self,
         keep: usize,
@@ -57,7 +57,7 @@ impl<D: Disk> Log<D> {
         let hold = |dir: &Path| Ok((dir.to_path_buf(), self.files.disk.hold_dir(dir)?));
         let dirs = self.files.dir.ancestors().take(depth).map(hold).collect::<io::Result<Vec<_>>>()?;
         let BlankFile { sequence, bytes: allocated } = self.blank_file()?;
-        // If nothing stays, the new segment needs no other, and nothing that a power cut may leave of others counts.
+        // If no segment is kept, the new one starts the log, which voids any older files that survive a power cut.
         let start = if keep == 0 { SegmentStart::Begins } else { SegmentStart::Continues };
         let base_position = self.written_position();
         let before = keep.checked_sub(1).map(|nth| &self.segments[nth]).filter(|before| before.is_snapshot);
@@ -85,8 +85,9 @@ impl<D: Disk> Log<D> {
         let head = [header.encode(), membership.unwrap_or_default()];
         if let Err(error) = file.write_at(&[IoSlice::new(&head.concat())], 0) {
             let _ = self.files.remove(sequence);
-            // The header may be whole, and the removal undone by a power cut: then this segment would cut whatever is
-            // appended to the one before. So nothing is: the next segment stands behind, and takes its place.
+            // The header may be complete and a power cut may undo the removal. This segment would then truncate later
+            // appends to the previous one. So seal that one: the next segment gets a higher position and supersedes
+            // this one.
             match (&mut self.owed, self.segments.last_mut()) {
                 (Some(owed), _) => owed.written += entries_at,
                 (None, Some(active)) => {
@@ -109,7 +110,7 @@ impl<D: Disk> Log<D> {
                 self.durability.marks.push_back((position, previous));
             }
         }
-        // Most logs have one.
+        // Most logs have only one segment, so do not over-allocate.
         self.segments.reserve_exact(usize::from(first_ever));
         self.segments.push(Segment {
             header,
@@ -129,13 +130,13 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Where entries would start in the next segment, at most.
+    /// Returns an upper bound on the file offset of the next segment's first entry.
     pub(crate) fn next_entries_at(&self) -> u64 {
         SEGMENT_HEADER_BYTES + if self.memberships.is_empty() { 0 } else { MEMBERSHIP_BYTES }
     }
 
-    /// Makes the file of the first segment of a log that has none, for whoever opened it on a thread that may wait. Best
-    /// effort: the first write makes it otherwise, and says what is wrong.
+    /// Preallocates the first segment of an empty log. Call it on a thread that may block. Best effort: otherwise the
+    /// first write creates the file and reports any error.
     pub fn prepare(&mut self) {
         let is_new = self.segments.is_empty() && !self.read_only;
         if is_new && self.files.disk.create_dir_all(&self.files.dir).is_ok() {
@@ -144,7 +145,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The file for the next segment, made now if none was made ahead.
+    /// Returns the next segment's file, and creates it now if none was preallocated.
     fn blank_file(&mut self) -> io::Result<BlankFile> {
         if let Some(blank) = self.blank {
             return Ok(blank);
@@ -156,16 +157,15 @@ impl<D: Disk> Log<D> {
         Ok(*self.blank.insert(blank))
     }
 
-    /// What the next file is to be, with room for so many bytes. Its name is taken even if it cannot be made: it may be left
-    /// behind.
+    /// Picks the sequence and size of the next file, with space for `needed` bytes. The sequence is used up even if
+    /// creation fails, because the file may be left behind.
     fn next_blank(&mut self, needed: u64) -> BlankFile {
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         BlankFile { sequence, bytes: next_length(0, needed, self.options.segment_bytes) }
     }
 
-    /// Room that should be made ahead of the writes, on another thread; `None` if there is enough or some is being
-    /// made already.
+    /// Returns a preallocation job for another thread, or `None` if there is enough space or a job is already running.
     pub fn allocation_wanted(&mut self) -> Option<Allocation<D>> {
         if self.filling.is_some() || self.making_blank {
             return None;
@@ -173,8 +173,8 @@ impl<D: Disk> Log<D> {
         self.growth_wanted().or_else(|| self.file_wanted())
     }
 
-    /// Filling with zeros makes syncs of little writes cheaper, and writes everything twice. Where a sync covers much
-    /// the second outweighs the first, so room is only taken then.
+    /// Returns a job that grows the active segment, if it is nearly full. Zero-filling makes small fsyncs cheaper but
+    /// writes every byte twice, so a log with large fsyncs only reserves space.
     fn growth_wanted(&mut self) -> Option<Allocation<D>> {
         let made = self.suited();
         let active = self.segments.last_mut()?;
@@ -182,7 +182,7 @@ impl<D: Disk> Log<D> {
             return None;
         }
         let up_to = next_length(active.allocated, 0, self.options.segment_bytes);
-        // Half a step is left: time enough for the filler at any rate that the disk can take.
+        // Start when half a step is left, which gives the filler enough time at any rate that the disk sustains.
         if active.allocated - active.end > (up_to - active.allocated) / 2 {
             return None;
         }
@@ -193,7 +193,8 @@ impl<D: Disk> Log<D> {
         Some(Allocation::new(Work::Grow { file, progress, made }))
     }
 
-    /// How room is best made for rounds as large as the log's. Behind the journal the file itself is synced seldom.
+    /// Returns the allocation mode that suits this log's fsync size. A log that uses the journal seldom fsyncs its own
+    /// file.
     pub(crate) fn suited(&self) -> Made {
         if self.durability.is_for_journal || self.has_large_rounds() { Made::Reserved } else { Made::Filled }
     }
@@ -202,8 +203,8 @@ impl<D: Disk> Log<D> {
         self.durability.sync_bytes_mean > SYNC_BYTES_WORTH_FILLING
     }
 
-    /// How much room the file of the next segment begins with. It is taken from the disk however it is made, and thousands of
-    /// idle logs hold theirs for ever.
+    /// Returns the initial size of the next segment's file. It uses disk space in either mode, and thousands of idle
+    /// logs keep theirs forever.
     pub(crate) fn first_step(&self) -> u64 {
         match self.has_large_rounds() {
             true => STEP_BYTES_MAX.min(self.options.segment_bytes),
@@ -211,9 +212,8 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// A log with records has the file of its next segment ready, however little it holds: it may be full soon, or be cut,
-    /// and time or retention seals the last segment of many idle logs at once. So has one that went on in a new segment
-    /// before.
+    /// Returns a job that creates the next segment's file. Any log that has records or has rolled before keeps one
+    /// ready. It may soon fill up or be truncated, and time limits or retention seal many idle logs at once.
     fn file_wanted(&mut self) -> Option<Allocation<D>> {
         let busy_from = BUSY_FROM_BYTES.min(self.options.segment_bytes / 2);
         let active = self.segments.last()?;
@@ -222,7 +222,7 @@ impl<D: Disk> Log<D> {
         if self.blank.is_some() || is_first && !holds_records && active.end < busy_from {
             return None;
         }
-        // A start looks whether the file is blank, and reads nothing from the disk for room that was only taken.
+        // Startup checks that the file is blank, which needs no disk read if the space is only reserved.
         let made = if is_first && active.end < busy_from { Made::Reserved } else { self.suited() };
         Some(Allocation::new(self.begin_blank(self.first_step(), made)))
     }
@@ -233,7 +233,7 @@ impl<D: Disk> Log<D> {
         Work::Begin { disk: self.files.disk.clone(), path: self.files.path(blank.sequence), blank, made }
     }
 
-    /// Takes an allocation back. A failure is no harm yet: the write that needs the room says so if there is none.
+    /// Applies a finished allocation. A failure is ignored here, and reported by the write that needs the space.
     pub fn allocated(&mut self, allocation: Allocation<D>, result: io::Result<()>) {
         match allocation.work {
             Work::Widen { blank, bytes, .. } => {
@@ -247,31 +247,32 @@ impl<D: Disk> Log<D> {
 
     fn blank_made(&mut self, blank: BlankFile, result: io::Result<()>) {
         self.making_blank = false;
-        // Nothing that was made since may stand behind it, though it be part of the log no more:
-        // 1. file 2 is being made, and the log begins anew in segment 3; 2. without room it begins anew once more,
-        // and owes its segment; 3. were that file 2, a start that still finds 3 would begin there.
+        // Use the file only if no later one was created meanwhile, even one that has since left the log. Otherwise:
+        // 1. While file 2 is being created, the log is reset into segment 3.
+        // 2. It is reset again without disk space, so its next segment is pending.
+        // 3. That segment uses file 2, and a startup that still finds 3 starts the log there.
         let is_latest = blank.sequence + 1 == self.next_sequence;
         match result {
             Ok(()) if is_latest => self.blank = Some(blank),
-            // Another took its place meanwhile. What stays is removed at the next start.
+            // A later file has superseded this one. If the removal fails, the next startup repeats it.
             Ok(()) => drop(self.files.remove(blank.sequence)),
             Err(_) => {}
         }
     }
 
-    /// Takes over what was made, and waits for nobody who is making more.
+    /// Records the space allocated so far, without waiting for a running job.
     fn note_filled(&mut self, progress: &Arc<Progress>) {
         let Some(filling) = self.filling.take_if(|filling| Arc::ptr_eq(filling, progress)) else { return };
         if let Some(active) = self.segments.last_mut() {
             active.allocated = active.allocated.max(filling.seen());
         }
-        // This one, and the one of the work that has come back; another is that of work that has not.
+        // Two references are ours and the finished job's. A third belongs to a job that is still running.
         if Arc::strong_count(progress) > 2 {
             self.filling = Some(filling);
         }
     }
 
-    /// Stops the filler and takes over what it made.
+    /// Stops the filler and records the space that it allocated.
     pub(crate) fn stop_filling(&mut self) {
         if let Some(progress) = self.filling.take() {
             let filled = progress.stop();
@@ -284,9 +285,8 @@ impl<D: Disk> Log<D> {
     }
 }
 
-/// Whether an entry is too much younger than the first one of its segment. Times may jump back, which seals nothing: a
-/// segment that was made for this reason has a later first time than the one before, so that odd times do not make a
-/// segment each.
+/// Returns whether `time` is more than `segment_ms` after the segment's first timestamp. A decreasing timestamp never
+/// seals a segment. Each roll by time raises the first timestamp, so erratic timestamps do not create one segment each.
 pub(crate) fn is_too_late(first: Option<Timestamp>, time: Option<Timestamp>, segment_ms: i64) -> bool {
     match (first, time) {
         (Some(first), Some(time)) => time.get().saturating_sub(first.get()) > segment_ms,
@@ -294,9 +294,11 @@ pub(crate) fn is_too_late(first: Option<Timestamp>, time: Option<Timestamp>, seg
     }
 }
 
-/// Makes sure that `needed` bytes of the segment's file are there, and zeros. Room that the filler has not made in time
-/// is only reserved: this is the writing thread, and it should not write everything twice. It is not left to the write to
-/// take: what a file system takes late, it may refuse at the sync, and a failed sync ends the process.
+/// Ensures that the segment's file has `needed` bytes of allocated space.
+///
+/// If the filler is behind, the space is only reserved, because the writing thread should not write everything twice.
+/// The write itself must not allocate: with delayed allocation, a full disk could fail the fsync, which ends the
+/// process.
 pub(crate) fn grow<D: Disk>(
     files: &OpenFiles<D>,
     active: &mut Segment,
@@ -310,7 +312,7 @@ pub(crate) fn grow<D: Disk>(
     if needed <= active.allocated {
         return Ok(());
     }
-    // Only now: this waits for the chunk that the filler is at.
+    // Take the lock only now, because it waits for the filler's current chunk.
     if let Some(progress) = filling {
         active.allocated = active.allocated.max(progress.filled());
         if needed <= active.allocated {
@@ -326,7 +328,7 @@ pub(crate) fn grow<D: Disk>(
     let wanted = next_length(active.allocated, needed, cap);
     let made = match file.reserve(active.allocated, wanted) {
         Ok(()) => wanted,
-        // On a disk that is nearly full take just what is needed.
+        // On a nearly full disk, reserve only the minimum.
         Err(error) if error.kind() == io::ErrorKind::StorageFull => {
             let least = whole_pages(needed);
             file.reserve(active.allocated, least)?;
@@ -338,12 +340,12 @@ pub(crate) fn grow<D: Disk>(
     Ok(())
 }
 
-/// Measured: a sync of 64 KiB into zeros is some 100 µs quicker than into reserved room, one of 1 MiB some 300 µs;
-/// filling costs about 900 µs a MiB.
+/// The mean fsync size up to which zero-filling pays off. In measurements, zeros save about 100 µs on a 64 KiB fsync
+/// and 300 µs on a 1 MiB fsync, while filling costs about 900 µs per MiB.
 const SYNC_BYTES_WORTH_FILLING: u64 = 128 << 10;
 
-/// From this size on the second file of a log without records is made ahead: one that nobody writes to has one.
+/// The size at which a log without records gets a second file. An unused log has only one.
 const BUSY_FROM_BYTES: u64 = 64 << 10;
 
-/// A new log is a new name in its directory, which is a new name in `groups`, which may be new itself.
+/// The directories to fsync for a new log: its own, `groups`, and the data directory, where `groups` may be new.
 pub(crate) const NEW_LOG_DIRS: usize = 3;

@@ -1,8 +1,8 @@
-//! Looking at what nobody reads: every byte of every log, over and over, a little at a time.
+//! The scrubber, which repeatedly verifies every byte of every log in small steps.
 //!
-//! A scrub knows nothing of the logs but their files, so it may run on any thread beside them. Where it cannot go on it
-//! only suspects: the file's entries end there, or somebody is writing just now, or bytes have gone bad.
-//! [`Log::examine`], on the log's own thread, tells which.
+//! It sees only files, so it may run on any thread while the logs are in use. When it cannot continue in a file, it
+//! reports a suspect location: the entries may end there, a write may be in progress, or the data may be corrupt.
+//! [`Log::examine`] decides on the log's own thread.
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
@@ -14,46 +14,46 @@ use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Goes through the segment files below a directory of groups, again and again.
+/// Cycles through the segment files of all groups in a directory.
 pub struct Scrub<D: Disk> {
     disk: D,
     groups_dir: PathBuf,
-    /// The groups that this pass has still to come by, ascending; `None` before it.
+    /// The groups that remain in this pass, in ascending order. `None` between passes.
     groups: Option<VecDeque<GroupId>>,
-    /// In the first of them.
+    /// The position in the first of those groups.
     place: ScrubPoint,
 }
 
-/// The next frame of a group to be looked at: in the first file at or after this one.
+/// The next frame to check in a group, in the first file whose sequence is at least this one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ScrubPoint {
     sequence: u64,
     at: u64,
 }
 
-/// A place that does not hold an entry as far as a scrub can see.
+/// A location at which the scrubber found no valid entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Suspect {
-    /// Whose log.
+    /// The group that owns the log.
     pub group: GroupId,
     pub sequence: u64,
-    /// The byte in its file.
+    /// The offset in the segment file.
     pub at: u64,
 }
 
-/// What one step of a scrub has seen.
+/// The result of one scrub step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Scrubbed {
-    /// How much was read.
+    /// The number of bytes read.
     pub bytes: u64,
-    /// Where a file could not be read on, if it was.
+    /// The location at which the scan of a file stopped, if it did.
     pub suspect: Option<Suspect>,
-    /// Whether it begins anew with the next step.
+    /// Whether the pass is complete, so that the next step starts a new one.
     pub is_end: bool,
 }
 
 impl<D: Disk> Scrub<D> {
-    /// Begins with the first group that has a directory in `groups_dir`.
+    /// Creates a scrubber that starts with the first group in `groups_dir`.
     #[must_use]
     pub fn new(disk: D, groups_dir: PathBuf) -> Self {
         Self { disk, groups_dir, groups: None, place: ScrubPoint::default() }
@@ -65,10 +65,10 @@ impl<D: Disk> Scrub<D> {
         Self { groups: Some([group].into()), ..Self::new(disk, groups_dir) }
     }
 
-    /// Looks at the next `bytes_max` of one file, or at one entry if that is larger.
+    /// Verifies the next `bytes_max` of one file, or one entry if that is larger.
     ///
     /// # Errors
-    /// If a directory cannot be listed, for want of a descriptor most often. The next step tries again.
+    /// Fails if a directory cannot be listed, usually for lack of descriptors. The next step retries.
     pub fn step(&mut self, bytes_max: u64) -> io::Result<Scrubbed> {
         let Some((group, ScrubPoint { sequence, at })) = self.next_file()? else {
             return Ok(Scrubbed { is_end: true, ..Scrubbed::default() });
@@ -76,7 +76,7 @@ impl<D: Disk> Scrub<D> {
         let path = self.group_dir(group).join(file_name(sequence));
         let (bytes, ended) = match self.disk.open(&path).and_then(|file| look(&*file, at, bytes_max)) {
             Ok(looked) => looked,
-            // Removed just now, or it cannot be read: the log is to find out whether it misses something.
+            // The file was just removed or is unreadable. The log decides whether data is missing.
             Err(_) => (0, Ended::At(at)),
         };
         let (place, suspect) = match ended {
@@ -89,7 +89,7 @@ impl<D: Disk> Scrub<D> {
         Ok(Scrubbed { bytes, suspect, is_end: false })
     }
 
-    /// The place to go on at; `None` after the last file.
+    /// Returns the position at which to continue, or `None` after the last file.
     fn next_file(&mut self) -> io::Result<Option<(GroupId, ScrubPoint)>> {
         if self.groups.is_none() {
             let groups = listed(&self.disk, &self.groups_dir)?;
@@ -125,13 +125,13 @@ fn listed<D: Disk>(disk: &D, dir: &Path) -> io::Result<Vec<String>> {
     }
 }
 
-/// Whether there is more in a file.
+/// Whether the scan of a file continues in the next step, or stopped at an offset.
 enum Ended {
     Not { next: u64 },
     At(u64),
 }
 
-/// Checks the frames of a file from `at` on. How much was read, and where to go on.
+/// Verifies a file's frames from `at`. Returns the number of bytes read, and where the scan continues or stopped.
 fn look<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u64, Ended)> {
     let len = file.len()?;
     let end = len.min(at.saturating_add(bytes_max.max(HEAD_BYTES_MAX)));
@@ -151,7 +151,7 @@ fn look<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u64, Ende
         let rest = usize::try_from(place).ok().and_then(|place| bytes.get(place..)).unwrap_or(&[]);
         let next = at + place;
         if rest.len() < HEADER_BYTES {
-            // The next step begins with it, or the file ends.
+            // The next step starts with this header, unless the file ends here.
             let ended = if end == len { Ended::At(next) } else { Ended::Not { next } };
             return Ok((read, ended));
         }
@@ -175,16 +175,16 @@ fn look<F: DiskFile>(file: &F, at: u64, bytes_max: u64) -> io::Result<(u64, Ende
 }
 
 impl<D: Disk> Log<D> {
-    /// Whether the log has written something at that byte of that file. Opens nothing.
+    /// Returns whether byte `at` of segment `sequence` holds live data. Opens no file.
     #[must_use]
     pub fn has_written(&self, sequence: u64, at: u64) -> bool {
         self.segments.iter().any(|segment| segment.header.sequence == sequence && at < segment.end)
     }
 
-    /// Whether the log misses something at a place that a scrub suspects.
+    /// Checks whether the log is corrupt at a location that the scrubber suspects.
     ///
     /// # Errors
-    /// If it does, as [`Log::read_entries`].
+    /// Reports corruption like [`Log::read_entries`].
     pub fn examine(&self, sequence: u64, at: u64) -> Result<(), ReadError> {
         let found = |segment: &crate::segment::Segment| segment.header.sequence == sequence;
         let Some(nth) = self.segments.iter().position(found) else { return Ok(()) };

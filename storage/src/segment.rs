@@ -1,41 +1,41 @@
-//! One file of a log: its header, and what is known of it in memory.
+//! One file of a log: the encoding of its header, and its in-memory metadata.
 //!
 //! ```text
 //!  0  u32  crc            CRC-32 of bytes 4..64
 //!  4  u32  magic          0x4745_5352 ("RSEG")
 //!  8  u16  version        1; 2 for a compacted segment; 3 and 4 for the same with a membership
-//! 10  u8   start          1: a log begins here, whatever came before; 0: goes on after `previous`
+//! 10  u8   start          1: the log starts here and earlier segments are void; 0: continues after `previous`
 //! 11  u8   zero
-//! 12  u32  snapshot       how many entries before base_index are a snapshot, in a segment of their own; 0: none
+//! 12  u32  snapshot       the number of entries in the previous segment if it holds only a snapshot; else 0
 //! 16  u64  group
-//! 24  u64  sequence       counts the segments of a log; also the file's name
+//! 24  u64  sequence       the segment's number in the log; also the file's name
 //! 32  u64  base_index     the first entry's index; the entry before it is `previous`
 //! 40  u64  base_offset    the first record's offset
 //! 48  u64  previous_term  the term of entry base_index - 1
-//! 56  u64  base_position  where byte 0 of this file lies in the log
-//! 64       entries, back to back; then zeros
+//! 56  u64  base_position  the log position of this file's byte 0
+//! 64       contiguous entries, then zeros
 //! ```
 //!
-//! A compacted segment has 64 bytes more before its entries, and nothing after them:
+//! A compacted segment has 64 more bytes before its entries, and no zeros after them:
 //!
 //! ```text
 //!  64  u32  crc                CRC-32 of bytes 68..128
 //!  68  u32  zero
-//!  72  u64  last_sequence      the last segment in whose place it stands; the first one's is its own
-//!  80  u64  up_to_index        one past its last entry
+//!  72  u64  last_sequence      it replaces the segments from its own sequence through this one
+//!  80  u64  up_to_index        the index after its last entry
 //!  88  u64  next_offset        the offset after its last record
-//!  96  u64  end_position       where its end lies in the log
-//! 104  u64  end                where its entries end in this file
-//! 112  u64  clean_through      the log was compacted through this entry once this segment was in place
-//! 120  u64  tombstones_before  and lost the tombstones below this offset
+//!  96  u64  end_position       the log position of its end
+//! 104  u64  end                the file offset where its entries end
+//! 112  u64  clean_through      with this segment installed, the log is compacted through this entry
+//! 120  u64  tombstones_before  and has no tombstones below this offset
 //! ```
 //!
-//! Where somebody else votes than when the group began, the header says so: 1152 bytes more, before the entries.
+//! If the membership differs from the group's initial one, a block of 1152 bytes precedes the entries:
 //!
 //! ```text
 //!   0  u32  crc     CRC-32 of bytes 4..1152
 //!   4  u32  length  of the membership
-//!   8       the membership in force before the first entry, as an entry's payload has it; then zeros
+//!   8       the membership in force before the first entry, encoded as an entry's payload; then zeros
 //! ```
 //!
 //! All integers are little-endian. The first 64 bytes keep this layout and checksum in every later version.
@@ -46,79 +46,80 @@ use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position, Term};
 use raftline_proto::limits::{REPLICAS_MAX, VOTERS_MAX};
 use raftline_proto::time::Timestamp;
 
-/// The first 64 bytes of a segment.
+/// The decoded start of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHeader {
-    /// Whose log this is.
+    /// The group that owns the log.
     pub group: GroupId,
-    /// Counts the segments of the log, from 1.
+    /// The segment's number in the log, from 1.
     pub sequence: u64,
-    /// Whether it goes on where another ends.
+    /// Whether the segment starts the log or continues an earlier one.
     pub start: SegmentStart,
-    /// The entry before its first. An earlier segment is valid up to this one.
+    /// The entry before this segment's first entry. Earlier segments are valid up to it.
     pub previous: EntryId,
     /// The offset of its first record.
     pub base_offset: Offset,
-    /// Where byte 0 of the file lies in the log. Invariant: at or above every position of earlier segments.
+    /// The log position of the file's byte 0. Invariant: at or above every position of earlier segments.
     pub base_position: Position,
-    /// How many entries in front of it, `previous` being the last, are a snapshot that has the segment before to itself. If
-    /// they are damaged, the log can do without.
+    /// If the previous segment holds only a snapshot, its number of entries through `previous`; otherwise 0. A repair
+    /// can replace those entries with gaps.
     pub snapshot_before: u32,
-    /// Whether the membership in force before its first entry stands behind this. It does if that is not the one
-    /// that the group began with.
+    /// Whether a membership block follows the header, which is the case once the group's initial membership has
+    /// changed.
     pub has_membership: bool,
-    /// What it covers, if it stands in the place of others that were compacted.
+    /// The range that the segment covers, if it is a compacted replacement of other segments.
     pub compacted: Option<CompactedRange>,
 }
 
-/// What a compacted segment says of itself. Raw segments are valid as far as their bytes go; this one is whole, or damaged.
+/// The second header of a compacted segment. An ordinary segment is valid up to its first invalid entry, whereas a
+/// compacted one is corrupt unless it is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactedRange {
-    /// The last segment in whose place it stands. The first one's sequence is its own.
+    /// The segment replaces those from its own sequence through this one.
     pub last_sequence: u64,
     /// One past its last entry.
     pub up_to: Index,
     /// The offset after its last record.
     pub next_offset: Offset,
-    /// Where its end lies in the log. Its bytes are fewer than the positions that it covers.
+    /// The log position of its end. The segment usually has fewer bytes than the positions that it covers.
     pub end_position: Position,
     /// Where its entries end in the file.
     pub end: u64,
-    /// The log was compacted through this entry once this segment was in place; 0 if through none.
+    /// With this segment installed, the log is compacted through this entry; 0 if not at all.
     pub clean_through: Index,
-    /// And had lost the tombstones below this offset.
+    /// That compaction removed the tombstones below this offset.
     pub tombstones_before: Offset,
 }
 
 /// How a segment relates to those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SegmentStart {
-    /// It goes on after `previous`, which an earlier segment holds.
+    /// The segment continues after `previous`, which an earlier segment holds.
     Continues,
-    /// The log begins here: it is the first one ever, or those before were trimmed away, or the log began anew.
-    /// Earlier segments are void. The only byte of a header that ever changes (to this), when a log is trimmed.
+    /// The log starts here, because it is new, was trimmed or was reset. Earlier segments are void. Trimming sets this
+    /// flag, which is the only change that a header ever sees.
     Begins,
 }
 
 /// The size of an encoded [`SegmentHeader`]: where entries start.
 pub const SEGMENT_HEADER_BYTES: u64 = 64;
 
-/// The same for a compacted segment.
+/// The size of both headers of a compacted segment.
 pub const COMPACTED_HEADER_BYTES: u64 = 128;
 
-/// How much more a membership takes: as many replicas as there may be, whose voters change.
+/// The size of the membership block, which fits a joint membership with the maximum number of replicas.
 pub(crate) const MEMBERSHIP_BYTES: u64 = 1152;
 
 const _: () = assert!(8 + 13 + 4 * (REPLICAS_MAX + VOTERS_MAX) as u64 <= MEMBERSHIP_BYTES);
 
-/// The most that may stand before a segment's first entry: so much of a file is needed to read any header.
+/// The maximum size of all headers before a segment's first entry, and so the read size needed to decode them.
 pub const HEAD_BYTES_MAX: u64 = COMPACTED_HEADER_BYTES + MEMBERSHIP_BYTES;
 
 const HEADER_BYTES: usize = 64;
 const COMPACTED_BYTES: usize = 128;
 const MAGIC: u32 = 0x4745_5352;
 
-/// The newest segment format that is written and read here: that of compacted segments with a membership.
+/// The newest segment format that this build reads and writes: a compacted segment with a membership block.
 pub const SEGMENT_VERSION: u16 = 4;
 
 const RAW_VERSION: u16 = 1;
@@ -126,31 +127,31 @@ const COMPACTED_VERSION: u16 = 2;
 const RAW_WITH_MEMBERSHIP: u16 = 3;
 
 impl SegmentHeader {
-    /// The index of the first entry.
+    /// Returns the index of the first entry.
     #[must_use]
     pub fn base_index(&self) -> Index {
         self.previous.index.next()
     }
 
-    /// The file's name within the log's directory.
+    /// Returns the file's name within the log's directory.
     #[must_use]
     pub fn file_name(&self) -> String {
         file_name(self.sequence)
     }
 
-    /// Where its entries start in the file.
+    /// Returns the file offset of the first entry.
     #[must_use]
     pub const fn entries_at(&self) -> u64 {
         self.membership_at() + if self.has_membership { MEMBERSHIP_BYTES } else { 0 }
     }
 
-    /// Where its membership stands, if it has one.
+    /// Returns the file offset that a membership block has, if present.
     const fn membership_at(&self) -> u64 {
         if self.compacted.is_some() { COMPACTED_HEADER_BYTES } else { SEGMENT_HEADER_BYTES }
     }
 
-    /// The log position of a byte of the file. In a compacted segment that is so from its first entry on that was
-    /// copied as it was, counted from the end; a byte before has some position of those that the segment covers.
+    /// Returns the log position of file offset `at`. A compacted segment counts back from its end, which is exact for
+    /// the entries that were copied unchanged. Earlier bytes get some position within the segment's range.
     #[must_use]
     pub fn position(&self, at: u64) -> Position {
         match self.compacted {
@@ -162,13 +163,13 @@ impl SegmentHeader {
         }
     }
 
-    /// The last segment in whose place it stands; itself, as a rule.
+    /// Returns the last sequence that the segment replaces, which is its own unless it is compacted.
     #[must_use]
     pub fn last_sequence(&self) -> u64 {
         self.compacted.map_or(self.sequence, |range| range.last_sequence)
     }
 
-    /// Encodes the header, with its checksums. The membership is not in it: that never changes.
+    /// Encodes the header with its checksums, but without the membership block, which is never rewritten.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = self.encode_first().to_vec();
@@ -219,10 +220,10 @@ impl SegmentHeader {
         bytes
     }
 
-    /// Decodes and checks the header at the start of a file, and the membership behind it; needs up to [`HEAD_BYTES_MAX`].
+    /// Decodes and verifies a file's header and membership block. Needs up to [`HEAD_BYTES_MAX`] bytes.
     ///
     /// # Errors
-    /// Says what is wrong, and both values where two disagree.
+    /// Names the problem, with both values for a mismatch.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderError> {
         let whole = bytes;
         let bytes: &[u8; HEADER_BYTES] = bytes
@@ -282,10 +283,10 @@ impl SegmentHeader {
 }
 
 impl SegmentHeader {
-    /// The membership behind the header in the first bytes of its file, as an entry's payload has it.
+    /// Returns the encoded membership from `head`, the first bytes of the segment's file.
     ///
     /// # Errors
-    /// It is not as it was written.
+    /// Fails if the membership block is missing or corrupt.
     pub fn membership<'b>(&self, head: &'b [u8]) -> Result<Option<&'b [u8]>, HeaderError> {
         if !self.has_membership {
             return Ok(None);
@@ -302,10 +303,10 @@ impl SegmentHeader {
     }
 }
 
-/// A membership as it stands behind a segment's header.
+/// Encodes the membership block that follows a segment's header.
 ///
 /// # Panics
-/// If it is larger than one of as many replicas as there may be.
+/// If the payload exceeds that of the largest possible membership.
 pub(crate) fn encode_membership(payload: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; usize::try_from(MEMBERSHIP_BYTES).unwrap_or_default()];
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
@@ -334,7 +335,7 @@ impl CompactedRange {
         })
     }
 
-    /// Whether it goes on from where its header says that it begins.
+    /// Returns whether the range ends at or after the start given by `header`.
     fn fits(&self, header: &SegmentHeader) -> bool {
         self.last_sequence >= header.sequence
             && self.up_to > header.previous.index
@@ -345,16 +346,16 @@ impl CompactedRange {
     }
 }
 
-/// Positions stay far enough from the end of `u64` for sums of a file's bytes to be safe.
+/// The highest valid position. Adding a file's length to it cannot overflow a `u64`.
 pub const POSITION_MAX: u64 = u64::MAX / 2;
 
-/// The name of the file of segment `sequence`.
+/// Returns the file name of segment `sequence`.
 #[must_use]
 pub fn file_name(sequence: u64) -> String {
     format!("{sequence:016x}{SUFFIX}")
 }
 
-/// The sequence in a segment file's name; `None` for other files.
+/// Parses the sequence from a segment's file name. Returns `None` for other files.
 #[must_use]
 pub fn sequence_of(name: &str) -> Option<u64> {
     let digits = name.strip_suffix(SUFFIX)?;
@@ -363,42 +364,41 @@ pub fn sequence_of(name: &str) -> Option<u64> {
 
 const SUFFIX: &str = ".segment";
 
-/// A segment that belongs to the log as it is now.
+/// The in-memory metadata of a live segment.
 #[derive(Clone)]
 pub(crate) struct Segment {
-    /// As on the disk.
+    /// The header as stored on disk.
     pub(crate) header: SegmentHeader,
-    /// One past the last entry of the present view. For all but the last segment, the next one's base index.
+    /// One past the last live entry. For all but the last segment, this is the next one's base index.
     pub(crate) up_to: Index,
-    /// The file offset after the last entry of the present view.
+    /// The file offset after the last live entry.
     pub(crate) end: u64,
-    /// The offset after the last record of the present view.
+    /// The offset after the last live record.
     pub(crate) next_offset: Offset,
-    /// The file offset that nothing was ever written at or above, bar zeros. Invariant: `end <= written`.
+    /// The file offset from which only zeros were ever written. Invariant: `end <= written`.
     pub(crate) written: u64,
-    /// How much of the file is there and zero-filled. Invariant: `written <= allocated`, unless a write failed.
+    /// The preallocated length of the file. Invariant: `written <= allocated`, unless a write failed.
     pub(crate) allocated: u64,
-    /// Finds entries within.
     pub(crate) index: SparseIndex,
-    /// What of a compacted segment lies after the compaction point. Of a raw one everything may.
+    /// The part of a compacted segment after the compaction point. An ordinary segment may be entirely dirty.
     pub(crate) dirty: Dirty,
-    /// Whether its entries are those of a snapshot.
+    /// Whether the segment holds a snapshot.
     pub(crate) is_snapshot: bool,
-    /// Whether it has a footer, or somebody was asked to write one.
+    /// Whether the segment has a footer, or a job to write one was issued.
     pub(crate) has_footer: bool,
 }
 
-/// The part of a segment after the entry that it is compacted through.
+/// The part of a segment after its compaction point.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dirty {
-    /// Where it starts in the file; 0 in a raw segment.
+    /// The file offset where the part starts. Unused in an ordinary segment.
     pub(crate) at: u64,
-    /// Its first entry that has a time, and that. Not kept in a raw segment, whose index knows it.
+    /// The part's first entry with a timestamp, and that timestamp. An ordinary segment uses its index instead.
     pub(crate) time: Option<(Index, Timestamp)>,
 }
 
 impl Dirty {
-    /// Takes note of an entry that ends at `end` in the file.
+    /// Accounts for an entry that ends at file offset `end`.
     pub(crate) fn note(&mut self, header: &SegmentHeader, index: Index, end: u64, time: Option<Timestamp>) {
         match header.compacted {
             Some(range) if index <= range.clean_through => self.at = end,
@@ -409,32 +409,32 @@ impl Dirty {
 }
 
 impl Segment {
-    /// The log position of a byte of the file.
+    /// Returns the log position of file offset `at`.
     pub(crate) fn position(&self, at: u64) -> Position {
         self.header.position(at)
     }
 
-    /// The log position after the last entry.
+    /// Returns the log position after the last entry.
     pub(crate) fn end_position(&self) -> Position {
         self.position(self.end)
     }
 
-    /// The log position that nothing of this segment reaches, dead bytes included.
+    /// Returns the log position after all bytes written to this segment, including dead ones.
     pub(crate) fn written_position(&self) -> Position {
         self.position(self.written)
     }
 
-    /// The index of its first entry.
+    /// Returns the index of the first entry.
     pub(crate) fn base_index(&self) -> Index {
         self.header.base_index()
     }
 
-    /// Whether it is a compacted one that was cut since: its header tells of more entries than the log has of it.
+    /// Returns whether this is a compacted segment that was later truncated, so that its header covers dead entries.
     pub(crate) fn ends_before_its_range(&self) -> bool {
         self.header.compacted.is_some_and(|range| self.end < range.end)
     }
 
-    /// Whether it has no entries in the present view.
+    /// Returns whether the segment has no live entries.
     pub(crate) fn is_empty(&self) -> bool {
         self.up_to == self.base_index()
     }
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_comes_back_as_it_went() {
+    fn header_round_trips() {
         assert_eq!(SegmentHeader::decode(&header().encode()), Ok(header()));
         let begins = SegmentHeader { start: SegmentStart::Begins, previous: EntryId::ZERO, ..header() };
         assert_eq!(SegmentHeader::decode(&begins.encode()), Ok(begins));
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn a_membership_stands_between_header_and_entries() {
+    fn membership_block_lies_between_header_and_entries() {
         for header in [header(), compacted()] {
             let header = SegmentHeader { has_membership: true, ..header };
             let head = [header.encode(), encode_membership(b"1, 2 and 4")].concat();
@@ -511,7 +511,7 @@ mod tests {
         assert_eq!(header.position(2128), Position(9000));
         assert_eq!(header.position(2028), Position(8900));
         assert_eq!(header.position(0), Position(6872));
-        // Packed anew it may be larger than what it stands for.
+        // After recompression, a segment may be larger than the range that it covers.
         let range = CompactedRange { end: 6000, ..compacted().compacted.unwrap() };
         let larger = SegmentHeader { compacted: Some(range), ..header };
         assert_eq!((larger.position(0), larger.position(6000)), (Position(5000), Position(9000)));
@@ -533,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_version_is_named() {
+    fn newer_version_is_reported_as_such() {
         let mut bytes = header().encode();
         bytes[8] = 5;
         let crc = crc32(&bytes[4..]);
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn names_carry_the_sequence() {
+    fn file_names_encode_the_sequence() {
         assert_eq!(sequence_of(&file_name(0x1234)), Some(0x1234));
         for other in ["state", "1.segment", "zzzzzzzzzzzzzzzz.segment", "0000000000000001.segment.tmp"] {
             assert_eq!(sequence_of(other), None, "{other}");

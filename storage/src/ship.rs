@@ -1,7 +1,8 @@
-//! Sealed segments that travel to another replica as files (docs/decisions/0028).
+//! Segment shipping: copies sealed segments to another replica as files (docs/decisions/0028).
 //!
-//! A segment arrives chunk by chunk in a file beside the log. Once it is whole it is verified, synced, and named so. All segments of a shipment
-//! then take the log's place in one step: the rename of the first, before which the others follow nothing.
+//! A segment arrives in chunks, into a staging file in the log's directory. Once complete, it is verified, fsynced and
+//! renamed to mark that. All segments of a shipment then replace the log atomically with the rename of the first one.
+//! Until then, the others do not attach to the log.
 
 use crate::allocate::whole_pages;
 use crate::deferred::DeferredRead;
@@ -18,7 +19,8 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 
 impl<D: Disk> Log<D> {
-    /// The sealed segments at the log's start that are `committed`, and their entries; `None` if there are none.
+    /// Returns the leading sealed segments that are fully `committed`, and their entry range. Returns `None` if there
+    /// are none.
     #[must_use]
     pub fn sealed_segments(&self, committed: Index) -> Option<(EntryRange, Vec<SealedSegment>)> {
         let (_, sealed) = self.segments.split_last()?;
@@ -32,8 +34,8 @@ impl<D: Disk> Log<D> {
         (!sealed.iter().any(Segment::ends_before_its_range)).then(|| (range, named.collect()))
     }
 
-    /// Up to `bytes_max` of a segment's file from `at` on, for who verifies it.
-    /// `None` if the segment has been trimmed or compacted since, or cannot be opened.
+    /// Prepares a read of up to `bytes_max` raw bytes of a segment from `at`. The receiver must verify them. Returns
+    /// `None` if the segment has since been trimmed or compacted, or cannot be opened.
     #[must_use]
     pub fn defer_chunk(
         &self,
@@ -46,14 +48,14 @@ impl<D: Disk> Log<D> {
         let file = self.files.get(found.header.sequence).ok()?;
         Some(DeferredRead(Box::new(move || {
             let mut chunk = vec![0; usize::try_from(segment.bytes.saturating_sub(at).min(bytes_max)).ok()?];
-            // Not by the map, whose bytes must never change: retention writes into headers.
+            // Do not use the map, whose bytes must never change: retention rewrites headers.
             file.read_at(&mut chunk, at).ok()?;
             Some(chunk.into())
         })))
     }
 }
 
-/// The segments that have been shipped into a log's directory, and are no part of the log yet. All its work waits for the disk.
+/// The shipped segments in a log's directory that are not installed yet. All its operations block on the disk.
 pub struct Staging<D: Disk> {
     disk: D,
     dir: PathBuf,
@@ -61,21 +63,21 @@ pub struct Staging<D: Disk> {
 }
 
 impl<D: Disk> Staging<D> {
-    /// That of the log of `group` in `dir`.
+    /// Creates the staging area for the log of `group` in `dir`.
     pub const fn new(disk: D, dir: PathBuf, group: GroupId) -> Self {
         Self { disk, dir, group }
     }
 
-    /// Takes the bytes from `at` on, if they are the next. Says how many of the segment are here: all, once they are verified and durable;
-    /// none, if they were not sound.
+    /// Appends `chunk` if `at` is the next offset. Returns how many bytes of the segment are stored: all of them only
+    /// once they are verified and durable, and zero if verification failed.
     ///
     /// # Errors
-    /// After [`AdoptError::SyncFailed`], stop the process. Anything else may be tried again.
+    /// After [`AdoptError::SyncFailed`], stop the process. Other errors may be retried.
     pub fn store(&self, segment: SealedSegment, at: u64, chunk: &[u8]) -> Result<u64, AdoptError> {
         let (partial, whole) = (self.path(segment, PARTIAL), self.path(segment, WHOLE));
         let failed = |source| AdoptError::Io { file: partial.clone(), source };
         if let Ok(file) = self.disk.open(&whole) {
-            // It may have lain here for long.
+            // Verify again, because the file may have been staged long ago.
             if matches!(self.verify(&file, segment), Ok(Some(_))) {
                 return Ok(segment.bytes);
             }
@@ -98,23 +100,25 @@ impl<D: Disk> Staging<D> {
         let Some(scanned) = self.verify(&file, segment).map_err(failed)? else {
             return self.disk.remove(&partial).map(|()| 0).map_err(failed);
         };
-        // As room for entries is: the length of a file tells whether it has a footer.
+        // Pad to whole pages, because any other length signals a footer.
         if scanned.header.compacted.is_none() {
             file.reserve(stored, whole_pages(stored)).map_err(failed)?;
         }
         self.sync(&file, &partial)?;
         self.disk.rename(&partial, &whole).map_err(failed)?;
         if self.group != GroupId::COORDINATOR {
-            // Without one, the segment is read once more.
+            // Best effort: without a footer, the segment is just scanned again.
             drop(footer::append(&*file, &scanned));
         }
         Ok(segment.bytes)
     }
 
-    /// Puts the segments of a [`manifest`] in the place of a closed log that is durable up to `floor`. Gives the new floor.
+    /// Replaces a closed log, which is durable up to `floor`, with the segments of a [`manifest`]. Returns the new
+    /// floor.
     ///
     /// # Errors
-    /// [`AdoptError::Io`] if they are not all here, or are not the entries of `range`: the log is as it was. After [`AdoptError::SyncFailed`], stop the process.
+    /// [`AdoptError::Io`] if a segment is missing or the segments do not match `range`. The log is then unchanged.
+    /// After [`AdoptError::SyncFailed`], stop the process.
     pub fn install(
         &self,
         range: EntryRange,
@@ -122,7 +126,7 @@ impl<D: Disk> Staging<D> {
         floor: Position,
     ) -> Result<Position, AdoptError> {
         let failed = |source| AdoptError::Io { file: self.dir.clone(), source };
-        // The directory itself may be a new name.
+        // The log's directory may itself be new.
         let dirs = || self.dir.ancestors().take(crate::roll::NEW_LOG_DIRS);
         let _held =
             dirs().map(|dir| self.disk.hold_dir(dir)).collect::<io::Result<Vec<_>>>().map_err(failed)?;
@@ -162,7 +166,8 @@ impl<D: Disk> Staging<D> {
         Ok(position)
     }
 
-    /// Removes the segments that begin at or before an entry. What cannot be removed is found again when the log is opened.
+    /// Removes the staged segments that start at or before `through`. Any that remain are found when the log is next
+    /// opened.
     pub fn discard(&self, through: Index) {
         for name in self.disk.list(&self.dir).unwrap_or_default() {
             if first_of(&name).is_some_and(|first| first <= through) {
@@ -171,7 +176,7 @@ impl<D: Disk> Staging<D> {
         }
     }
 
-    /// What the file holds, if that is the segment, and every checksum is right.
+    /// Scans a staged file. Returns `None` unless it is the expected segment and all checksums match.
     fn verify(&self, file: &D::File, segment: SealedSegment) -> io::Result<Option<Scanned>> {
         let is_it =
             |header: &SegmentHeader| header.group == self.group && name(*header, segment.bytes) == segment;
@@ -182,7 +187,8 @@ impl<D: Disk> Staging<D> {
         Ok((scanned.end == segment.bytes).then(|| Scanned { outline: outliner.finish(), ..scanned }))
     }
 
-    /// After a failure the file goes: the next process would read from the page cache what is not on the disk.
+    /// Fsyncs a staged file and removes it on failure, because the next process would read unwritten data from the page
+    /// cache.
     fn sync(&self, file: &D::File, path: &Path) -> Result<(), AdoptError> {
         file.sync_data().map_err(|source| {
             drop(self.disk.remove(path));
@@ -195,7 +201,7 @@ impl<D: Disk> Staging<D> {
     }
 }
 
-/// Names segments for [`Staging::install`].
+/// Encodes a list of segments for [`Staging::install`].
 #[must_use]
 pub fn manifest(segments: &[SealedSegment]) -> Bytes {
     segments
@@ -205,13 +211,13 @@ pub fn manifest(segments: &[SealedSegment]) -> Bytes {
         .collect()
 }
 
-/// The first entry in a staged file, by its name; `None` for other files.
+/// Parses the first index from a staged file's name. Returns `None` for other files.
 pub(crate) fn first_of(name: &str) -> Option<Index> {
     let (first, _) = name.strip_suffix(PARTIAL).or_else(|| name.strip_suffix(WHOLE))?.split_once('-')?;
     u64::from_str_radix(first, 16).ok().map(Index)
 }
 
-/// Gives a segment its place in this replica's log: each replica counts files and positions by itself. May be done again after a crash.
+/// Rewrites a segment's sequence and positions, which are local to each replica. Safe to repeat after a crash.
 fn rebase<F: DiskFile>(
     file: &F,
     bytes: u64,
@@ -242,7 +248,7 @@ fn read_header<F: DiskFile>(file: &F, bytes: u64) -> io::Result<Option<SegmentHe
 }
 
 fn name(header: SegmentHeader, bytes: u64) -> SealedSegment {
-    // Without what each replica counts by itself, so that another leader can go on.
+    // Exclude the fields that are local to a replica, so that another leader can resume the shipment.
     let compacted = header.compacted.map(|range| CompactedRange {
         last_sequence: 0,
         end_position: Position::ZERO,
@@ -264,5 +270,5 @@ fn misfit() -> io::Error {
 
 const PARTIAL: &str = ".shipping";
 const WHOLE: &str = ".shipped";
-/// The syncs of other logs wait behind so much at most.
+/// The fsync interval for a staged file, which bounds how long other logs' fsyncs are delayed.
 const SYNC_EVERY_BYTES: u64 = 2 << 20;

@@ -1,9 +1,9 @@
-//! A disk in memory that keeps two states of everything apart: what a process sees (live), and what a power cut
-//! leaves (durable). For tests and the simulator; deterministic, without threads of its own.
+//! A deterministic in-memory disk for tests and the simulator. It tracks two states separately: the live state that a
+//! process sees, and the durable state that survives a power cut.
 //!
-//! It is as unkind as a disk may be: of what was not synced, any subset of 512-byte sectors survives a crash, in any
-//! of the contents they went through; names survive in any combination; a failed sync forgets what it should have
-//! written and lets the next one "succeed".
+//! It models the worst legal behaviour. Any subset of unsynced 512-byte sectors may survive a crash, each in any of its
+//! intermediate versions. Unsynced names survive in any combination. A failed fsync discards its dirty data and lets
+//! the next one succeed.
 
 mod file;
 mod tree;
@@ -28,24 +28,24 @@ pub struct SimDisk {
     held: BytesInMemory,
 }
 
-/// How often the disk was used.
+/// Counts of the operations on a simulated disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SimCounters {
-    /// File syncs asked for.
+    /// Calls to fsync a file.
     pub file_syncs: u64,
-    /// Directory syncs asked for.
+    /// Calls to fsync a directory.
     pub dir_syncs: u64,
-    /// Write calls.
+    /// Successful write calls.
     pub writes: u64,
-    /// Bytes written, zero-filling not counted.
+    /// Bytes written, excluding zero-filling.
     pub bytes_written: u64,
     /// Files opened or created.
     pub opens: u64,
-    /// Names of files and directories made, changed and removed.
+    /// Creations, renames and removals of files and directories.
     pub names: u64,
-    /// How often room was taken.
+    /// Calls to allocate space.
     pub rooms: u64,
-    /// Times that there was no descriptor left.
+    /// Calls that failed for lack of descriptors.
     pub shortages: u64,
 }
 
@@ -55,11 +55,11 @@ struct Shared {
     used: u64,
     counters: SimCounters,
     syncs_to_fail: u32,
-    /// How many bytes of the next write get through before it fails.
+    /// The number of bytes that the next write stores before it fails.
     next_write_keeps: Option<u64>,
     /// How many files and directories may be open at once.
     descriptors_max: Option<usize>,
-    /// Files that are open.
+    /// The number of open files.
     open: usize,
     /// Directories whose descriptors are held.
     holds: Vec<(PathBuf, Weak<()>)>,
@@ -78,7 +78,7 @@ impl Default for SimDisk {
 }
 
 impl SimDisk {
-    /// An empty disk without end.
+    /// Creates an empty disk of unlimited capacity.
     #[must_use]
     pub fn new() -> Self {
         Self::with(Tree::default(), None)
@@ -93,21 +93,21 @@ impl SimDisk {
         }
     }
 
-    /// The disk as it may be found after a power cut now: what was synced, and of the rest what the seed says.
-    /// Handles of the old disk do not reach the new one.
+    /// Returns the disk after a power cut: all fsynced data, and a part of the rest chosen by `seed`. Old handles do
+    /// not affect the new disk.
     #[must_use]
     pub fn crash(&self, seed: u64) -> Self {
         self.rebuilt(&mut Survival::Random(Rng::new(seed)))
     }
 
-    /// The disk as the next process finds it after this one was killed: nothing is lost, nothing more is durable.
-    /// Handles of the old disk do not reach the new one.
+    /// Returns the disk after the process is killed: nothing is lost, and nothing becomes durable. Old handles do not
+    /// affect the new disk.
     #[must_use]
     pub fn kill(&self) -> Self {
         self.rebuilt(&mut Survival::Live)
     }
 
-    /// What is durable for certain at this moment: the disk after a power cut that keeps nothing else.
+    /// Returns the disk after a power cut that only fsynced data survives.
     #[must_use]
     pub fn durable(&self) -> Self {
         self.rebuilt(&mut Survival::Durable)
@@ -120,46 +120,46 @@ impl SimDisk {
         disk
     }
 
-    /// Makes the disk full beyond this many bytes of file content.
+    /// Limits the total size of all files, beyond which the disk is full.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         self.shared.lock().capacity = bytes;
     }
 
-    /// How many files there are.
+    /// Returns the number of files.
     #[must_use]
     pub fn files(&self) -> usize {
         self.tree.lock().files()
     }
 
-    /// How many bytes the files take.
+    /// Returns the total size of all files.
     #[must_use]
     pub fn used_bytes(&self) -> u64 {
         self.shared.lock().used
     }
 
-    /// Makes the next file sync fail. What it should have made durable is forgotten, as kernels do: a later sync
-    /// succeeds without it.
+    /// Makes the next file fsync fail. As in a real kernel, its dirty data is discarded, and a later fsync succeeds
+    /// without it.
     pub fn fail_next_sync(&self) {
         self.shared.lock().syncs_to_fail += 1;
     }
 
-    /// Syncs succeed from now on.
+    /// Cancels all scheduled fsync failures.
     pub fn fail_no_sync(&self) {
         self.shared.lock().syncs_to_fail = 0;
     }
 
-    /// Makes the next write fail after so many bytes, or after all of them if it is shorter.
+    /// Makes the next write fail after `bytes_kept` bytes, or at its end if it is shorter.
     pub fn fail_next_write(&self, bytes_kept: u64) {
         self.shared.lock().next_write_keeps = Some(bytes_kept);
     }
 
-    /// Bounds how many files and directories the process may have open at once: beyond that nothing can be opened, created
-    /// or listed. What is open stays so. The next process has no bound.
+    /// Limits the number of open files and directories. At the limit, open, create and list fail, but existing handles
+    /// keep working. The limit does not survive a crash or kill.
     pub fn set_descriptors_max(&self, count: Option<usize>) {
         self.shared.lock().descriptors_max = count;
     }
 
-    /// How many files and directories are open.
+    /// Returns the number of open files and directories.
     #[must_use]
     pub fn descriptors(&self) -> usize {
         self.shared.lock().descriptors()
@@ -179,33 +179,33 @@ impl SimDisk {
         self.shared.lock().counters.names += 1;
     }
 
-    /// How often the disk was used, over crashes too.
+    /// Returns the operation counts, accumulated across crashes.
     #[must_use]
     pub fn counters(&self) -> SimCounters {
         self.shared.lock().counters
     }
 
-    /// Rot: changes bytes of a file, live and durable.
+    /// Corrupts a file by overwriting both its live and its durable bytes.
     ///
     /// # Errors
-    /// If there is no such file, or it is shorter.
+    /// Fails if the file is missing or too short.
     pub fn damage(&self, path: &Path, at: u64, bytes: &[u8]) -> io::Result<()> {
         self.tree.lock().file(path)?.lock().damage(at, bytes)
     }
 
-    /// Rot that a power cut heals: what a process reads changes, what is durable does not. Says whether it was done; what
-    /// is still to be synced is spared.
+    /// Corrupts a file's live bytes but not its durable ones, so that a power cut undoes it. Unsynced sectors are
+    /// spared. Returns whether the corruption was applied.
     ///
     /// # Errors
-    /// If there is no such file.
+    /// Fails if the file is missing.
     pub fn rot(&self, path: &Path, rot: Rot) -> io::Result<bool> {
         Ok(self.tree.lock().file(path)?.lock().rot(rot))
     }
 
-    /// A whole file's live content.
+    /// Returns a file's whole live content.
     ///
     /// # Errors
-    /// If there is no such file.
+    /// Fails if the file is missing.
     pub fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
         Ok(self.tree.lock().file(path)?.lock().live().to_vec())
     }
@@ -323,7 +323,7 @@ impl Drop for SimFile {
 }
 
 impl SimFile {
-    /// Takes room for a file that grows to `up_to`.
+    /// Accounts for the disk space of a file that grows to `up_to`, or fails if the disk is full.
     fn take_room(&self, bytes: &FileBytes, up_to: u64) -> io::Result<()> {
         let more = up_to.saturating_sub(bytes.len());
         let mut shared = self.shared.lock();
@@ -387,7 +387,7 @@ impl DiskFile for SimFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        // In the order that writes take them.
+        // Take the locks in the same order as writes do.
         let mut bytes = self.bytes.lock();
         let mut shared = self.shared.lock();
         shared.counters.file_syncs += 1;
@@ -404,7 +404,7 @@ impl DiskFile for SimFile {
         Ok(())
     }
 
-    /// A quarter of all ranges are not, and always the same.
+    /// Treats a fixed quarter of all ranges as uncached.
     fn read_in_memory(&self, from: u64, up_to: u64) -> io::Result<Option<Bytes>> {
         let is_cold = Rng::new(from.rotate_left(32) ^ up_to).next().is_multiple_of(4);
         (!is_cold).then(|| self.read(from, up_to)).transpose()
@@ -418,7 +418,7 @@ impl DiskFile for SimFile {
     }
 }
 
-/// SplitMix64: small, and the same for ever, so that a seed means the same crash in every version.
+/// The SplitMix64 generator. It must never change, so that a seed gives the same crash in every version.
 pub(crate) struct Rng(u64);
 
 impl Rng {
@@ -433,7 +433,7 @@ impl Rng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `bound`, which is not zero.
+    /// Returns a number below `bound`, which must not be zero.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.next() % bound
     }

@@ -1,10 +1,10 @@
-//! The state file of a shard: hard states, commit hints and durable floors of all its groups, so that an election
-//! storm over thousands of groups costs one sync.
+//! A shard's state file, which holds the hard states, commit hints and durable floors of all its groups. An election
+//! storm across thousands of groups therefore costs one fsync.
 //!
-//! A journal of records that is written on in place, and written anew (aside, synced, renamed) when it has grown to
-//! several times its content, and at every start. Each record says through which record the file was known synced
-//! when it was written. So damage among synced records is told from a torn tail: the one is refused by name, since a
-//! forgotten vote elects two leaders; the other was never acted on, and is cut.
+//! Records are appended in place. The file is rewritten (temporary file, fsync, rename) at every startup, and when it
+//! has grown to several times its live content. Each record stores the last record known to be fsynced at the time,
+//! which distinguishes corruption from a torn tail. Corruption is rejected with an error, because a forgotten vote can
+//! elect two leaders. A torn tail was never acted on, and is truncated.
 
 mod floors;
 mod journal;
@@ -25,10 +25,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What is kept for a group beside its log.
+/// The state that is stored for a group outside its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct GroupState {
-    /// Must be durable before the replica speaks.
+    /// The term and vote, which must be durable before the replica sends messages that depend on them.
     pub hard_state: HardState,
     /// An index known to be committed. May lag behind.
     pub commit_hint: Index,
@@ -37,51 +37,52 @@ pub struct GroupState {
 }
 
 impl GroupState {
-    /// Of a replica whose votes are lost, until others have told their terms. No other state is joining in term 0.
+    /// The hard state of a replica that lost its votes, until its peers report their terms. No real state is joining in
+    /// term 0.
     pub const VOTES_UNKNOWN: HardState = HardState { term: Term::ZERO, voted_for: None, joining: true };
 }
 
-/// In place of [`StateFile::followed`]: not even the groups are known in which this shard has voted. The next entry that is followed
-/// replaces it.
+/// The value of [`StateFile::followed`] when it is not even known in which groups this shard has voted. The next
+/// applied metadata index replaces it.
 pub const GROUPS_UNKNOWN: Index = Index(u64::MAX);
 
-/// How far deletions are followed, once they are through that entry too.
+/// Returns the metadata index through which deletions are applied, after also applying them through `through`.
 fn followed_after(before: Index, through: Index) -> Index {
     if before == GROUPS_UNKNOWN { through } else { before.max(through) }
 }
 
-/// All that a state file is to say that was not read from one.
+/// The contents for a state file that is built from scratch instead of being read.
 #[derive(Clone, Debug, Default)]
 pub struct Replacement {
-    /// No term may be below one in which this node has voted or acknowledged.
+    /// The group states. No term may be lower than one in which this node has voted or acknowledged entries.
     pub groups: BTreeMap<GroupId, GroupState>,
     /// See [`StateFile::followed`].
     pub followed: Index,
-    /// That of the file before.
+    /// The generation of the previous file.
     pub generation: u64,
     /// See [`StateFile::recorded`].
     pub recorded: u64,
 }
 
-/// Whether hints and floors are worth a write of their own.
+/// Whether changed commit hints and floors justify a write on their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lazy {
-    /// Not now: they go along with the group's next hard state, or with a later flush.
+    /// Defer them until the group's next hard state or a later flush.
     Hold,
-    /// Write them. About once a second while there is traffic, and when the shard goes idle or stops.
+    /// Write them now. Used about once a second under traffic, and when the shard becomes idle or stops.
     Flush,
 }
 
-/// The state file of one shard.
+/// The durable Raft state of all groups of one shard.
 pub struct StateFile<D: Disk> {
     journal: Journal<D>,
     floors: Floors<D>,
     groups: BTreeMap<GroupId, GroupState>,
-    /// Groups whose hard state changed, or that are gone, since they were last written.
+    /// The groups whose hard state changed, or that were removed, since the last write.
     due: BTreeSet<GroupId>,
     /// Groups whose hint or floor changed.
     lazily_due: BTreeSet<GroupId>,
-    /// The coordinator's entry through which deletions were followed, and whether that is written.
+    /// The metadata index through which group deletions are applied, and whether it still has to be written.
     followed: Index,
     followed_due: bool,
     /// The last record that holds a hard state or a removal.
@@ -89,54 +90,44 @@ pub struct StateFile<D: Disk> {
     recovery: StateRecovery,
 }
 
-/// What opening found, for logging.
+/// The findings of opening a state file, for logging.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateRecovery {
-    /// Whether there was no file: a new shard, or one that lost its votes. Whoever knows whether this directory is
-    /// new must refuse the second.
+    /// Whether the file was missing: the shard is new, or has lost its votes. The caller knows whether the directory is
+    /// new, and must reject the second case.
     pub created: bool,
-    /// Records read.
+    /// The number of valid records read.
     pub records: u64,
-    /// Records lost or torn at the end, which nobody had acted on.
+    /// The number of lost or torn records at the end, none of which had been acted on.
     pub records_cut: u64,
 }
 
-/// Why a state file was not opened. Nothing was changed.
+/// The reason why a state file could not be opened. Nothing was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum StateError {
-    /// The disk failed.
+    /// A file system operation failed.
     #[error("{}: {source}", file.display())]
-    Io {
-        file: PathBuf,
-        /// What it said.
-        source: io::Error,
-    },
-    /// A record that was synced is not as it was written. It may hold a vote: this node must not take part under its
-    /// old identity.
+    Io { file: PathBuf, source: io::Error },
+    /// An fsynced record is corrupt. It may hold a vote, so this broker must not vote without it.
     #[error(
-        "{}: damaged at byte {at}, in a record that was synced: {reason}. It may hold a vote, so this node \
-         must not vote without it: start it while the other brokers are a majority, and it is readmitted; \
-         or put the file back as it was. If neither is possible, run `raftline cluster replace NODE`, and \
-         empty the data directory only if that succeeds",
+        "{}: damaged at byte {at}, in a record that was fsynced: {reason}. The record may hold a vote, so this \
+         broker must not vote without it. Start the broker while the other brokers form a majority, and it is \
+         readmitted; or restore the file. If neither is possible, run `raftline cluster replace NODE`, and empty \
+         the data directory only if that succeeds",
         file.display()
     )]
-    Damaged {
-        file: PathBuf,
-        at: u64,
-        /// What is wrong.
-        reason: SlotError,
-    },
-    /// The file is not as long as it was: the votes at its end are gone.
+    Damaged { file: PathBuf, at: u64, reason: SlotError },
+    /// The file was shortened, so the votes at its end are lost.
     #[error(
-        "{}: the file was shortened, to {bytes} bytes: votes at its end are gone, and this node must not \
-         vote without them: start it while the other brokers are a majority, and it is readmitted; or put \
-         the file back as it was. If neither is possible, run `raftline cluster replace NODE`, and empty \
-         the data directory only if that succeeds",
+        "{}: the file was shortened, to {bytes} bytes. The votes at its end are lost, and this broker must not \
+         vote without them. Start the broker while the other brokers form a majority, and it is readmitted; or \
+         restore the file. If neither is possible, run `raftline cluster replace NODE`, and empty the data \
+         directory only if that succeeds",
         file.display()
     )]
     Shortened {
         file: PathBuf,
-        /// How long it is.
+        /// The file's current length.
         bytes: u64,
     },
     /// Written by a newer Raftline.
@@ -144,41 +135,41 @@ pub enum StateError {
     NewerVersion {
         file: PathBuf,
         found: u16,
-        /// The newest known here.
+        /// The newest version that this build supports.
         known: u16,
     },
-    /// The file of another shard: directories were mixed up.
+    /// The file belongs to another shard, so directories were mixed up.
     #[error("{}: this is the state of shard {found}, not of shard {expected}: the directories were mixed up", file.display())]
     WrongShard {
         file: PathBuf,
-        /// The shard that was asked for.
+        /// The shard that was being opened.
         expected: u32,
-        /// The shard that it names.
+        /// The shard in the file's header.
         found: u32,
     },
 }
 
-/// What has to be synced for hard states to be durable. May be run on any thread; give it back to
-/// [`StateFile::done`] after success.
+/// The fsync that makes written hard states durable. Run it on any thread, and return it to [`StateFile::done`] on
+/// success.
 pub struct StateTicket<D: Disk> {
     pub(crate) work: StateWork<D>,
     written: Written,
     hard_states: Vec<(GroupId, HardState)>,
 }
 
-/// What makes a state file durable.
+/// The operation that makes a state file durable.
 pub(crate) enum StateWork<D: Disk> {
-    /// A sync.
+    /// An fsync of the current file.
     Sync(Arc<D::File>),
-    /// Writing it anew, the sync included.
+    /// A rewrite of the file, including its fsync.
     Rewrite(Arc<Rewrite<D>>),
 }
 
 impl<D: Disk> StateTicket<D> {
-    /// Does it on this thread.
+    /// Performs the fsync or rewrite on this thread.
     ///
     /// # Errors
-    /// The first failed sync. Never try again: stop the process.
+    /// An fsync failed. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
         match &self.work {
             StateWork::Sync(file) => file.sync_data(),
@@ -186,7 +177,7 @@ impl<D: Disk> StateTicket<D> {
         }
     }
 
-    /// The hard states that are durable when this is.
+    /// Returns the hard states that this ticket makes durable.
     #[must_use]
     pub fn hard_states(&self) -> &[(GroupId, HardState)] {
         &self.hard_states
@@ -194,7 +185,7 @@ impl<D: Disk> StateTicket<D> {
 }
 
 impl<D: Disk> StateFile<D> {
-    /// Opens or creates the state file `state` in `dir`. When this returns, all that it holds is durable.
+    /// Opens or creates the file `state` in `dir`. On return, all its contents are durable.
     ///
     /// # Errors
     /// See [`StateError`].
@@ -213,8 +204,8 @@ impl<D: Disk> StateFile<D> {
         let states = groups.iter().map(|(group, state)| StateChange::State(*group, *state));
         let states = states.chain(stale.iter().copied().map(StateChange::Removed));
         let states: Vec<StateChange> = states.chain(followed_body(followed)).collect();
-        // What was read may have come from the page cache, not synced, or marked clean by a failed sync. Written anew
-        // and synced, it may be acted on.
+        // The data may have come from the page cache, either unsynced or marked clean by a failed fsync. Rewrite and
+        // fsync it before it is acted on.
         journal.begin_rewrite(states).run().map_err(failed)?;
         journal.end_rewrite();
         for dir in dir.ancestors().skip(1).take(if recovery.created { 2 } else { 0 }) {
@@ -237,10 +228,11 @@ impl<D: Disk> StateFile<D> {
         })
     }
 
-    /// Puts a file with this content in the place of whatever is there, durably. A floor that the file `floors` still tells goes first.
+    /// Durably replaces any existing state file with `replacement`. A floor found in the `floors` file takes
+    /// precedence.
     ///
     /// # Errors
-    /// As the disk says.
+    /// Any I/O error.
     pub fn replace(disk: D, dir: &Path, shard: u32, replacement: Replacement) -> Result<(), StateError> {
         let Replacement { mut groups, followed, generation, recorded } = replacement;
         let found =
@@ -267,15 +259,15 @@ impl<D: Disk> StateFile<D> {
         .map(drop)
     }
 
-    /// The file is written anew from so many records on, if they are four times as many as there are groups: for worlds that
-    /// do not last until it has grown by itself.
+    /// Sets the minimum number of records for a rewrite, which also needs four records per group. For simulations that
+    /// are too short to reach the default.
     #[must_use]
     pub fn rewritten_from(mut self, records: u64) -> Self {
         self.journal.slots_min = records;
         self
     }
 
-    /// Reads the file and changes nothing: for offline tools, and for checkers that look into a disk's durable image.
+    /// Reads the file without changing it. For offline tools, and for checkers that inspect a disk's durable image.
     ///
     /// # Errors
     /// See [`StateError`].
@@ -283,7 +275,7 @@ impl<D: Disk> StateFile<D> {
         Self::inspect_all(disk, dir, shard).map(|(groups, _)| groups)
     }
 
-    /// The same, with [`StateFile::followed`].
+    /// Like `inspect`, but also returns [`StateFile::followed`].
     ///
     /// # Errors
     /// See [`StateError`].
@@ -295,20 +287,20 @@ impl<D: Disk> StateFile<D> {
         journal::read(disk, dir, shard).map(|content| (content.groups, content.followed))
     }
 
-    /// Which of the files that were ever opened in this directory it is, counted from 1.
+    /// Returns how many times a state file was opened in this directory, including this time.
     #[must_use]
     pub fn generation(&self) -> u64 {
         self.journal.known_synced().0
     }
 
-    /// How many records were ever put on record in this directory and are known synced. It never falls, over restarts
-    /// either, and starts alone do not raise it: a directory that has less than it had is an older one.
+    /// Returns the number of records ever written in this directory that are known to be fsynced. It never decreases,
+    /// and a restart alone does not raise it, so a lower value reveals an older copy of the directory.
     #[must_use]
     pub fn recorded(&self) -> u64 {
         self.journal.records_synced()
     }
 
-    /// The generation of the file that is there; `None` if there is none.
+    /// Returns the generation of the existing file, or `None` if there is none.
     ///
     /// # Errors
     /// See [`StateError`].
@@ -317,41 +309,42 @@ impl<D: Disk> StateFile<D> {
         Ok((!content.recovery.created).then_some(content.generation))
     }
 
-    /// What is there of the floors that the last process left beside the state file.
+    /// Returns the condition of the floors file that the last process left.
     ///
     /// # Errors
-    /// As the disk says.
+    /// Any I/O error.
     pub fn floors_file(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
         floors::look(disk, dir)
     }
 
-    /// The floors that this file tells, whatever has become of the state file. None of a file that is missing or damaged.
+    /// Returns the floors in the floors file, regardless of the state file. Returns none if that file is missing or
+    /// corrupt.
     #[must_use]
     pub fn floors(disk: &D, dir: &Path) -> BTreeMap<GroupId, Position> {
         floors::read(disk, dir).map(|found| found.floors).unwrap_or_default()
     }
 
-    /// What opening found.
+    /// Returns the findings of opening the file.
     #[must_use]
     pub fn recovery(&self) -> StateRecovery {
         self.recovery
     }
 
-    /// The state of a group; the default, if nothing was ever kept.
+    /// Returns a group's state, or the default if none is stored.
     #[must_use]
     pub fn get(&self, group: GroupId) -> GroupState {
         self.groups.get(&group).copied().unwrap_or_default()
     }
 
-    /// All groups that something is kept for.
+    /// Returns all groups that have stored state.
     pub fn groups(&self) -> impl Iterator<Item = (GroupId, GroupState)> + '_ {
         self.groups.iter().map(|(group, state)| (*group, *state))
     }
 
-    /// Keeps a hard state: written with the next [`StateFile::begin_sync`].
+    /// Sets a hard state, which the next [`StateFile::begin_sync`] writes.
     ///
     /// # Panics
-    /// If the term falls, or the vote changes within a term: bugs of the caller that would elect two leaders.
+    /// If the term decreases or the vote changes within a term. Either bug could elect two leaders.
     pub fn set_hard_state(&mut self, group: GroupId, hard_state: HardState) {
         let state = self.groups.entry(group).or_default();
         let before = state.hard_state;
@@ -372,7 +365,7 @@ impl<D: Disk> StateFile<D> {
         self.due.insert(group);
     }
 
-    /// Keeps a commit hint: written when it is convenient. Hints never fall.
+    /// Raises a group's commit hint, which is written lazily. Ignores a lower value.
     pub fn note_commit(&mut self, group: GroupId, commit: Index) {
         let state = self.groups.entry(group).or_default();
         if commit > state.commit_hint {
@@ -381,7 +374,7 @@ impl<D: Disk> StateFile<D> {
         }
     }
 
-    /// Keeps a durable floor: written when it is convenient. Floors never fall.
+    /// Raises a group's durable floor, which is written lazily. Ignores a lower value.
     pub fn note_floor(&mut self, group: GroupId, floor: Position) {
         let state = self.groups.entry(group).or_default();
         if floor > state.floor {
@@ -391,17 +384,17 @@ impl<D: Disk> StateFile<D> {
         }
     }
 
-    /// Leaves the floors, and how far this file is synced, for the next process on this machine. Before anything is
-    /// acknowledged for the sync that was confirmed: else what was acknowledged and went bad would look like a torn tail.
+    /// Writes the floors and this file's fsynced position to the floors file. Call it after a confirmed fsync and
+    /// before the acknowledgements. Otherwise corruption of acknowledged data would look like a torn tail.
     ///
     /// # Errors
-    /// As the disk says. The floors of the last flush count then.
+    /// Any I/O error. The floors of the last flush then apply.
     pub fn write_floors(&mut self) -> io::Result<()> {
         self.floors.write(self.journal.known_synced())
     }
 
-    /// Forgets a group, with the next [`StateFile::begin_sync`]: the coordinator's log says through entry `followed` that it
-    /// is deleted. Once both are durable its directory may go, and no sooner.
+    /// Removes a group with the next [`StateFile::begin_sync`]. The metadata log through index `followed` records its
+    /// deletion. The group's directory may be removed only after both facts are durable.
     pub fn remove(&mut self, group: GroupId, followed: Index) {
         if self.groups.remove(&group).is_some() {
             self.lazily_due.remove(&group);
@@ -411,33 +404,33 @@ impl<D: Disk> StateFile<D> {
         self.follow(followed);
     }
 
-    /// A group that was removed is about to begin anew, by this entry of the coordinator's log: what that says before is out of date, and so is what
-    /// the floors say of the group, from the next [`StateFile::write_floors`] on.
+    /// Prepares for a removed group to be recreated by metadata entry `through`. Earlier metadata is then outdated, and
+    /// the next [`StateFile::write_floors`] erases the group's old floor.
     pub fn begin_anew(&mut self, through: Index) {
         self.follow(through);
         self.floors.outdate();
     }
 
-    /// No metadata before this entry of the coordinator's log count from now on. Written after the states that are due.
+    /// Marks the metadata before entry `through` as outdated. The index is written after the pending group states.
     pub fn follow(&mut self, through: Index) {
         let followed = followed_after(self.followed, through);
         self.followed_due |= std::mem::replace(&mut self.followed, followed) != followed;
     }
 
-    /// The coordinator's entry through which this shard has followed deletions. What the log says before that is no reason
-    /// to open a group: it may have been deleted since, and its files be gone.
+    /// Returns the metadata index through which this shard has applied deletions. Older metadata must not open a group,
+    /// because the group and its files may since have been deleted.
     #[must_use]
     pub fn followed(&self) -> Index {
         self.followed
     }
 
-    /// Whether the group's hard state has changed since it was written.
+    /// Returns whether the group's hard state has changed since it was last written.
     #[must_use]
     pub fn is_due_for(&self, group: GroupId) -> bool {
         self.due.contains(&group)
     }
 
-    /// Whether [`StateFile::begin_sync`] with [`Lazy::Flush`] would write something.
+    /// Returns whether [`StateFile::begin_sync`] would write anything. [`Lazy::Flush`] includes hints and floors.
     #[must_use]
     pub fn is_due(&self, lazy: Lazy) -> bool {
         let flush = lazy == Lazy::Flush;
@@ -446,11 +439,11 @@ impl<D: Disk> StateFile<D> {
             || (flush && (!self.lazily_due.is_empty() || self.mark_wanted()))
     }
 
-    /// Writes what is due, and says what has to be synced; `None` if nothing is due. Several tickets may be under way. One
-    /// that writes the file anew, as happens now and then, is the last of them until it is done: what is due waits for it.
+    /// Writes the pending records and returns a ticket for their fsync, or `None` if none are pending. Several tickets
+    /// may be in flight. Occasionally a ticket rewrites the file, and pending records then wait until it is done.
     ///
     /// # Errors
-    /// No room, or no descriptor: everything stays due, and may be tried again.
+    /// Fails without disk space or descriptors. All records stay pending, and the call may be retried.
     pub fn begin_sync(&mut self, lazy: Lazy) -> io::Result<Option<StateTicket<D>>> {
         self.journal.end_rewrite();
         if self.journal.is_being_rewritten() || !self.is_due(lazy) {
@@ -485,16 +478,16 @@ impl<D: Disk> StateFile<D> {
         Ok(Some(StateTicket { work, written, hard_states }))
     }
 
-    /// The ticket was run with success. Returns a file that another has taken the place of: closing it frees its room, which
-    /// waits for the disk.
+    /// Confirms a ticket that ran successfully. After a rewrite, returns the old file. Closing it frees its disk space,
+    /// which may block.
     pub fn done(&mut self, ticket: StateTicket<D>) -> Option<Arc<D::File>> {
         self.journal.synced(ticket.written);
         self.journal.end_rewrite()
     }
 
-    /// Whether the last hard states are synced, but no record says so yet. Until one does, damage to them would look
-    /// like a torn tail. A hint or floor written later says it as well; a record for this alone is written only when
-    /// the shard has nothing else to flush.
+    /// Returns whether the last hard states are fsynced but no record says so yet. Until one does, their corruption
+    /// would look like a torn tail. Any later record serves, so a mark is written only if there is nothing else to
+    /// flush.
     fn mark_wanted(&self) -> bool {
         self.journal.is_synced(self.last_vital) && !self.journal.is_vouched_for(self.last_vital)
     }
@@ -508,7 +501,7 @@ impl<D: Disk> StateFile<D> {
     }
 }
 
-/// What to write of it: nothing, if no deletion was ever followed.
+/// Returns the record for `followed`, or `None` if no deletion was ever applied.
 fn followed_body(followed: Index) -> Option<StateChange> {
     (followed > Index::ZERO).then_some(StateChange::Followed(followed))
 }

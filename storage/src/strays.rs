@@ -1,4 +1,5 @@
-//! Segments of other groups among a log's own, and directories that are named like one: a write or a copy has gone to the wrong place.
+//! Handles strays in a log's directory: segments of other groups, and directories named like segments. They come from a
+//! misplaced write or copy.
 
 use crate::disk::{Disk, DiskFile};
 use crate::segment::{HEAD_BYTES_MAX, SegmentHeader, sequence_of};
@@ -6,11 +7,12 @@ use raftline_proto::ids::GroupId;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Moves them out of a log's directory, to `<dir>.<name>.stray`, durably; returns where they are now. Nothing is deleted: one of them may
-/// be the only copy of its records. Where all segments are another group's they stay, since the whole directory was mixed up.
+/// Durably moves strays to `<dir>.<name>.stray`, and returns their new paths. Nothing is deleted, because a stray may
+/// be the only copy of its records. If all segments belong to another group, the whole directory was mixed up, and they
+/// stay.
 ///
 /// # Errors
-/// If a file cannot be read or renamed.
+/// Fails if a file cannot be read or renamed.
 pub fn put_strays_aside<D: Disk>(disk: &D, dir: &Path, group: GroupId) -> io::Result<Vec<PathBuf>> {
     let (mut strays, mut foreign, mut has_own) = (Vec::new(), Vec::new(), false);
     for name in disk.list(dir)?.into_iter().filter(|name| sequence_of(name).is_some()) {

@@ -1,4 +1,4 @@
-//! Making things durable: what one log wants synced, and the rounds in which many are synced together.
+//! Sync tickets, which list the fsyncs that one log needs, and the rounds that run many tickets together.
 
 use crate::disk::{DirHold, Disk, DiskFile};
 use crate::journal::{JournalWrite, Redo};
@@ -9,73 +9,73 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What has to be synced for a log to be durable through [`SyncTicket::through`]. May be run on any thread.
+/// The fsyncs that make a log durable through [`SyncTicket::through`]. May be run on any thread.
 pub struct SyncTicket<D: Disk> {
     pub(crate) disk: D,
     pub(crate) files: Vec<Arc<D::File>>,
     pub(crate) dirs: Vec<PathBuf>,
-    /// Of these directories: a sync needs no descriptor more.
+    /// The open descriptors of `dirs`, so that the fsyncs need no new ones.
     pub(crate) _holds: Vec<DirHold>,
     pub(crate) through: SyncPoint,
-    /// All that it is for, if that is one small append to its only file: the journal may carry it.
+    /// A copy of the written bytes, if the ticket covers one small append to one file. The journal may take it over.
     pub(crate) redo: Option<Box<Redo>>,
     pub(crate) unread: Option<Unread<D>>,
 }
 
-/// The first bytes of a segment, which may leave the page cache.
+/// A prefix of a segment that may be evicted from the page cache.
 pub(crate) struct Unread<D: Disk> {
     pub(crate) file: Arc<D::File>,
     pub(crate) up_to: u64,
 }
 
-/// What a ticket makes durable. Later tickets of a log have greater ones.
+/// The point through which a ticket makes a log durable. Later tickets of a log compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct SyncPoint {
-    /// All that is written up to here.
+    /// The position through which all writes are covered.
     pub(crate) position: Position,
-    /// Counts the log's tickets: what was changed without moving the end is in those that came after.
+    /// The ticket's number. A change that does not move the log's end is covered by the tickets issued after it.
     pub(crate) ticket: u64,
-    /// Whether the journal carries it, or would if it had room.
+    /// Whether the journal took over the ticket, or would have if it had space.
     pub(crate) is_for_journal: bool,
 }
 
 impl<D: Disk> SyncTicket<D> {
-    /// Syncs files and directories one after the other.
+    /// Fsyncs the files and directories one after the other.
     ///
     /// # Errors
-    /// The first failure, which names the file. Never try again: stop the process.
+    /// Returns the first failure, which names the file. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
         sync_each(&self.disk, &self.files, &self.dirs)
     }
 
-    /// The files to sync.
+    /// Returns the files to fsync.
     #[must_use]
     pub fn files(&self) -> &[Arc<D::File>] {
         &self.files
     }
 
-    /// How many bytes at the beginning of the last segment may leave the page cache with this round.
+    /// Returns how many leading bytes of the last segment may be evicted from the page cache in this round.
     #[must_use]
     pub fn unread_bytes(&self) -> Option<u64> {
         self.unread.as_ref().map(|unread| unread.up_to)
     }
 
-    /// The directories to sync.
+    /// Returns the directories to fsync.
     #[must_use]
     pub fn dirs(&self) -> &[PathBuf] {
         &self.dirs
     }
 
-    /// What to tell [`crate::Log::durable_through`] after success.
+    /// Returns the value to pass to [`crate::Log::durable_through`] on success.
     #[must_use]
     pub fn through(&self) -> SyncPoint {
         self.through
     }
 }
 
-/// The tickets of one round, merged: each directory is synced once.
+/// The merged tickets of one sync round. Each directory is fsynced once.
 ///
-/// Order within a round does not matter: nothing counts as durable before the whole round is done.
+/// The order within a round does not matter, because nothing counts as durable until the whole round is done.
 pub struct SyncSet<D: Disk> {
     disk: D,
     files: Vec<Arc<D::File>>,
@@ -85,11 +85,11 @@ pub struct SyncSet<D: Disk> {
     unread: Vec<Unread<D>>,
 }
 
-/// With more files and directories than this, one `syncfs` is cheaper than one sync each (docs/benchmarks.md).
+/// With more files and directories than this, one `syncfs` is cheaper than separate fsyncs (docs/benchmarks.md).
 pub const SYNC_EACH_MAX: usize = 8;
 
 impl<D: Disk> SyncSet<D> {
-    /// An empty round.
+    /// Creates an empty round.
     #[must_use]
     pub fn new(disk: D) -> Self {
         Self {
@@ -104,7 +104,7 @@ impl<D: Disk> SyncSet<D> {
 
     /// Adds a log's ticket.
     pub fn add(&mut self, ticket: &SyncTicket<D>) {
-        // Logs share no files, but groups made in one turn share their parent directory.
+        // Logs share no files, but groups created in one turn share their parent directory.
         self.files.extend(ticket.files.iter().map(Arc::clone));
         self.unread.extend(ticket.unread.iter().map(|it| Unread { file: Arc::clone(&it.file), ..*it }));
         for dir in &ticket.dirs {
@@ -122,25 +122,25 @@ impl<D: Disk> SyncSet<D> {
         }
     }
 
-    /// Adds the write that stands in for the tickets which the journal carries.
+    /// Adds the journal write, which replaces the fsyncs of the tickets that it took over.
     pub fn add_journal(&mut self, write: &Arc<JournalWrite<D>>) {
         self.journal = Some(Arc::clone(write));
     }
 
-    /// How many files and directories there are to sync, and state files to be written anew.
+    /// Returns the number of file fsyncs, directory fsyncs, state file rewrites and journal writes.
     #[must_use]
     pub fn len(&self) -> usize {
         self.files.len() + self.dirs.len() + self.rewrites.len() + usize::from(self.journal.is_some())
     }
 
-    /// Whether there is nothing to sync.
+    /// Returns whether the round has no work.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Splits the round into at most `parts` that may run at the same time. The round is done when all of them are.
-    /// A round that one `syncfs` does best stays whole.
+    /// Splits the round into at most `parts` parts that may run concurrently. The round is done when all of them are. A
+    /// round that uses `syncfs` is not split.
     #[must_use]
     pub fn split(self, parts: usize) -> Vec<SyncPart<D>> {
         if self.is_empty() {
@@ -173,16 +173,16 @@ impl<D: Disk> SyncSet<D> {
         split
     }
 
-    /// Does the whole round on this thread.
+    /// Runs the whole round on this thread.
     ///
     /// # Errors
-    /// The first failure, which names the file. Never try again: stop the process.
+    /// Returns the first failure, which names the file. Never retry: stop the process.
     pub fn run(self) -> io::Result<()> {
         self.split(1).iter().try_for_each(SyncPart::run)
     }
 }
 
-/// A part of a round.
+/// The share of a sync round that one thread runs.
 pub struct SyncPart<D: Disk> {
     disk: D,
     files: Vec<Arc<D::File>>,
@@ -193,10 +193,10 @@ pub struct SyncPart<D: Disk> {
 }
 
 impl<D: Disk> SyncPart<D> {
-    /// Does it: the syncs by one `syncfs` if that is possible and there are many, else one by one.
+    /// Runs this part. Many fsyncs are replaced by one `syncfs` where possible.
     ///
     /// # Errors
-    /// The first failure, which names the file. Never try again: stop the process.
+    /// Returns the first failure, which names the file. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
         self.journal.iter().try_for_each(|write| write.run())?;
         sync_files(&self.disk, &self.files, &self.dirs)?;
@@ -205,14 +205,14 @@ impl<D: Disk> SyncPart<D> {
     }
 }
 
-/// By one `syncfs` if that is possible and there are many, else one by one.
+/// Uses one `syncfs` if there are many files and that is possible, and otherwise fsyncs each.
 pub(crate) fn sync_files<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {
     let at_once = (files.len() + dirs.len() > SYNC_EACH_MAX).then(|| disk.sync_filesystem());
     at_once.flatten().unwrap_or_else(|| sync_each(disk, files, dirs))
 }
 
-/// Many files go to the disk in so many steps, those of one step side by side. One by one they take more than twice as long; all at
-/// once, the rounds that come meanwhile wait behind a whole checkpoint.
+/// Many files are fsynced in this many batches, with parallel write-back within a batch. One by one takes more than
+/// twice as long. All at once would make concurrent rounds wait for a whole checkpoint.
 const SYNC_STEPS: usize = 16;
 
 fn sync_each<D: Disk>(disk: &D, files: &[Arc<D::File>], dirs: &[PathBuf]) -> io::Result<()> {

@@ -1,7 +1,7 @@
-//! Letting go of the log's beginning, and what of deleted records is left in it is not looked at.
+//! Trims the start of a log, and hides the deleted records that remain in its first segment from searches.
 //!
-//! A log begins later in two steps, so that nobody waits for a disk: the segment that is to be the first says so in its
-//! header, and goes into the next sync; once that is confirmed, those before it go. Until then the log is as it was.
+//! A trim has two steps, so that no caller blocks on the disk. First, the new first segment's header is marked and
+//! joins the next fsync. Once that is confirmed, the earlier segments are removed. Until then the log is unchanged.
 
 use crate::disk::{Disk, DiskFile};
 use crate::error::ReadError;
@@ -18,40 +18,42 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::vec;
 
-/// A segment that is to be the log's first one, once its header is durable.
+/// A segment that becomes the log's first once its marked header is durable.
 pub(crate) struct Beginning<D: Disk> {
     pub(crate) sequence: u64,
-    /// Its first entry.
+    /// The index of its first entry.
     pub(crate) first: Index,
     pub(crate) file: Arc<D::File>,
-    /// The number of the last ticket that went out before its header was written.
+    /// The number of the last ticket issued before its header was written.
     pub(crate) after: u64,
 }
 
-/// What a log let go of.
+/// The effect of one or more completed trims.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LetGo {
-    /// Where it began before: the entry before the first, and the first offset.
+    /// The old start: the entry before the first entry, and the first offset.
     pub before: (EntryId, Offset),
-    /// Where it begins now.
+    /// The new start, in the same form.
     pub start: (EntryId, Offset),
-    /// How much smaller it is.
+    /// The number of bytes removed.
     pub bytes: u64,
 }
 
-/// What retention no longer covers.
+/// The prefix of a log that retention no longer covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outlived {
-    /// Records below this.
+    /// The records below this offset may be deleted.
     pub below: Offset,
-    /// Why the last of them does not stay.
+    /// The limit that the last of those records exceeds.
     pub reason: TrimReason,
 }
 
 impl<D: Disk> Log<D> {
-    /// Which records retention no longer covers: those of the oldest segments, whole ones, whose newest record is older
-    /// than `older_than`, or without which `bytes_max` would still be left. None in a segment with an entry at or above
-    /// `up_to`. Those of the last segment go by age alone, when all of it is too old. `None` if all stay. Changes nothing.
+    /// Returns the prefix that retention no longer covers, or `None` if all records stay. Changes nothing.
+    ///
+    /// The prefix consists of whole segments whose newest record is older than `older_than`, or without which at least
+    /// `bytes_max` would remain. It excludes segments with an entry at or above `up_to`. The last segment expires only
+    /// by age.
     #[must_use]
     pub fn outlived(
         &self,
@@ -71,19 +73,19 @@ impl<D: Disk> Log<D> {
             if !(expired || too_much) {
                 break;
             }
-            // Where compaction left no batch that tells a time, the offsets go with those of a batch after them: a reader
-            // that has come there is not sent away before its time.
+            // If compaction left a segment without timestamps, its offsets expire with a later batch. A consumer
+            // positioned there then does not go out of range early.
             let timeless = time.is_none() && segment.next_offset > segment.header.base_offset;
             let has_records = segment.next_offset > self.start.1;
             if has_records && (too_much || !timeless) {
                 let reason = match outlived {
-                    // It goes for a reason of its own, when the others have gone.
+                    // This segment expires for a different reason, so report it after the earlier ones are deleted.
                     Some(Outlived { reason: TrimReason::Size, .. }) if !too_much && !timeless => break,
-                    // Those before it are not all too old, though it is.
+                    // This segment may be too old, but not all earlier ones are.
                     Some(Outlived { reason: TrimReason::Size, .. }) if too_much => TrimReason::Size,
                     _ if expired && time.is_some() => TrimReason::Age,
                     _ if too_much => TrimReason::Size,
-                    // One without records goes with those before it.
+                    // A segment without records takes the reason of those before it.
                     Some(Outlived { reason, .. }) => reason,
                     None => TrimReason::Age,
                 };
@@ -93,13 +95,14 @@ impl<D: Disk> Log<D> {
         outlived
     }
 
-    /// Lets go of the oldest segments that hold no record at or above `below`, once the next sync is confirmed: tickets
-    /// from now on make the new beginning durable, and [`Log::durable_through`] carries it out. Whole segments only, none
-    /// with an entry at or above `up_to`, and not the last one. Says whether that is under way. While a compacted segment gets
-    /// its name ([`Log::place_next`]) nothing is begun: it would be written into a file that is about to lose its own.
+    /// Starts trimming the oldest segments that hold no record at or above `below` and no entry at or above `up_to`.
+    /// The last segment always stays. Returns whether a trim is in progress.
+    ///
+    /// The next ticket makes the new start durable, and [`Log::durable_through`] completes the trim. No trim starts
+    /// while a compacted segment is being installed ([`Log::place_next`]), because the marked file might be replaced.
     ///
     /// # Errors
-    /// The segment that is to be the first could not be told so. The log is as it was.
+    /// Fails if the new first segment's header cannot be written. The log is unchanged.
     pub fn trim(&mut self, below: Offset, up_to: Index) -> io::Result<bool> {
         if self.beginning.is_some() {
             return Ok(true);
@@ -118,20 +121,20 @@ impl<D: Disk> Log<D> {
         Ok(true)
     }
 
-    /// The first entry that [`Log::trim`] would leave; `None` if no record would go.
+    /// Returns the first entry that [`Log::trim`] would keep, or `None` if it would remove no record.
     #[must_use]
     pub fn first_left(&self, below: Offset, up_to: Index) -> Option<Index> {
         let header = &self.segments.get(self.deleted(below, up_to))?.header;
         (header.base_offset > self.start.1).then(|| header.base_index())
     }
 
-    /// What the log let go of since this was asked last.
+    /// Returns the combined effect of the trims completed since the last call.
     pub fn take_let_go(&mut self) -> Option<LetGo> {
         self.let_go.take().map(|let_go| *let_go)
     }
 
-    /// The log begins with this segment, durably. The segment says so itself: then it does not matter which of the files
-    /// before it a power cut brings back.
+    /// Completes a trim to segment `sequence`, whose start flag is durable. It no longer matters which earlier files a
+    /// power cut restores.
     pub(crate) fn begin_with(&mut self, sequence: u64) {
         let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == sequence) else {
             return;
@@ -144,7 +147,7 @@ impl<D: Disk> Log<D> {
         self.move_first_term();
         for segment in self.segments.drain(..nth) {
             let sequence = segment.header.sequence;
-            // One that cannot be removed now is tried again after the next sync, or at the next start.
+            // If the removal fails, retry after the next fsync or at the next startup.
             if self.files.remove(sequence).is_err() {
                 self.durability.dead.push((sequence, Position::ZERO));
             }
@@ -155,18 +158,18 @@ impl<D: Disk> Log<D> {
         }));
     }
 
-    /// How many of the oldest segments hold no record at or above `below` and no entry at or above `up_to`. Never the
-    /// last one.
+    /// Returns how many leading segments hold no record at or above `below` and no entry at or above `up_to`. Never
+    /// counts the last segment.
     fn deleted(&self, below: Offset, up_to: Index) -> usize {
         let goes = |segment: &crate::segment::Segment| segment.next_offset <= below && segment.up_to <= up_to;
         let count = self.segments.iter().take_while(|segment| goes(segment)).count();
         count.min(self.segments.len().saturating_sub(1))
     }
 
-    /// As [`Log::offset_at`], but of the records from `from` on.
+    /// Like [`Log::offset_at`], but ignores records below `from`.
     ///
     /// # Errors
-    /// If the log cannot be read.
+    /// Fails if the log cannot be read.
     pub fn offset_at_from(
         &self,
         timestamp: Timestamp,
@@ -174,7 +177,7 @@ impl<D: Disk> Log<D> {
         up_to: Offset,
     ) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         match self.offset_at(timestamp, up_to)? {
-            // What is deleted would be the answer. So times are not in order there, or just there: look at the rest.
+            // The match is a deleted record. Timestamps need not be ordered, so search the remaining records.
             Some((offset, _)) if offset < from => self.search(from, up_to, |header, records| {
                 let found = (header.max_timestamp >= timestamp)
                     .then(|| records().find(|(_, time)| *time >= timestamp))
@@ -185,10 +188,10 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// As [`Log::newest`], but of the records from `from` on.
+    /// Like [`Log::newest`], but ignores records below `from`.
     ///
     /// # Errors
-    /// If the log cannot be read.
+    /// Fails if the log cannot be read.
     pub fn newest_from(&self, from: Offset, up_to: Offset) -> Result<Option<(Offset, Timestamp)>, ReadError> {
         match self.newest(up_to)? {
             Some((offset, _)) if offset < from => {
@@ -209,11 +212,11 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// As [`Log::end_of_term`], and `None` also if what the term wrote ends below `from`. Replicas let go of whole segments, each
-    /// in its time: of what is deleted all say the same.
+    /// Like [`Log::end_of_term`], but also returns `None` if the term ends below `from`. Replicas remove segments at
+    /// different times, and must still give the same answer about deleted records.
     ///
     /// # Errors
-    /// If the log cannot be read.
+    /// Fails if the log cannot be read.
     pub fn end_of_term_from(
         &self,
         term: Term,
@@ -224,8 +227,8 @@ impl<D: Disk> Log<D> {
         Ok(found.filter(|(_, end)| *end >= from))
     }
 
-    /// Shows each batch with records from `from` on to `look`: its header, and a way to these records. Records that
-    /// cannot be read are passed over.
+    /// Calls `look` for each batch with records at or after `from`, passing its header and a function that decodes
+    /// those records. Unreadable records are skipped.
     fn search(
         &self,
         from: Offset,
@@ -236,7 +239,7 @@ impl<D: Disk> Log<D> {
         ) -> ControlFlow<OffsetAndTime>,
     ) -> Result<Option<OffsetAndTime>, ReadError> {
         let Some((nth, point)) = self.place_of(from.max(self.start.1))? else { return Ok(None) };
-        // One walk: an excerpt has few points to begin another from.
+        // Use a single cursor, because a read view has too few index points to restart from.
         let mut cursor = self.cursor_from(nth, point);
         cursor.ahead(SEARCH_BYTES);
         while let Some(step) = cursor.next_below(up_to)? {
@@ -264,5 +267,5 @@ fn records_from(batch: &Bytes, from: Offset) -> vec::IntoIter<OffsetAndTime> {
     records.filter(|(offset, _)| *offset >= from).collect::<Vec<_>>().into_iter()
 }
 
-/// How much is looked at at once.
+/// The read-ahead of a search.
 const SEARCH_BYTES: u64 = 1 << 20;

@@ -1,4 +1,4 @@
-//! Taking entries away at the end (truncation), or all of them (a new start). `trim` takes them away at the front.
+//! Truncates the end of a log, or resets it to a new start. `trim` removes entries at the front.
 
 use crate::disk::{Disk, is_shortage};
 use crate::error::AppendError;
@@ -9,33 +9,34 @@ use bytes::Bytes;
 use raftline_proto::ids::{EntryId, Index, Offset, Position};
 use std::io;
 
-/// A segment that there was no room for.
+/// A segment that a truncation or reset could not create, for lack of disk space or descriptors.
 pub(crate) struct Owed {
-    /// The segments in whose place it will stand.
+    /// The sequences of the segments that it will replace.
     pub(crate) dead: Vec<u64>,
-    /// Nothing of them reaches this position.
+    /// The position after all bytes written to those segments.
     pub(crate) written: Position,
-    /// Where the last entry of them ends.
+    /// The position after their last entry.
     pub(crate) end: Position,
-    /// Whether it begins a log.
+    /// Whether the segment starts a new log, after a reset.
     pub(crate) anew: bool,
 }
 
-/// Whether it may be tried again later.
+/// Returns whether the error is a lack of disk space or descriptors, and so may be retried.
 fn is_for_room(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::StorageFull || is_shortage(error)
 }
 
 impl<D: Disk> Log<D> {
-    /// Cuts the log so that `from` and all after it are gone: seals the last segment and opens a new one. Appended
-    /// bytes stay as they are; where the new segment begins, the old ones end. Without room for a new segment that is owed:
-    /// until there is some, a restart finds the log as it was.
+    /// Removes the entries from `from` onwards by sealing the last segment and opening a new one that supersedes its
+    /// tail. Written bytes do not change. Without disk space, the new segment stays pending, and a restart meanwhile
+    /// finds the old log.
     ///
     /// # Errors
-    /// The new segment could not be made, and not for want of room. The log is as it was, without what was buffered.
+    /// Fails if the new segment cannot be created for another reason. The log is unchanged, except that buffered
+    /// entries are lost.
     ///
     /// # Panics
-    /// If `from` was trimmed away or compacted: a bug of the caller, since only committed entries are.
+    /// If `from` was trimmed or compacted. Only committed entries are, so this is a bug in the caller.
     pub fn truncate(&mut self, from: Index) -> Result<(), AppendError> {
         assert!(
             from > self.start.0.index,
@@ -65,11 +66,11 @@ impl<D: Disk> Log<D> {
         let previous_index = Index(from.0 - 1);
         let term = self.term_at(previous_index).unwrap_or_default();
         let previous = EntryId::new(term, previous_index);
-        // Where the view of this segment will end; the log itself is changed only once the new segment is there.
+        // Compute the shortened view on a copy. The log changes only once the new segment exists.
         let mut shortened = self.segments[nth].clone();
         let file = self.files.get(shortened.header.sequence)?;
         recover::truncate(&mut shortened, &*file, from)?;
-        // A segment that the new one begins with loses all of its entries.
+        // If the truncation is at the segment's first entry, the segment is replaced entirely.
         let keep = if shortened.is_empty() { nth } else { nth + 1 };
         let end = shortened.end_position();
         match self.open_segment(keep, previous, shortened.next_offset) {
@@ -86,15 +87,16 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Throws everything away and begins anew after `previous`, with `offset` for the next record, and the membership in force there, as
-    /// its entry's payload had it; `None` if that is what the group began with. Without room for a new
-    /// segment that is owed: until there is some, a restart finds the old log.
+    /// Discards all entries and restarts the log after `previous`, with `offset` as the next record's offset.
+    /// `membership` is the encoded membership in force there, or `None` for the group's initial one. Without disk
+    /// space, the new segment stays pending, and a restart meanwhile finds the old log.
     ///
     /// # Errors
-    /// The new segment could not be made, and not for want of room. The log is as it was, without what was buffered.
+    /// Fails if the new segment cannot be created for another reason. The log is unchanged, except that buffered
+    /// entries are lost.
     ///
     /// # Panics
-    /// If the membership is larger than one of as many replicas as there may be.
+    /// If the membership exceeds the largest possible one.
     pub fn reset(
         &mut self,
         previous: EntryId,
@@ -117,7 +119,7 @@ impl<D: Disk> Log<D> {
         self.beginning = None;
         self.start = (previous, offset);
         self.terms.clear();
-        // Until the new segment is durable, a power cut brings the old log back: nothing is vouched for, not even
+        // Until the new segment is durable, a power cut restores the old log. So no entry counts as durable, not even
         // `previous`.
         self.durability.last = EntryId::ZERO;
         self.durability.marks.clear();
@@ -127,9 +129,8 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Only the first `keep` segments are left, and the one that goes on from there is to be made once there is room. The
-    /// others' files stay until then, so a restart finds them again: as if it had never been told to cut, which is right,
-    /// since nothing was vouched for since.
+    /// Keeps the first `keep` segments and postpones creating the next one. The other files stay until then, so a
+    /// restart undoes the truncation. That is safe, because nothing has been acknowledged since.
     fn owe(&mut self, keep: usize, anew: bool) {
         self.stop_filling();
         let (written, end) = (self.written_position(), self.end_position());
@@ -140,16 +141,16 @@ impl<D: Disk> Log<D> {
         self.sealed = true;
     }
 
-    /// Whether the log was cut or thrown away without room for the segment that goes on from there.
+    /// Returns whether a truncation or reset is still waiting for disk space for its new segment.
     #[must_use]
     pub fn owes_segment(&self) -> bool {
         self.owed.is_some()
     }
 
-    /// Makes the segment that is owed, if there is room now. The next write would, too.
+    /// Creates the pending segment, if any. The next write would also do so.
     ///
     /// # Errors
-    /// It could not be made.
+    /// Fails if the segment still cannot be created.
     pub fn pay(&mut self) -> io::Result<()> {
         match self.owed {
             Some(_) => self.open_segment(self.segments.len(), self.last(), self.next_offset()),
@@ -157,7 +158,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// The run of a term that began in what is gone begins with the first entry now.
+    /// Drops the trimmed terms, and moves the start of the first remaining term to the log's first entry.
     pub(crate) fn move_first_term(&mut self) {
         let first_index = self.start.0.index.next();
         let gone = self.terms.partition_point(|start| start.index <= first_index).saturating_sub(1);
@@ -167,7 +168,7 @@ impl<D: Disk> Log<D> {
         }
     }
 
-    /// Which segment holds an entry; `None` if the log does not.
+    /// Returns the position in `segments` of the segment that holds the entry, if any.
     pub(crate) fn segment_of(&self, index: Index) -> Option<usize> {
         let nth = self.segments.partition_point(|segment| segment.base_index() <= index).checked_sub(1)?;
         (index < self.segments[nth].up_to).then_some(nth)

@@ -1,4 +1,4 @@
-//! Entries on their way into the log: encoded, in order, not written yet.
+//! Buffers appended entries, in order, until the log writes them.
 
 use crate::index::batch_time_max;
 use crate::roll::is_too_late;
@@ -21,47 +21,48 @@ pub(crate) struct BufferedEntry {
     pub(crate) header: EntryHeader,
     pub(crate) time_max: Option<Timestamp>,
     place: EntryPlace,
-    /// The header's encoding, where it does not stand in front of the payload already.
+    /// The encoded header, unless the first part already starts with it.
     encoded_header: Option<[u8; HEADER_BYTES]>,
     parts: [Bytes; 2],
 }
 
-/// Where in a segment an entry may stand.
+/// A constraint on an entry's position within a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EntryPlace {
-    /// Anywhere.
+    /// Any position outside a snapshot's segment.
     Anywhere,
-    /// Before the segment's records: all that are below it may go because of it.
+    /// Before the segment's first record, because the entry may allow all earlier records to be deleted.
     BeforeRecords,
-    /// In a segment that holds nothing but a snapshot: what is below may go because of it, and it may be damaged without harm.
+    /// In a segment that holds only a snapshot. Earlier segments can then be deleted, and a corrupt snapshot can be
+    /// replaced.
     Snapshot {
-        /// Whether the segment begins with it.
+        /// Whether this is the snapshot's first part, which starts a new segment.
         begins: bool,
     },
 }
 
-/// The first buffered entries, to be written in one call.
+/// A prefix of the buffered entries that is written in one call.
 pub(crate) struct Run {
     pub(crate) count: usize,
     pub(crate) bytes: u64,
 }
 
 impl BufferedEntry {
-    /// In two parts that stand back to back.
+    /// Returns the payload as two consecutive parts.
     pub(crate) fn payload(&self) -> [&[u8]; 2] {
         let [first, second] = &self.parts;
         let first = if self.encoded_header.is_some() { &first[..] } else { &first[HEADER_BYTES..] };
         [first, second]
     }
 
-    /// A copy of the payload of a membership: the bytes may belong to a larger buffer.
+    /// Returns a copy of a membership entry's payload, so that it does not keep a larger buffer alive.
     pub(crate) fn membership(&self) -> Option<Bytes> {
         (self.header.kind == EntryKind::Membership).then(|| self.payload().concat().into())
     }
 }
 
 impl EntryPlace {
-    /// `payload` is the entry's, or the first part of it.
+    /// Returns the entry's constraint. `payload` may be just the first part of its payload.
     fn of(header: &EntryHeader, payload: &[u8]) -> Self {
         match header.kind {
             EntryKind::Command if Command::stands_before_records(payload, header.base_offset) => {
@@ -74,8 +75,8 @@ impl EntryPlace {
         }
     }
 
-    /// Whether the entry may stand where offsets are at `offset`, in a segment whose first record has `base_offset`, and which has
-    /// entries: those of a snapshot, or others.
+    /// Returns whether the entry may be appended at record offset `offset` to a non-empty segment that starts at
+    /// `base_offset`. `in_snapshot` says whether that segment holds a snapshot.
     pub(crate) fn allows(self, base_offset: Offset, offset: Offset, in_snapshot: bool) -> bool {
         match self {
             Self::Anywhere => !in_snapshot,
@@ -93,7 +94,7 @@ impl WriteBuffer {
         self.entries.push_back(BufferedEntry { header, time_max, place, encoded_header, parts: payload });
     }
 
-    /// `frame` is header and payload.
+    /// Buffers an entry that is already encoded. `frame` holds its header and payload.
     pub(crate) fn push_encoded(&mut self, header: EntryHeader, frame: Bytes) {
         let time_max = batch_time_max(header.kind, [&frame[HEADER_BYTES..], &[]]);
         let place = EntryPlace::of(&header, &frame[HEADER_BYTES..]);
@@ -101,18 +102,18 @@ impl WriteBuffer {
         self.entries.push_back(BufferedEntry { header, time_max, place, encoded_header: None, parts });
     }
 
-    /// The last buffered entry, and the offset after it.
+    /// Returns the last buffered entry and the offset after it.
     pub(crate) fn end(&self) -> Option<(EntryId, Offset)> {
         self.entries.back().map(|entry| (entry.header.id, entry.header.next_offset()))
     }
 
-    /// The size of the first buffered entry, its greatest timestamp, and where it may stand.
+    /// Returns the first buffered entry's size, maximum timestamp and placement constraint.
     pub(crate) fn first(&self) -> Option<(u64, Option<Timestamp>, EntryPlace)> {
         self.entries.front().map(|entry| (entry.header.entry_bytes(), entry.time_max, entry.place))
     }
 
-    /// As many of the first entries as fit into `bytes_max`, are not too late in a segment whose first time is
-    /// `time_first`, and may stand in one whose records begin at `base_offset`; at least one.
+    /// Returns the longest prefix, at least one entry, that fits in `bytes_max` and within `segment_ms` of
+    /// `time_first`, and may be placed in a segment that starts at `base_offset`.
     pub(crate) fn run(
         &self,
         bytes_max: u64,
@@ -137,12 +138,12 @@ impl WriteBuffer {
         run
     }
 
-    /// Whether the first buffered entry is one of a snapshot.
+    /// Returns whether the first buffered entry is part of a snapshot.
     pub(crate) fn begins_in_snapshot(&self) -> bool {
         matches!(self.entries.front().map(|entry| entry.place), Some(EntryPlace::Snapshot { .. }))
     }
 
-    /// The bytes of a run.
+    /// Returns the bytes of a run, for a vectored write.
     pub(crate) fn slices(&self, run: &Run) -> Vec<IoSlice<'_>> {
         let mut slices = Vec::with_capacity(run.count * 3);
         for entry in self.entries.iter().take(run.count) {
@@ -164,14 +165,14 @@ impl WriteBuffer {
         self.entries.is_empty()
     }
 
-    /// Drops the entries from `from` on.
+    /// Removes the buffered entries from `from` onwards.
     pub(crate) fn truncate(&mut self, from: Index) {
         while self.entries.back().is_some_and(|entry| entry.header.id.index >= from) {
             self.entries.pop_back();
         }
     }
 
-    /// Gives its memory back, too: most logs are idle.
+    /// Removes all entries and frees the buffer's memory, because most logs are idle.
     pub(crate) fn clear(&mut self) {
         self.entries = VecDeque::new();
     }

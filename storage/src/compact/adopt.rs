@@ -1,13 +1,13 @@
-//! Taking a job's segments into the log.
+//! Installs the output segments of a compaction in the log.
 //!
-//! Each gets the name of the first segment that it replaces. That renames a file and syncs a directory, so it is done on any
-//! thread ([`Placement::run`]); until it comes back the log reads on in the file that had the name before.
+//! Each output is renamed over the first segment that it replaces. The rename and the directory fsync run on any thread
+//! ([`Placement::run`]). Meanwhile the log keeps reading from the old file.
 //!
-//! They are taken in log order, and each has its name for good before the next one gets its own. Else a power cut could
-//! bring back what a tombstone has deleted:
-//! 1. segment 1 holds a key's value, segment 2 its tombstone, which is old enough to go;
-//! 2. both are replaced, and of the two names only the second survives the power cut;
-//! 3. the value is there, nothing says that it was deleted, and it is the key's last record for ever.
+//! Outputs are installed in log order, and each rename is durable before the next one starts. Otherwise a power cut
+//! could resurrect a deleted record:
+//! 1. Segment 1 holds a key's value, and segment 2 holds its expired tombstone.
+//! 2. Both are replaced, but only the second rename survives the power cut.
+//! 3. The value remains without its tombstone, and is the key's last record forever.
 
 use super::{Compacted, CompactionFacts, MadeSegment, Replaced, TempFiles};
 use crate::disk::{Disk, DiskFile};
@@ -19,33 +19,34 @@ use std::io::IoSlice;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-/// What to do with a segment that was made.
+/// Whether an output segment can still be installed.
 enum Fit {
-    /// It stands for segments of the log from the `nth` on.
+    /// The output replaces the log's segments from the `nth` onwards.
     Here { nth: usize },
-    /// What it stands for was trimmed away.
+    /// The segments that it replaces were trimmed.
     Trimmed,
-    /// The log has changed: neither this one nor any later one can be taken.
+    /// The log has changed, so neither this output nor any later one can be installed.
     No,
 }
 
-/// A segment that was made and is about to get its name. Run it on any thread, then give it back to [`Log::placed`].
+/// A job that renames one output segment into place. Run it on any thread, then return it to [`Log::placed`].
 pub struct Placement<D: Disk> {
     files: Arc<TempFiles<D>>,
     made: MadeSegment,
-    /// Open beforehand: once it has its name, a shortage of descriptors cannot undo that.
+    /// Opened in advance, so that a lack of descriptors cannot cause a failure after the rename.
     file: Arc<D::File>,
     path: PathBuf,
     name: PathBuf,
-    /// To be written first: the log was trimmed up to here since the job began.
+    /// A header to write first, because the log was trimmed to this segment after the job began.
     header: Option<SegmentHeader>,
 }
 
 impl<D: Disk> Placement<D> {
-    /// Gives the file its name, durably.
+    /// Renames the file into place, durably.
     ///
     /// # Errors
-    /// [`AdoptError::Io`]: it has none, and the log is whole. After [`AdoptError::SyncFailed`], stop the process.
+    /// After [`AdoptError::Io`], the file was not renamed and the log is intact. After [`AdoptError::SyncFailed`], stop
+    /// the process.
     pub fn run(&self) -> Result<(), AdoptError> {
         let TempFiles { disk, dir, .. } = &*self.files;
         let failed = |source| AdoptError::Io { file: self.path.clone(), source };
@@ -65,13 +66,14 @@ impl<D: Disk> Placement<D> {
 }
 
 impl<D: Disk> Log<D> {
-    /// The next of a finished job's segments to get its name; `None` if there is none that fits any more. If the log was
-    /// trimmed, truncated or begun anew since the job began, those fit that come before the first that does not.
+    /// Returns the job that installs the next output of `done`, or `None` if no remaining output can be installed. If
+    /// the log was trimmed, truncated or reset after the compaction began, installation stops at the first stale
+    /// output.
     ///
-    /// Until it comes back through [`Log::placed`] the log cannot be trimmed ([`Log::trim`] does nothing).
+    /// [`Log::trim`] does nothing until the job is returned through [`Log::placed`].
     ///
     /// # Errors
-    /// [`AdoptError::Io`] if the file that has the name now cannot be opened. Try again later.
+    /// [`AdoptError::Io`] if the old or the new file cannot be opened. Retry later.
     pub fn place_next(&mut self, done: &mut Compacted<D>) -> Result<Option<Placement<D>>, AdoptError> {
         while let Some((mut made, path)) = done.pieces.pop_front() {
             match self.fit(&made) {
@@ -106,10 +108,11 @@ impl<D: Disk> Log<D> {
         Ok(None)
     }
 
-    /// A segment has got its name: it stands in the log in place of those that it replaces.
+    /// Swaps a renamed output segment into the log in place of the segments that it replaces.
     ///
     /// # Errors
-    /// `result`, if that is one: then it does not. Nor if the file has to be cut and cannot be read: the next read finds damage then.
+    /// Returns the error in `result` without swapping. Also fails without swapping if the file must be truncated but
+    /// cannot be read, in which case the next read reports corruption.
     pub fn placed(
         &mut self,
         placement: Placement<D>,
@@ -120,8 +123,8 @@ impl<D: Disk> Log<D> {
         let Placement { mut made, file, name, .. } = placement;
         let kept = made.segment.header.sequence;
         let Some(nth) = self.segments.iter().position(|segment| segment.header.sequence == kept) else {
-            // The log began anew, or later, meanwhile. What had the name was removed then, perhaps: it is there again. It goes
-            // as the others went, once what took their place is durable.
+            // The log was reset or trimmed meanwhile, and the rename may have recreated a removed file. Remove it like
+            // the other dead segments, once their replacement is durable.
             let after = self.written_position();
             match &mut self.owed {
                 Some(owed) => owed.dead.push(kept),
@@ -129,7 +132,7 @@ impl<D: Disk> Log<D> {
             }
             return Ok(());
         };
-        // The last of them may have been cut meanwhile, behind the compaction point.
+        // The last replaced segment may have been truncated meanwhile, after the compaction point.
         let up_to = self.segments[nth + made.replaced.len() - 1].up_to;
         crate::recover::truncate(&mut made.segment, &*file, up_to)
             .map_err(|source| AdoptError::Io { file: name, source })?;
@@ -137,7 +140,7 @@ impl<D: Disk> Log<D> {
         let gone: Vec<u64> = others.filter(|sequence| *sequence != kept).collect();
         self.segments.splice(nth..nth + made.replaced.len(), [made.segment]);
         for sequence in gone {
-            // One that cannot be removed now is void all the same, and tried again after the next sync.
+            // A file that cannot be removed now is ignored anyway. Retry after the next fsync.
             if self.files.remove(sequence).is_err() {
                 self.durability.dead.push((sequence, Position::ZERO));
             }
@@ -145,10 +148,11 @@ impl<D: Disk> Log<D> {
         Ok(())
     }
 
-    /// Takes all of a finished job's segments that fit, on this thread. The facts say how far the log is compacted now.
+    /// Installs all usable outputs of a finished job on this thread, and returns how far the log is now compacted.
     ///
     /// # Errors
-    /// [`AdoptError::Io`]: a leading part may have been taken. After [`AdoptError::SyncFailed`], stop the process.
+    /// After [`AdoptError::Io`], some leading outputs may be installed. After [`AdoptError::SyncFailed`], stop the
+    /// process.
     pub fn adopt(&mut self, mut done: Compacted<D>) -> Result<CompactionFacts, AdoptError> {
         while let Some(placement) = self.place_next(&mut done)? {
             let result = placement.run();
@@ -165,7 +169,8 @@ impl<D: Disk> Log<D> {
         };
         let count = made.replaced.len();
         let now = self.segments[nth..].iter().take(count).map(Replaced::of);
-        // The segment that the log is about to begin with says so on the disk: it stays, or another takes its very place.
+        // A pending trim has marked a segment on disk as the log's start. Only an output with the same start may
+        // replace it.
         let begins_within = self.beginning.as_ref().is_some_and(|beginning| {
             beginning.sequence != sequence
                 && made.replaced.iter().any(|replaced| replaced.sequence == beginning.sequence)
@@ -173,7 +178,7 @@ impl<D: Disk> Log<D> {
         if begins_within {
             return Fit::No;
         }
-        // Something must follow: what stands in their place is never written on.
+        // Another segment must follow, because a compacted segment is never appended to.
         if now.eq(made.replaced.iter().copied()) && nth + count < self.segments.len() {
             Fit::Here { nth }
         } else {

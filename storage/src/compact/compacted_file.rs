@@ -1,4 +1,4 @@
-//! A segment being made: frames as they stand, batches written anew, gaps.
+//! Writes one compacted segment from unchanged frames, rewritten batches and gaps.
 
 use super::{MadeSegment, Piece, Replaced, TempFiles};
 use crate::disk::{Disk, DiskFile};
@@ -14,19 +14,19 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A file under way. Frames are gathered and written a mebibyte at a time.
+/// An output file in progress. Frames are buffered and written 1 MiB at a time.
 pub(super) struct CompactedFile<D: Disk> {
     file: Arc<D::File>,
     path: PathBuf,
-    /// Of the first piece, with what it will cover filled in at the end.
+    /// The header of the first input. The covered range is filled in at the end.
     header: SegmentHeader,
-    /// What stands behind that.
+    /// The membership block that follows the header.
     membership: Option<Bytes>,
     range: CompactedRange,
-    /// The dropped entries that come next in the file.
+    /// The run of dropped entries that has not been written yet.
     gap: Option<Gap>,
     buffer: Vec<u8>,
-    /// Where the buffer's bytes belong.
+    /// The file offset of the buffer's first byte.
     buffer_at: u64,
     index: SparseIndex,
     dirty: Dirty,
@@ -36,7 +36,7 @@ pub(super) struct CompactedFile<D: Disk> {
 const BUFFER_BYTES: usize = 1 << 20;
 
 impl<D: Disk> CompactedFile<D> {
-    /// A file that begins with what is left of `first`.
+    /// Creates an output that starts where `first` starts.
     pub(super) fn new(
         files: &TempFiles<D>,
         first: &Piece,
@@ -70,12 +70,12 @@ impl<D: Disk> CompactedFile<D> {
         })
     }
 
-    /// Where it is made.
+    /// Returns the temporary path.
     pub(super) fn path(&self) -> &Path {
         &self.path
     }
 
-    /// With the piece that comes now the log will be compacted through another point.
+    /// Records the new compaction point, which lies in the input that is added next.
     pub(super) fn set_clean(&mut self, through: Index, tombstones_before: Offset) {
         self.range.clean_through = through;
         self.range.tombstones_before = tombstones_before;
@@ -83,28 +83,28 @@ impl<D: Disk> CompactedFile<D> {
         self.dirty = Dirty { at: self.bytes(), time: None };
     }
 
-    /// The membership behind its header.
+    /// Returns the membership block that follows the header.
     pub(super) fn membership(&self) -> Option<Bytes> {
         self.membership.clone()
     }
 
-    /// How long the file is so far.
+    /// Returns the file's length so far, including buffered bytes.
     pub(super) fn bytes(&self) -> u64 {
         self.buffer_at + self.buffer.len() as u64
     }
 
-    /// The time of the first entry that has one.
+    /// Returns the timestamp of the first entry that has one.
     pub(super) fn time_first(&self) -> Option<Timestamp> {
         self.index.time_first()
     }
 
-    /// Adds a frame as it is.
+    /// Appends a frame unchanged.
     pub(super) fn keep(&mut self, frame: &Frame<'_>) -> io::Result<()> {
         let time_max = batch_time_max(frame.header.kind, [frame.payload(), &[]]);
         self.push(&frame.header, frame.bytes, &[], time_max)
     }
 
-    /// Adds an entry with another batch.
+    /// Appends an entry with a rewritten batch.
     pub(super) fn shrink(&mut self, header: &EntryHeader, batch: &Bytes) -> io::Result<()> {
         let payload_bytes = u32::try_from(batch.len()).map_err(io::Error::other)?;
         let header = EntryHeader { payload_bytes, ..*header };
@@ -112,7 +112,7 @@ impl<D: Disk> CompactedFile<D> {
         self.push(&header, &header.encode(&[batch]), batch, time_max)
     }
 
-    /// Drops the entries of a frame.
+    /// Replaces the entries of a frame with a gap.
     pub(super) fn drop_entries(&mut self, frame: &Frame<'_>) -> io::Result<()> {
         match &frame.gap {
             Some(gap) => gap.entries(gap.first().index).try_for_each(|header| self.drop_entry(&header)),
@@ -157,7 +157,7 @@ impl<D: Disk> CompactedFile<D> {
         Ok(())
     }
 
-    /// A piece has come to its end.
+    /// Extends the covered range to the end of the input `piece`.
     pub(super) fn end_piece(&mut self, piece: &Piece) {
         self.replaced.extend_from_slice(&piece.replaced);
         self.range.last_sequence = self.range.last_sequence.max(piece.header.last_sequence());
@@ -166,7 +166,7 @@ impl<D: Disk> CompactedFile<D> {
         self.range.end_position = piece.end_position;
     }
 
-    /// Writes what is left, the header, and syncs.
+    /// Writes the buffered frames and the header, and fsyncs the file.
     pub(super) fn finish(mut self) -> Result<(MadeSegment, PathBuf), (PathBuf, io::Error)> {
         let header = match self.finish_file() {
             Ok(header) => header,

@@ -1,4 +1,4 @@
-//! What becomes of an entry.
+//! Decides whether compaction keeps, rewrites or drops an entry.
 
 use super::CompactionRule;
 use super::keys::Keys;
@@ -9,48 +9,48 @@ use raftline_proto::batch::compact::{Left, emptied, rewritten};
 use raftline_proto::batch::{BatchView, Record};
 use raftline_proto::entry::{EntryHeader, EntryKind};
 
-/// The judge of one round.
+/// The inputs to those decisions for one pass.
 pub(super) struct Filter<'a> {
     pub(super) survey: &'a Survey,
     pub(super) keys: &'a Keys,
     pub(super) rule: &'a CompactionRule,
 }
 
-/// What becomes of an entry.
+/// The decision for one entry.
 #[derive(Debug)]
 pub(super) enum Fate {
-    /// It stays as it is.
+    /// The entry is kept unchanged.
     Stays,
-    /// It stays with this batch.
+    /// The entry is kept with this smaller batch.
     Shrinks(Bytes),
-    /// It goes into a gap.
+    /// The entry is replaced by a gap.
     Goes,
 }
 
-/// A stored batch, as far as it can be read.
+/// A stored batch, decoded if possible.
 pub(super) enum Batch {
     Readable(BatchView),
-    /// A client may send packed records that nobody can unpack, and the broker does not look. They stay for ever, the
-    /// same on every replica.
+    /// A client may send compressed records that cannot be decompressed, and the broker does not check. Every replica
+    /// keeps such a batch unchanged.
     Opaque,
 }
 
-/// Opens a batch of a frame whose checksum was verified.
+/// Decodes the batch of a frame whose checksum was verified.
 pub(super) fn opened(payload: &[u8]) -> Batch {
     BatchView::open(&Bytes::copy_from_slice(payload)).map_or(Batch::Opaque, Batch::Readable)
 }
 
 impl Filter<'_> {
-    /// Judges a frame.
+    /// Decides the fate of a frame in this pass.
     pub(super) fn judge(&self, frame: &Frame<'_>) -> Fate {
         if frame.header.id.index > self.rule.through {
             return Fate::Stays;
         }
         match frame.header.kind {
-            // Raft finds the memberships in the log.
+            // Raft needs the membership entries in the log.
             EntryKind::Membership | EntryKind::Metadata | EntryKind::Snapshot => Fate::Stays,
-            // What commands say is said again above `through`: by the compaction's own command, and by the snapshot of the
-            // producers in front of it.
+            // Commands are superseded above `through`, by the compaction's own command and the producer snapshot before
+            // it.
             EntryKind::NoOp | EntryKind::Command | EntryKind::Gap => Fate::Goes,
             EntryKind::Data => self.judge_batch(frame),
         }
@@ -64,14 +64,14 @@ impl Filter<'_> {
             Ok(Left::Nothing) if !self.is_last(&frame.header) => Fate::Goes,
             Ok(Left::Nothing) => {
                 let empty = emptied(view.header());
-                // One that was emptied before comes out the same.
+                // A batch that was already emptied is unchanged.
                 if empty == frame.payload() { Fate::Stays } else { Fate::Shrinks(empty) }
             }
         }
     }
 
     fn keeps(&self, record: &Record<'_>) -> bool {
-        // A record without a key is not any key's last one.
+        // A record without a key is never superseded.
         let Some(key) = record.key else { return true };
         let hash = self.survey.hashes.of(key);
         if !self.keys.covers(hash) {
@@ -82,7 +82,7 @@ impl Filter<'_> {
         is_last && !is_old_tombstone
     }
 
-    /// Whether a batch has to stay though it has no records: the last of all, by which readers find the end.
+    /// Returns whether this is the last batch, which is kept even if empty so that consumers reach the end.
     fn is_last(&self, header: &EntryHeader) -> bool {
         self.survey.last_batch == Some(header.id.index)
     }

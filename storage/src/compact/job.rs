@@ -1,7 +1,7 @@
-//! The slow work: survey, then one round for each share of the keys, in which every piece is rewritten or left.
+//! Runs a compaction job: a survey, then one pass per share of the key hashes. A pass rewrites or skips each segment.
 //!
-//! Memory: the table of keys (by its bound), the largest batch twice, packed and unpacked, a mebibyte to be written, and
-//! 48 bytes for each 16 KiB of what is made.
+//! The job's memory is the key table, the largest batch twice (compressed and decompressed), a 1 MiB write buffer, and
+//! 48 bytes per 16 KiB of output.
 
 use super::compacted_file::CompactedFile;
 use super::filter::{Fate, Filter};
@@ -22,10 +22,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 impl<D: Disk> Compaction<D> {
-    /// Reads, writes and syncs. The log goes on meanwhile.
+    /// Reads the inputs, and writes and fsyncs the outputs. The log stays usable meanwhile.
     ///
     /// # Errors
-    /// The job's files are gone then, and the log is as it was.
+    /// On any error, the job's files are removed and the log is unchanged.
     pub fn run(self) -> Result<Compacted<D>, CompactionError> {
         let Self { files, options, rule, before, mut pieces, cancelled } = self;
         let reading = Reading { disk: &files.disk, cancelled: &cancelled };
@@ -52,14 +52,14 @@ impl<D: Disk> Compaction<D> {
     }
 }
 
-/// Reads pieces frame by frame.
+/// Reads input segments frame by frame.
 pub(super) struct Reading<'a, D: Disk> {
     disk: &'a D,
     cancelled: &'a AtomicBool,
 }
 
 impl<D: Disk> Reading<'_, D> {
-    /// Shows each frame of a piece to `visit`, verified, until it has seen enough.
+    /// Calls `visit` with each verified frame of `piece`, until it breaks.
     pub(super) fn each(
         &self,
         piece: &Piece,
@@ -67,7 +67,7 @@ impl<D: Disk> Reading<'_, D> {
     ) -> Result<(), CompactionError> {
         let failed = |source| CompactionError::Io { file: piece.file.clone(), source };
         let file = match self.disk.open(&piece.file) {
-            // Retention has removed it.
+            // Retention has removed the segment.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(piece.changed()),
             file => file.map_err(failed)?,
         };
@@ -100,7 +100,7 @@ impl<D: Disk> Reading<'_, D> {
     }
 }
 
-/// One pass over all pieces, for one share of the keys.
+/// One pass over all inputs, for one share of the keys.
 struct Pass<'a, D: Disk> {
     reading: &'a Reading<'a, D>,
     files: &'a TempFiles<D>,
@@ -142,16 +142,16 @@ impl<D: Disk> Pass<'_, D> {
         Ok(done)
     }
 
-    /// Whether what is left of a piece may go behind `bytes` that are there: within the bounds of a segment, by the size
-    /// that it has yet. Retention deletes whole segments, so their span of time is kept, too.
+    /// Returns whether `piece` may be merged into an output of `bytes`, judged by its size before compaction. The
+    /// segment's time limit also applies, because retention deletes whole segments.
     fn joins(&self, bytes: u64, time_first: Option<Timestamp>, piece: &Piece) -> bool {
         bytes + piece.end <= self.options.segment_bytes
             && !is_too_late(time_first, piece.time_max, self.options.segment_ms)
     }
 
-    /// Whether a piece is best left as it is: nothing of it goes, and it is of a good size.
+    /// Returns whether `piece` needs no rewrite: it loses no record, and is not worth merging.
     fn stays(&self, piece: &Piece, next: Option<&Piece>) -> Result<bool, CompactionError> {
-        // The header of the last one says how far the log is compacted.
+        // The last input is always rewritten, because its header records the compaction point.
         if piece.holds(self.rule.through) && piece.made.is_none() {
             return Ok(false);
         }
@@ -164,7 +164,8 @@ impl<D: Disk> Pass<'_, D> {
         self.reading.each(piece, |frame| {
             match (self.filter.judge(frame), &frame.gap) {
                 (Fate::Stays, _) => before = None,
-                // A gap of one entry came from a leader. It takes as much room as a long one.
+                // Adjacent single-entry gaps, as sent by a leader, are worth merging: each is about as large as a long
+                // gap.
                 (Fate::Goes, Some(gap)) => {
                     let is_one = frame.header.payload_bytes == 0;
                     stays = !(is_one && before.as_mut().is_some_and(|before| before.take(&frame.header)));

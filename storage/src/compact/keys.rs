@@ -1,25 +1,25 @@
-//! The last offset of each key, in bounded memory.
+//! A table of each key's last offset, in bounded memory.
 //!
-//! Keys are told apart by 128 bits of hash, so that their sizes do not count: two SipHashes of 64 bits, keyed by chance
-//! for each job. So nobody who chooses keys can find two that are taken for one, of which compaction would lose the
-//! older. The keys of the hashes never reach the disk, and the outcome does not depend on them.
+//! Keys are identified by a 128-bit hash, so their size does not matter. The hash is two 64-bit SipHashes with random
+//! seeds for each job. A producer therefore cannot construct colliding keys, of which compaction would lose the older.
+//! The seeds never reach the disk, and the result does not depend on them.
 //!
-//! Where the keys do not fit, the table holds a share of them: those with the lowest hashes. It gives up the upper half
-//! of its share as often as it must.
+//! If the keys do not fit, the table covers only a share of them: a range of the lowest hashes. It drops the upper half
+//! of that range as often as necessary.
 
 use raftline_proto::ids::Offset;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher;
 
-/// Makes hashes of keys.
+/// Computes the 128-bit hashes of record keys.
 pub(crate) struct Hashes(RandomState, RandomState);
 
-/// A key's hash; the first half says which share it belongs to.
+/// A key's hash. The first half selects its share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Hash(u64, u64);
 
 impl Hashes {
-    /// Keyed by chance.
+    /// Creates a hasher with random seeds.
     pub(crate) fn new() -> Self {
         Self(RandomState::new(), RandomState::new())
     }
@@ -31,11 +31,11 @@ impl Hashes {
 
 /// The last offset of each key whose hash is in the share.
 pub(crate) struct Keys {
-    /// An open-addressed table, a power of two long. Invariant: a quarter is free.
+    /// An open-addressing table whose length is a power of two. Invariant: at least a quarter is free.
     slots: Vec<KeySlot>,
     used: usize,
     bytes_max: u64,
-    /// The share, by the first half of the hash, both ends in it.
+    /// The share: the inclusive range of the hashes' first halves.
     first: u64,
     last: u64,
 }
@@ -43,32 +43,32 @@ pub(crate) struct Keys {
 #[derive(Clone, Copy)]
 struct KeySlot {
     hash: Hash,
-    /// `None` where the slot is free.
+    /// `None` if the slot is free.
     offset: Option<Offset>,
 }
 
 const FREE: KeySlot = KeySlot { hash: Hash(0, 0), offset: None };
 
-/// So many slots are there whatever the bound.
+/// The minimum table size, which applies whatever the memory limit.
 const SLOTS_MIN: usize = 8;
 
 impl Keys {
-    /// For the keys with hashes from `first` on, as many as fit.
+    /// Creates a table for as many hashes from `first` upwards as fit in `bytes_max`.
     pub(crate) fn from(first: u64, bytes_max: u64) -> Self {
         Self { slots: vec![FREE; SLOTS_MIN], used: 0, bytes_max, first, last: u64::MAX }
     }
 
-    /// The first hash beyond the share; `None` if there is none.
+    /// Returns the first hash after this share, or `None` if this is the last share.
     pub(crate) fn next_share(&self) -> Option<u64> {
         self.last.checked_add(1)
     }
 
-    /// Whether the table knows all there is to know of this key.
+    /// Returns whether the hash is in this table's share.
     pub(crate) fn covers(&self, hash: Hash) -> bool {
         (self.first..=self.last).contains(&hash.0)
     }
 
-    /// Takes note of a record. They come in order of their offsets.
+    /// Records a key's offset. Records must be added in offset order.
     pub(crate) fn note(&mut self, hash: Hash, offset: Offset) {
         if !self.covers(hash) {
             return;
@@ -84,15 +84,15 @@ impl Keys {
         self.slots[at] = KeySlot { hash, offset: Some(offset) };
     }
 
-    /// The last offset noted of a key; `None` if there is none, or the key is not in the share.
+    /// Returns the key's last recorded offset, or `None` if there is none or the key is outside the share.
     pub(crate) fn last_of(&self, hash: Hash) -> Option<Offset> {
         self.slots[self.find(hash)].offset
     }
 
-    /// The slot of a key, or the free one where it belongs.
+    /// Returns the key's slot, or the free slot where it belongs.
     fn find(&self, hash: Hash) -> usize {
         let mask = self.slots.len() - 1;
-        // The second half, since the first ones of a share are alike.
+        // Use the second half, because the first halves within a share are similar.
         let mut at = usize::try_from(hash.1 & mask as u64).unwrap_or(0);
         while self.slots[at].offset.is_some() && self.slots[at].hash != hash {
             at = (at + 1) & mask;
@@ -102,9 +102,9 @@ impl Keys {
 
     fn make_room(&mut self) {
         let doubled = self.slots.len() * 2;
-        // Both tables are there while one is made from the other, and it may have to be made anew at the same size.
+        // A rebuild holds two tables at once, and the doubled table may later be rebuilt at the same size.
         let bytes = (2 * doubled * size_of::<KeySlot>()) as u64;
-        // A share of one hash cannot be halved; so many keys of equal halves do not exist.
+        // A share of one hash cannot be halved. In practice, no table fills with keys that have equal first halves.
         if bytes <= self.bytes_max || self.first == self.last {
             self.rebuild(doubled);
         } else {
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
     use std::collections::BTreeMap;
 
-    /// What [`Keys`] finds over all shares.
+    /// Returns the last offsets that [`Keys`] finds over all shares, and the number of shares.
     fn all_shares(records: &[(u64, Offset)], bytes_max: u64) -> (BTreeMap<u64, Offset>, u32) {
         let hashes = Hashes::new();
         let mut found = BTreeMap::new();

@@ -1,7 +1,7 @@
-//! What has to be known of the log before any entry can be judged: each key's last offset, and the last batch of all.
+//! Collects the facts needed before any entry can be dropped: each key's last offset, and the last batch.
 //!
-//! Keys are looked for in the part that was not compacted before: the rest has each key once at most, so that its
-//! records are last unless the part above says otherwise.
+//! Only the uncompacted part is scanned for keys. The compacted part has each key at most once, so its records are the
+//! latest unless the uncompacted part supersedes them.
 
 use super::filter::{Batch, opened};
 use super::job::Reading;
@@ -14,7 +14,7 @@ use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{Index, Offset};
 use std::ops::ControlFlow;
 
-/// What is known of all entries at or below the compaction point.
+/// The facts about the entries up to the compaction point that all passes share.
 pub(super) struct Survey {
     pub(super) hashes: Hashes,
     /// The last data entry.
@@ -22,7 +22,7 @@ pub(super) struct Survey {
 }
 
 impl Survey {
-    /// Looks for the last batch: in the last piece that has one.
+    /// Finds the last batch, searching the inputs backwards.
     pub(super) fn of<D: Disk>(
         reading: &Reading<'_, D>,
         pieces: &[Piece],
@@ -44,8 +44,7 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Takes note of the keys with hashes from `first` on, as many as memory has room for, of the entries after
-    /// `clean_through`.
+    /// Builds the key table from the entries after `clean_through`, for as many hashes from `first` upwards as fit.
     pub(super) fn keys<D: Disk>(
         &self,
         reading: &Reading<'_, D>,
@@ -69,8 +68,8 @@ impl Survey {
         }
         Ok(keys)
     }
-    /// The keys of a batch's records. None, if any of the records cannot be read: then none of them is dropped (see
-    /// `filter`), so none may take another's place either.
+    /// Collects the key hashes of a batch, or none if any record is unreadable. `filter` keeps such a batch whole, so
+    /// its records must not supersede others either.
     fn hash_keys(&self, frame: &Frame<'_>, into: &mut Vec<(Hash, Offset)>) {
         let Batch::Readable(view) = opened(frame.payload()) else { return };
         for record in view.records() {

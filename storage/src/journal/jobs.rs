@@ -1,4 +1,4 @@
-//! What the journal has other threads do: the write of a round, a checkpoint, and making the file.
+//! The journal's work for other threads: a round's write, a checkpoint, and creating the file.
 
 use super::layout::{LapHeader, Redo};
 use super::path;
@@ -13,10 +13,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub struct JournalWrite<D: Disk> {
     file: Arc<D::File>,
     lap: LapHeader,
-    /// Where it begins in the lap.
+    /// The offset of this write within the lap.
     at: u64,
     records: Vec<Redo>,
-    /// The files that have the same bytes.
+    /// The segment file of each record.
     segments: Vec<Arc<D::File>>,
     is_refused: Arc<AtomicBool>,
 }
@@ -40,16 +40,17 @@ impl<D: Disk> JournalWrite<D> {
         self.records.iter().map(Redo::record_bytes).sum()
     }
 
-    /// How many logs it makes durable.
+    /// Returns the number of logs that this write makes durable.
     #[must_use]
     pub fn logs(&self) -> usize {
         self.records.len()
     }
 
-    /// One write and one sync. If the disk refuses the write, as a full one may that copies on write, the segments are synced instead.
+    /// Writes the records and fsyncs the journal. If the write fails, as it may on a full copy-on-write file system,
+    /// fsyncs the segments instead.
     ///
     /// # Errors
-    /// A failed sync. Never try again: stop the process.
+    /// An fsync failed. Never retry: stop the process.
     pub fn run(&self) -> io::Result<()> {
         let mut bytes = Vec::with_capacity(usize::try_from(self.bytes()).unwrap_or_default());
         self.records.iter().for_each(|redo| redo.encode(self.lap.lap, self.at, &mut bytes));
@@ -62,7 +63,8 @@ impl<D: Disk> JournalWrite<D> {
         }
     }
 
-    /// Has the segments written bit by bit. A checkpoint that found a whole lap to write would hold up the rounds beside it.
+    /// Starts write-back of the segments gradually. A checkpoint with a whole lap to write would delay concurrent
+    /// rounds.
     fn write_behind(&self) {
         let is_due = |redo: &Redo| redo.at / WRITE_BEHIND_BYTES != redo.end() / WRITE_BEHIND_BYTES;
         let due = self.records.iter().zip(&self.segments).filter(|(redo, _)| is_due(redo));
@@ -70,13 +72,13 @@ impl<D: Disk> JournalWrite<D> {
     }
 }
 
-/// A segment goes to the disk whenever it has grown by so much,
+/// A segment's write-back starts each time it grows by this much.
 const WRITE_BEHIND_BYTES: u64 = 128 << 10;
 
-/// but only so many in one round, whose acknowledgements wait until that is begun.
+/// The most write-backs that one round starts, because its acknowledgements wait for these calls.
 const WRITE_BEHIND_FILES_MAX: usize = 4;
 
-/// Work that waits for the disk. Run it on any thread, and give what comes of it to [`super::SharedJournal::done`].
+/// Journal work that blocks on the disk. Run it on any thread, and pass the result to [`super::SharedJournal::done`].
 pub struct JournalJob<D: Disk> {
     pub(super) disk: D,
     pub(super) task: JournalTask<D>,
@@ -87,7 +89,7 @@ pub(super) enum JournalTask<D: Disk> {
     Checkpoint { file: Arc<D::File>, segments: Vec<Arc<D::File>>, next: LapHeader },
 }
 
-/// What became of a [`JournalJob`].
+/// The result of a [`JournalJob`].
 pub struct JournalJobDone<D: Disk>(pub(super) io::Result<JobOutcome<D>>);
 
 pub(super) enum JobOutcome<D: Disk> {
@@ -98,7 +100,7 @@ pub(super) enum JobOutcome<D: Disk> {
 }
 
 impl<D: Disk> JournalJob<D> {
-    /// Does it.
+    /// Creates the file or performs the checkpoint.
     #[must_use]
     pub fn run(self) -> JournalJobDone<D> {
         JournalJobDone(match self.task {
@@ -110,7 +112,8 @@ impl<D: Disk> JournalJob<D> {
     }
 }
 
-/// The next lap's header voids the records of this one, so it is not even written before their segments are durable.
+/// Fsyncs a lap's segments and then writes the next lap's header. The order matters, because that header invalidates
+/// the records.
 fn checkpoint<D: Disk>(
     disk: &D,
     file: &D::File,
@@ -125,7 +128,8 @@ fn checkpoint<D: Disk>(
     Ok(JobOutcome::Renewed(next))
 }
 
-/// The file gets its name once it is whole. Whatever is refused before that, logs go on without it.
+/// Creates the journal under a temporary name and renames it once complete. If that is not possible, logs continue
+/// without it.
 fn make<D: Disk>(disk: &D, dir: &Path, headers: [LapHeader; 2]) -> io::Result<JobOutcome<D>> {
     let (aside, len) = (aside(dir), headers[0].file_bytes());
     let refused = || {
@@ -150,17 +154,17 @@ fn make<D: Disk>(disk: &D, dir: &Path, headers: [LapHeader; 2]) -> io::Result<Jo
         return refused();
     }
     disk.sync_dir(dir)?;
-    // Opened anew it has its own name in errors.
+    // Reopen the file so that errors show its final name.
     Ok(JobOutcome::Made(disk.open(&path(dir)).unwrap_or(file), headers))
 }
 
-/// The name of a journal that is being made.
+/// Returns the temporary path of a journal that is being created.
 pub(super) fn aside(dir: &Path) -> PathBuf {
     dir.join("journal.new")
 }
 
-/// A journal takes no more than this part of what is free: records need the room more.
+/// The journal may take at most the free space divided by this, because records need the space more.
 const FREE_TIMES: u64 = 16;
 
-/// The syncs of logs wait behind so many zeros at most.
+/// The zero-fill chunk size, which bounds how long the logs' fsyncs are delayed.
 const FILL_BYTES: usize = 1 << 20;

@@ -1,4 +1,4 @@
-//! The journal's bytes, as `FORMAT.md` has them, and what a reader makes of them.
+//! Encodes and reads the journal file, as specified in `FORMAT.md`.
 
 use crate::disk::{Disk, DiskFile, is_bad_sector};
 use crate::recover::{Reader, scan_entries};
@@ -11,43 +11,43 @@ use std::path::{Path, PathBuf};
 const MAGIC: u32 = 0x4c4e_4a52;
 const VERSION: u16 = 1;
 const HEADER_BYTES: usize = 64;
-/// Each header has a page to itself, and the laps follow.
+/// Each header has its own page, and the laps follow.
 const HEADER_PAGE_BYTES: u64 = PAGE_BYTES as u64;
 const PAGE_BYTES: usize = 4096;
 const READ_BYTES: u64 = 256 << 10;
 const LAP_BYTES_MAX: u64 = 1 << 30;
 const RECORD_HEAD_BYTES: usize = 56;
-/// Records begin at multiples of this.
+/// Records start at multiples of this.
 const ALIGN: usize = 8;
-/// So far behind the last sound record another one is looked for: the largest one, and many lost pages.
+/// How far past the last valid record the reader searches for another. Covers the largest record and many lost pages.
 const GAP_BYTES_MAX: u64 = 1 << 20;
 
-/// Which records of one half of the file count.
+/// The header that determines which records in one half of the file are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LapHeader {
-    /// 0 or 1.
+    /// The half of the file: 0 or 1.
     pub(super) half: usize,
-    /// Those that name this number. It is drawn by chance: old laps stay readable, and had it been counted, a producer could put
-    /// into a batch what a later lap takes for a record.
+    /// The number that valid records carry. It is random because old laps stay readable: with a counter, a producer
+    /// could embed bytes in a batch that a later lap takes for a record.
     pub(super) lap: u64,
-    /// The size of either half.
+    /// The size of each half.
     pub(super) bytes: u64,
-    /// The data directory that it was written in.
+    /// The incarnation of the data directory that wrote the journal.
     pub(super) owner: Incarnation,
 }
 
 impl LapHeader {
-    /// Those of a new file.
+    /// Returns both headers of a new file.
     pub(super) fn first(bytes: u64, owner: Incarnation) -> [Self; 2] {
         [0, 1].map(|half| Self { half, lap: 0, bytes, owner }.renewed())
     }
 
-    /// That of the next lap in the same half.
+    /// Returns the header of the next lap in the same half.
     pub(super) fn renewed(self) -> Self {
         Self { lap: RandomState::new().hash_one(self.lap) | 1, ..self }
     }
 
-    /// Where its half begins in the file.
+    /// Returns the file offset where this half starts.
     pub(super) const fn records_at(self) -> u64 {
         2 * HEADER_PAGE_BYTES + self.half as u64 * self.bytes
     }
@@ -69,7 +69,7 @@ impl LapHeader {
         file.write_at(&[IoSlice::new(&bytes)], self.half as u64 * HEADER_PAGE_BYTES)
     }
 
-    /// `None` if it is not as it was written.
+    /// Reads the header of `half`. Returns `None` if it is corrupt.
     fn read(file: &impl DiskFile, half: usize, path: &Path) -> io::Result<Option<Self>> {
         let mut bytes = [0; HEADER_BYTES];
         let is_read = unless_lost(file.read_at(&mut bytes, half as u64 * HEADER_PAGE_BYTES))?.is_some();
@@ -94,46 +94,47 @@ impl LapHeader {
     }
 }
 
-/// Bytes that were appended to a segment: a record of the journal.
+/// A journal record: a copy of bytes that were appended to a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redo {
-    /// Whose log it is.
+    /// The group that owns the segment.
     pub group: GroupId,
-    /// The segment's sequence,
+    /// The segment's sequence number.
     pub sequence: u64,
-    /// and where it begins in the log.
+    /// The segment's base position in the log.
     pub base_position: Position,
-    /// Where the bytes stand in its file.
+    /// The offset of the bytes in the segment file.
     pub at: u64,
-    /// Whole entries.
+    /// One or more complete entries.
     pub bytes: Vec<u8>,
 }
 
 impl Redo {
-    /// Where they end in the file.
+    /// Returns the file offset after the bytes.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.at + self.bytes.len() as u64
     }
 
-    /// The segment's file in a data directory.
+    /// Returns the path of the record's segment in `data_dir`.
     pub(super) fn path(&self, data_dir: &Path) -> PathBuf {
         crate::log_dir(data_dir, self.group).join(file_name(self.sequence))
     }
 
-    /// Whether the file that has this header is the one that was written to. A compacted one has its name, and has all of it durably.
+    /// Returns whether `header` is that of the segment that was written to. A compacted segment may have taken its
+    /// name, but already holds the data durably.
     fn belongs_to(&self, header: &SegmentHeader) -> bool {
         header.compacted.is_none()
             && (header.group, header.sequence, header.base_position)
                 == (self.group, self.sequence, self.base_position)
     }
 
-    /// What it takes in the journal.
+    /// Returns the record's size in the journal, including padding.
     pub(super) fn record_bytes(&self) -> u64 {
         (RECORD_HEAD_BYTES + self.bytes.len()).next_multiple_of(ALIGN) as u64
     }
 
-    /// Appends the record. All of its lap below `synced` is durable.
+    /// Appends the encoded record. `synced` is the offset below which its lap is already durable.
     pub(super) fn encode(&self, lap: u64, synced: u64, into: &mut Vec<u8>) {
         let start = into.len();
         into.extend_from_slice(&[0; 4]);
@@ -147,7 +148,7 @@ impl Redo {
         into.resize(into.len().next_multiple_of(ALIGN), 0);
     }
 
-    /// The record in these bytes, if it is sound, and how far its lap was synced before it.
+    /// Decodes a record and its `synced` offset. Returns `None` if it is corrupt.
     fn decode(record: &[u8]) -> Option<(Self, u64)> {
         let is_sound = u32_at(record, 0) == crc32(&record[4..]) && u64_at(record, 48) <= POSITION_MAX;
         is_sound.then(|| {
@@ -163,19 +164,19 @@ impl Redo {
     }
 }
 
-/// What a journal holds.
+/// The headers and records read from a journal file.
 #[derive(Default)]
 pub(super) struct JournalContent {
-    /// `None` if it is damaged: a header, its length, or a record that had been synced.
+    /// `None` if a header, the file's length or an fsynced record is corrupt.
     pub(super) headers: Option<[LapHeader; 2]>,
-    /// All that are sound.
+    /// All valid records of both laps.
     pub(super) records: Vec<Redo>,
-    /// Whether any record is not: as a rule, of a write that was not done.
+    /// Whether any record is invalid, usually because of an incomplete write.
     pub(super) is_torn: bool,
 }
 
 impl JournalContent {
-    /// With an `owner`, another one's journal is an error.
+    /// Reads both laps. Fails if `owner` is given and the journal belongs to another data directory.
     pub(super) fn read(file: &impl DiskFile, path: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
         let (len, mut content, mut sound) = (file.len()?, Self::default(), Vec::new());
         for half in 0..2 {
@@ -192,7 +193,8 @@ impl JournalContent {
         Ok(Self { headers: sound.try_into().ok(), ..content })
     }
 
-    /// Takes the sound records of a lap, those behind a bad one too: they are of other logs. Says whether nothing is missing but of the last round.
+    /// Collects a lap's valid records, including those after an invalid one, which belong to other logs. Returns
+    /// whether any missing records are from the last round only.
     fn read_lap(&mut self, file: &impl DiskFile, header: LapHeader) -> io::Result<bool> {
         let mut half = HalfReader { file, header, bytes: Vec::new(), is_readable: true };
         let (mut at, mut sound_end, mut first_gap, mut is_whole) = (0, 0, None, true);
@@ -218,7 +220,7 @@ impl JournalContent {
     }
 }
 
-/// Reads one half of the file as far as it is asked for. A page that is lost reads as zeros.
+/// Reads one half of the file on demand. An unreadable page reads as zeros.
 struct HalfReader<'f, F> {
     file: &'f F,
     header: LapHeader,
@@ -227,16 +229,16 @@ struct HalfReader<'f, F> {
 }
 
 impl<F: DiskFile> HalfReader<'_, F> {
-    /// Where the next record may begin, as far as can be told from what was read.
+    /// Returns the next offset at which a record could start, judging by the bytes read so far.
     fn candidate_after(&self, at: u64) -> u64 {
-        // The lap's number is a record's second word.
+        // The lap number is a record's second word.
         let (words, _) = self.bytes.as_chunks::<ALIGN>();
         let later = words.iter().skip(usize::try_from(at).unwrap_or(usize::MAX) / ALIGN + 2);
         let others = later.take_while(|word| u64::from_le_bytes(**word) != self.header.lap).count();
         at + ((1 + others) * ALIGN) as u64
     }
 
-    /// `None` past the end of the half.
+    /// Returns `count` bytes at `at`, or `None` past the end of the half.
     fn bytes(&mut self, at: u64, count: u64) -> io::Result<Option<&[u8]>> {
         let place = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         let (read, up_to) = (self.bytes.len() as u64, at + count);
@@ -254,8 +256,8 @@ impl<F: DiskFile> HalfReader<'_, F> {
     }
 }
 
-/// Whether these records are of that file. Those of an old journal that was put back may name a log that has been made anew since: so
-/// none may change a byte of a sound entry.
+/// Returns whether these records belong to this segment file. A restored old journal may refer to a log that has since
+/// been recreated, so no record may change a byte of a valid entry.
 pub(super) fn are_of<F: DiskFile>(records: &[Redo], file: &F, header: SegmentHeader) -> io::Result<bool> {
     if !records.iter().all(|redo| redo.belongs_to(&header)) {
         return Ok(false);
@@ -264,7 +266,7 @@ pub(super) fn are_of<F: DiskFile>(records: &[Redo], file: &F, header: SegmentHea
     for redo in records.iter().filter(|redo| redo.at < len) {
         let mut there = vec![0; usize::try_from(redo.end().min(len) - redo.at).map_err(io::Error::other)?];
         unless_lost(file.read_at(&mut there, redo.at))?;
-        // Zeros are what a write that did not reach the disk leaves.
+        // Zeros are not a conflict: a write that never reached the disk leaves them.
         let change = there.iter().zip(&redo.bytes).position(|(there, byte)| *there != 0 && there != byte);
         first_change = first_change.into_iter().chain(change.map(|nth| redo.at + nth as u64)).min();
     }
@@ -273,7 +275,7 @@ pub(super) fn are_of<F: DiskFile>(records: &[Redo], file: &F, header: SegmentHea
     Ok(sound.is_some_and(|sound| sound.end <= at))
 }
 
-/// A segment's file with its header, if that is sound. `None` if there is no such file.
+/// Opens a segment file and decodes its header if that is valid. Returns `None` if the file is missing.
 pub(super) fn open_segment<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<FoundSegment<D>>> {
     let Some(file) = unless_lost(disk.open(path))? else { return Ok(None) };
     let mut head = vec![0; usize::try_from(file.len()?.min(HEAD_BYTES_MAX)).map_err(io::Error::other)?];
@@ -283,7 +285,7 @@ pub(super) fn open_segment<D: Disk>(disk: &D, path: &Path) -> io::Result<Option<
 
 type FoundSegment<D> = (std::sync::Arc<<D as Disk>::File>, Option<SegmentHeader>);
 
-/// `None` where bytes or files are lost for good. The durable floors tell which logs lack something then.
+/// Maps errors that mean permanent data loss to `None`. The durable floors later reveal which logs are affected.
 pub(super) fn unless_lost<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     use io::ErrorKind::{IsADirectory, NotADirectory, NotFound, UnexpectedEof};
     match result {

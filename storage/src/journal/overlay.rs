@@ -1,4 +1,4 @@
-//! A data directory as a start would leave it, for those who may change nothing: segments read as if the journals were replayed.
+//! A read-only view of a data directory in which segments appear as if the journals had been replayed.
 
 use super::layout::{JournalContent, Redo, are_of, open_segment, unless_lost};
 use super::path;
@@ -11,11 +11,11 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A disk that can only be read.
+/// A read-only disk that applies journal records to reads.
 #[derive(Clone, Debug)]
 pub struct Overlay<D> {
     disk: D,
-    /// By the file that they belong in, ascending.
+    /// The journal records by segment file, sorted by offset.
     records: Arc<BTreeMap<PathBuf, Arc<[Redo]>>>,
     damaged: Arc<[PathBuf]>,
 }
@@ -27,10 +27,10 @@ pub struct OverlayFile<F> {
 }
 
 impl<D: Disk> Overlay<D> {
-    /// Reads the journals of all shards in `data_dir`. Paths have to begin with just that.
+    /// Reads the journals of all shards in `data_dir`. Paths opened later must start with exactly `data_dir`.
     ///
     /// # Errors
-    /// One may not be read, or is of a newer version, or of another `owner`, where that is known.
+    /// A journal cannot be read, has a newer version, or belongs to another `owner` if one is given.
     pub fn of(disk: D, data_dir: &Path, owner: Option<Incarnation>) -> io::Result<Self> {
         let (mut by_file, mut damaged) = (BTreeMap::<PathBuf, Vec<Redo>>::new(), Vec::new());
         let names = unless_lost(disk.list(data_dir))?.unwrap_or_default();
@@ -52,19 +52,19 @@ impl<D: Disk> Overlay<D> {
         })
     }
 
-    /// The disk as it is, for logs that lie in no data directory.
+    /// Wraps the disk without any journal, for logs outside a data directory.
     #[must_use]
     pub fn bare(disk: D) -> Self {
         Self { disk, records: Arc::default(), damaged: Arc::default() }
     }
 
-    /// The journals' records for a file, ascending.
+    /// Returns the journal records for a file, sorted by offset.
     #[must_use]
     pub fn records_of(&self, file: &Path) -> &[Redo] {
         self.records.get(file).map_or(&[], |records| records)
     }
 
-    /// The journals that are not as they were written. What is sound of them counts.
+    /// Returns the paths of corrupt journals. Their valid records still apply.
     #[must_use]
     pub fn damaged(&self) -> &[PathBuf] {
         &self.damaged

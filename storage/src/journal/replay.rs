@@ -1,4 +1,4 @@
-//! A start writes the journal's records back into their segments, before any log is opened.
+//! Replays the journal's records into their segments at startup, before any log is opened.
 
 use super::jobs::aside;
 use super::layout::{JournalContent, LapHeader, Redo, are_of, open_segment, unless_lost};
@@ -14,37 +14,41 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
 
-/// So many threads write records back, at most.
+/// The limit on parallel replay threads.
 const THREADS_MAX: usize = 16;
 
-/// Fewer files are not worth another thread.
+/// Fewer files than this are not worth another thread.
 const FILES_A_THREAD_MIN: usize = 128;
 
-/// See [`mark_torn`].
+/// The name of the marker file. See [`mark_torn`].
 const TORN: &str = "torn";
 
-/// What a replay found, for logging.
+/// The findings of a replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replayed {
-    /// How many records there were.
+    /// The number of valid records.
     pub records: usize,
-    /// Whether some that had been synced may be lost. The journal is gone then, and made anew when it is needed.
+    /// Whether fsynced records may be lost. The journal is then removed, and recreated when needed.
     pub was_damaged: bool,
-    /// Whether entries of any log may be lost that were vouched for, though no floor tells: as after a torn tail of its own.
+    /// Whether any log may have lost acknowledged entries that no floor covers. Each log is then treated as having a
+    /// torn tail.
     pub is_torn: bool,
-    /// Groups that had records and have no directory. Should that come back, it may lack these entries. Or they were deleted.
+    /// Groups that have records but no directory. They were deleted, or their directory may lack these entries if it is
+    /// restored.
     pub homeless: Vec<GroupId>,
 }
 
-/// Makes all durable in the logs of `data_dir` that the journal in `dir` holds, and empties it. None of these logs may be open.
+/// Writes the journal in `dir` durably into the logs of `data_dir`, and empties it. None of these logs may be open.
 ///
 /// # Errors
-/// No room, no descriptor, no permission, a failed sync, or the journal of a newer version, or of another `owner`. It holds as much as before.
+/// Fails without disk space, descriptors or permission, on a failed fsync, and if the journal has a newer version or
+/// another `owner`. The journal keeps its records.
 pub fn replay<D: Disk>(disk: &D, data_dir: &Path, dir: &Path, owner: Incarnation) -> io::Result<Replayed> {
     replay_and_renew(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
 }
 
-/// As [`replay`], but the journal stays as it is: it may be removed, or else tells the next replay the same.
+/// Like [`replay`], but leaves the journal unchanged. The caller may remove it; otherwise the next replay reports the
+/// same.
 ///
 /// # Errors
 /// As [`replay`].
@@ -57,19 +61,20 @@ pub fn replay_and_keep<D: Disk>(
     write_journal_back(disk, data_dir, dir, owner).map(|(replayed, _)| replayed)
 }
 
-/// Has the next replay in `dir` say [`Replayed::is_torn`], durably: the shard takes over logs whose journal was.
+/// Durably makes the next replay in `dir` report [`Replayed::is_torn`]. Used when a shard takes over logs whose journal
+/// was torn.
 ///
 /// # Errors
-/// As the disk says.
+/// Any I/O error.
 pub fn mark_torn(disk: &impl Disk, dir: &Path) -> io::Result<()> {
     disk.create(&dir.join(TORN))?.sync_data()?;
     disk.sync_dir(dir)
 }
 
-/// A journal's file, with its headers unless it is damaged.
+/// A journal's file, with its headers unless it is corrupt.
 type FoundJournal<D> = (Arc<<D as Disk>::File>, Option<[LapHeader; 2]>);
 
-/// An empty journal.
+/// The file and new headers of an emptied journal.
 type Renewed<D> = (Arc<<D as Disk>::File>, [LapHeader; 2]);
 
 fn write_journal_back<D: Disk>(
@@ -93,7 +98,7 @@ fn write_journal_back<D: Disk>(
         groups.into_iter().filter(|group| disk.list(&log_dir(data_dir, *group)).is_err()).collect();
     let (was_damaged, is_torn) = (headers.is_none(), is_torn || is_marked);
     if was_damaged {
-        // If only the process has died, the page cache still has what the lost records had.
+        // After a process crash, the page cache still holds the data of the lost records.
         sync_logs(disk, data_dir)?;
     }
     Ok((Replayed { records: records.len(), was_damaged, is_torn, homeless }, Some((file, headers))))
@@ -107,7 +112,7 @@ pub(super) fn replay_and_renew<D: Disk>(
 ) -> io::Result<(Replayed, Option<Renewed<D>>)> {
     let (replayed, found) = write_journal_back(disk, data_dir, dir, owner)?;
     if replayed.is_torn {
-        // A mark that stays, or comes back, only makes one more start careful.
+        // If the marker survives or reappears, it only makes one more startup cautious.
         drop(disk.remove(&dir.join(TORN)));
     }
     let Some((file, headers)) = found else { return Ok((replayed, None)) };
@@ -120,13 +125,13 @@ pub(super) fn replay_and_renew<D: Disk>(
         disk.remove(&path(dir))?;
         None
     };
-    // The process that gave the file its name may have died before this.
+    // The process that created the file may have died before it fsynced the directory.
     disk.sync_dir(dir)?;
     Ok((replayed, renewed))
 }
 
-/// Writes records into the segments in `data_dir`, and syncs those. Also what is there already: after a failed sync the page cache has
-/// what the disk has not. Says whether no sector refused them.
+/// Writes records into the segments in `data_dir` and fsyncs them. Bytes that are already present are rewritten too,
+/// because after a failed fsync they may be only in the page cache. Returns false if a bad sector rejected a record.
 ///
 /// # Errors
 /// As [`replay`].
@@ -138,7 +143,7 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
     let files: Vec<(PathBuf, Vec<Redo>)> = by_file.into_iter().collect();
     let mut shares = files.chunks(files.len().div_ceil(THREADS_MAX).max(FILES_A_THREAD_MIN));
     let Some(own) = shares.next() else { return Ok(true) };
-    // Each file waits for a read and a sync, and syncs that run side by side share the disk's flushes.
+    // Use threads because each file blocks on a read and an fsync, and concurrent fsyncs share the disk's flushes.
     let are_taken = thread::scope(|scope| {
         let begin = |share| {
             thread::Builder::new().name("replay".into()).spawn_scoped(scope, move || write_files(disk, share))
@@ -152,7 +157,7 @@ pub fn write_back<D: Disk>(disk: &D, data_dir: &Path, records: &[Redo]) -> io::R
     Ok(are_taken)
 }
 
-/// As [`write_back`], but leaves a sync of the whole file system to the caller.
+/// Like [`write_back`], but leaves any `syncfs` to the caller.
 fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<Redo>)]) -> io::Result<bool> {
     let mut are_taken = true;
     for (path, records) in files {
@@ -165,7 +170,8 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<Redo>)]) -> io::Result<
                 are_taken &= unless_lost(write_one(&*file, redo))?.is_some();
             }
         } else {
-            // As a rule a compacted segment has taken the name, and a power cut must not give that back to one without these records.
+            // Usually a compacted segment has taken the name. A power cut must not restore the old file, which lacks
+            // these records.
             path.parent().into_iter().try_for_each(|dir| disk.sync_dir(dir))?;
         }
         if !disk.can_sync_filesystem() {
@@ -178,21 +184,21 @@ fn write_files<D: Disk>(disk: &D, files: &[(PathBuf, Vec<Redo>)]) -> io::Result<
 fn write_one(file: &impl DiskFile, redo: &Redo) -> io::Result<()> {
     let len = file.len()?;
     if len < redo.end() {
-        // In whole pages, as all room for entries: other lengths say that there is a footer.
+        // Extend by whole pages, because any other length signals a footer.
         file.reserve(len, whole_pages(redo.end()))?;
     }
     file.write_at(&[IoSlice::new(&redo.bytes)], redo.at)
 }
 
-/// Makes the content of all logs' files durable.
+/// Makes the contents of all logs' files durable.
 ///
 /// # Errors
-/// A failed sync.
+/// An fsync failed.
 pub fn sync_logs(disk: &impl Disk, data_dir: &Path) -> io::Result<()> {
     let logs = logs_dir(data_dir);
     disk.sync_filesystem().unwrap_or_else(|| {
         for dir in disk.list(&logs).unwrap_or_default().into_iter().map(|name| logs.join(name)) {
-            // What cannot be opened here is told of when its log is.
+            // A file that cannot be opened here is reported when its log is opened.
             let names = disk.list(&dir).unwrap_or_default();
             names
                 .iter()

@@ -1,4 +1,4 @@
-//! Which segments make up the log, and whether that is all of it.
+//! Determines which segments form the log, and checks that they reach the durable floor.
 
 use super::scan::{Scan, Scanned};
 use crate::error::{Damage, OpenError};
@@ -7,18 +7,17 @@ use raftline_proto::entry::EntryError;
 use raftline_proto::ids::Position;
 use std::path::Path;
 
-/// Which of the scans make up the log, oldest first.
+/// Returns the indexes of the scans that form the log, oldest first.
 ///
-/// Going forward in sequence, a segment joins if it begins a log, or if the log so far holds the entry that it
-/// follows; then what came after that entry is void. By Raft's Log Matching the same (term, index) means the same
-/// history, so that a segment can never join a log that it was not written for. One that does not join follows
-/// something that was lost, and is lost with it.
+/// In sequence order, a segment joins if it starts a log, or if the log so far holds the entry that it continues after.
+/// Any later entries are then void. By Raft's Log Matching property, the same term and index imply the same history, so
+/// a segment never joins the wrong log. A segment that does not join follows lost data and is discarded.
 pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
     let mut live: Vec<usize> = Vec::new();
     let mut replaced_through = 0;
     for (nth, scan) in scans.iter().enumerate() {
         let Ok(scanned) = &scan.state else { continue };
-        // A power cut, or a kill, came before the files that a compacted segment replaces were gone.
+        // The process stopped before it removed the files that a compacted segment replaces.
         if scan.sequence <= replaced_through {
             continue;
         }
@@ -35,7 +34,7 @@ pub(crate) fn chain(scans: &[Scan]) -> Vec<usize> {
     live
 }
 
-/// How many of the live segments stay in front of `next`; `None` if they do not hold the entry that it follows.
+/// Returns how many live segments remain before `next`, or `None` if they lack the entry that it continues after.
 fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
     let previous = next.header.previous;
     for keep in (1..=live.len()).rev() {
@@ -55,7 +54,7 @@ fn joins(scans: &[Scan], live: &[usize], next: &Scanned) -> Option<usize> {
     None
 }
 
-/// Refuses a log that ends before the floor, naming what is most likely to blame.
+/// Rejects a log that ends below the floor, and names the most likely cause.
 pub(super) fn check_floor(
     scans: &[Scan],
     live: &[usize],
@@ -66,8 +65,8 @@ pub(super) fn check_floor(
     let corrupt = |file, at, position, reason| OpenError::Corrupt { file, at, position, floor, reason };
     for nth in live {
         let Ok(Scanned { header, up_to, end, next_offset, stop, .. }) = &scans[*nth].state else { continue };
-        // It was synced as a whole before it got its name, and took the place of entries that were durable. So
-        // whatever the floor, what is missing of it was vouched for.
+        // A compacted segment was fsynced before its rename and replaced durable entries. Any missing part was
+        // therefore acknowledged, whatever the floor.
         if let Some(range) = header.compacted
             && (range.up_to, range.end, range.next_offset) != (*up_to, *end, *next_offset)
         {

@@ -1,4 +1,4 @@
-//! What of a damaged log a snapshot makes up for.
+//! Finds corruption that a snapshot makes redundant.
 
 use super::chain::chain;
 use super::scan::{Footers, Scan, Scanned, scan_all};
@@ -9,31 +9,32 @@ use bytes::Bytes;
 use raftline_proto::ids::{EntryId, GroupId, Index, Offset, Position};
 use std::path::Path;
 
-/// Something that a log can do without.
+/// A corrupt part that can be discarded from a log.
 pub(crate) enum Damaged {
-    /// All before a snapshot.
+    /// All entries before a snapshot.
     Before {
-        /// The segment that begins with it.
+        /// The segment that starts with the snapshot.
         snapshot: SegmentHeader,
     },
-    /// A snapshot.
+    /// The snapshot itself.
     Snapshot {
-        /// Its file's.
+        /// The sequence of the snapshot's segment.
         sequence: u64,
-        /// The entry before it,
+        /// The entry before the snapshot.
         previous: EntryId,
-        /// the offset after that,
+        /// The offset after that entry.
         offset: Offset,
-        /// and where that ends in the log.
+        /// The log position after that entry.
         position: Position,
-        /// The segment after it,
+        /// The segment after the snapshot.
         next: SegmentHeader,
-        /// and the membership behind that one's header.
+        /// The membership block of that segment.
         membership: Option<Bytes>,
     },
 }
 
-/// Looks behind the place where a log ends before its time. Of what is at or below `committed` no other history counts.
+/// Searches the segments after the point where a log breaks off. Entries up to `committed` cannot belong to another
+/// history.
 pub(crate) fn find_damaged<D: Disk>(
     disk: &D,
     dir: &Path,
@@ -57,8 +58,8 @@ pub(crate) fn find_damaged<D: Disk>(
     Ok(None)
 }
 
-/// Whether what comes after a snapshot leaves all of it: it may have been cut before it was committed, and other entries have its
-/// indexes.
+/// Returns whether the next segment leaves the snapshot intact. An uncommitted snapshot may have been truncated and its
+/// indexes reused.
 fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
     match after.iter().find(|scan| !scan.is_blank).map(|scan| &scan.state) {
         Some(Ok(next)) => next.header.base_index() == up_to,
@@ -67,19 +68,19 @@ fn is_followed_whole(after: &[Scan], up_to: Index) -> bool {
     }
 }
 
-/// The snapshot in front of a segment, if that alone is missing between it and the log.
+/// Returns the snapshot before a segment, if it is the only part missing between the log and that segment.
 fn snapshot_before(scans: &[Scan], live: &[usize], nth: usize, scanned: &Scanned) -> Option<Damaged> {
     let next = scanned.header;
     let first = next.base_index().0.checked_sub(next.snapshot_before.into()).map(Index)?;
     if next.snapshot_before == 0 {
         return None;
     }
-    // What is left of the snapshot may be a part of the log.
+    // The valid beginning of the snapshot may be the last live segment.
     let (at, before) = live.iter().rev().take(2).find_map(|at| {
         let before = scans[*at].state.as_ref().ok()?;
         (before.up_to == first && before.header.base_index() < first).then_some((*at, before))
     })?;
-    // Its file has the number between those two. Were others missing as well, what the log ends with might have been cut.
+    // Exactly one sequence must be missing. Otherwise another lost segment might have truncated the log's end.
     let sequence = next.sequence.checked_sub(1).filter(|own| *own == before.header.last_sequence() + 1)?;
     let previous = EntryId::new(before.terms.last()?.term, first.previous()?);
     let own = scans[at + 1..nth].iter().find_map(|scan| scan.state.as_ref().ok());

@@ -1,4 +1,4 @@
-//! Reading segment files entry by entry, checking everything.
+//! Scans segment files entry by entry, and verifies each entry.
 
 use super::newer;
 use crate::allocate::BLANK_BYTES_MAX;
@@ -18,16 +18,16 @@ use raftline_proto::snapshot::SnapshotPart;
 use std::io;
 use std::path::Path;
 
-/// One segment file as found.
+/// The result of scanning one segment file.
 pub(crate) struct Scan {
     pub(crate) sequence: u64,
     pub(crate) len: u64,
-    /// Nothing but zeros, and the last: a file that was made ahead.
+    /// True for a preallocated file: the last one, containing only zeros.
     pub(crate) is_blank: bool,
     pub(crate) state: Result<Scanned, Damage>,
 }
 
-/// A segment with a good header.
+/// The contents of a segment with a valid header.
 pub(crate) struct Scanned {
     pub(crate) header: SegmentHeader,
     pub(crate) up_to: Index,
@@ -35,26 +35,26 @@ pub(crate) struct Scanned {
     pub(crate) next_offset: Offset,
     pub(crate) index: SparseIndex,
     pub(crate) dirty: Dirty,
-    /// Whether its entries are those of a snapshot.
+    /// Whether the segment holds a snapshot.
     pub(crate) is_snapshot: bool,
-    /// Whether that is there from its first entry to its last.
+    /// Whether that snapshot is complete.
     pub(crate) is_whole_snapshot: bool,
-    /// The first entry of each term in this segment, the first entry's always among them.
+    /// The first entry of each term in this segment, starting with the segment's first entry.
     pub(crate) terms: Vec<EntryId>,
-    /// The membership behind the header.
+    /// The membership block after the header.
     pub(crate) membership: Option<Bytes>,
-    /// Those in entries.
+    /// The segment's membership entries.
     pub(crate) memberships: Vec<(Index, Bytes)>,
     pub(crate) stop: Damage,
-    /// How far behind the last entry bytes other than zero reach.
+    /// The distance from the end of the last entry to the end of any non-zero bytes after it.
     pub(crate) tail_used: u64,
     pub(crate) has_footer: bool,
-    /// Empty, unless all this is from its footer.
+    /// The segment summary. Empty unless the data came from a footer.
     pub(crate) outline: Outline,
 }
 
 impl Scanned {
-    /// Before its first entry.
+    /// Returns the state before the segment's first entry is scanned.
     pub(crate) fn empty(header: SegmentHeader, membership: Option<Bytes>) -> Self {
         Self {
             header,
@@ -76,17 +76,17 @@ impl Scanned {
     }
 }
 
-/// Which segments are known by their footers, and not read.
+/// Selects the segments that are loaded from their footers instead of being scanned.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Footers {
-    /// Those that end below this durable floor: a log cannot end with one of them.
+    /// Footers are used for segments that end below this durable floor, which cannot be the last.
     pub(crate) below: Position,
-    /// But for the one of this sequence.
+    /// A segment to scan even if it has a footer.
     pub(crate) except: Option<u64>,
 }
 
 impl Footers {
-    /// Every byte is read.
+    /// Ignores footers and scans every byte.
     pub(crate) const NONE: Self = Self { below: Position::ZERO, except: None };
 }
 
@@ -166,7 +166,7 @@ fn scan_file<D: Disk>(
     Ok(Scan { sequence, len, is_blank: false, state: Ok(scanned) })
 }
 
-/// Reads entries until something is not the next entry.
+/// Scans entries until the bytes are not the next valid entry. Calls `seen` for each frame.
 pub(crate) fn scan_entries<F: DiskFile>(
     reader: &mut Reader<'_, F>,
     header: SegmentHeader,
@@ -210,13 +210,13 @@ pub(crate) fn scan_entries<F: DiskFile>(
     }
 }
 
-/// How far behind `from` bytes other than zero reach.
+/// Returns the distance from `from` to the end of the last non-zero byte.
 fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u64> {
     let (mut at, mut used) = (from, 0);
     while at < reader.len {
         let step = (reader.len - at).min(READ_BYTES);
         let Some(bytes) = reader.bytes(at, step)? else { break };
-        // Without an early end the compiler looks at many bytes at once, and as a rule all are zero.
+        // A fold without early exit vectorises, and usually all bytes are zero.
         let is_used = bytes.iter().fold(0, |all, byte| all | byte) != 0;
         if is_used && let Some(last) = bytes.iter().rposition(|byte| *byte != 0) {
             used = at + last as u64 + 1 - from;
@@ -226,12 +226,12 @@ fn tail_used<F: DiskFile>(reader: &mut Reader<'_, F>, from: u64) -> io::Result<u
     Ok(used)
 }
 
-/// A frame of a segment file: an entry, or the gap that several have left.
+/// One stored unit of a segment file: an entry, or a gap that replaces several.
 pub(crate) struct Frame<'r> {
-    /// Of the first entry, if it is a gap, with the offsets of all.
+    /// For a gap, the header of its first entry, with the offset count of the whole gap.
     pub(crate) header: EntryHeader,
     pub(crate) gap: Option<Gap>,
-    /// Header and payload.
+    /// The encoded header and payload.
     pub(crate) bytes: &'r [u8],
 }
 
@@ -240,13 +240,13 @@ impl<'r> Frame<'r> {
         &self.bytes[entry::HEADER_BYTES..]
     }
 
-    /// One past its last entry.
+    /// Returns the index after the frame's last entry.
     pub(crate) fn up_to(&self) -> Index {
         self.gap.as_ref().map_or(self.header.id.index.next(), Gap::up_to)
     }
 }
 
-/// The gap in a frame of that kind.
+/// Decodes the frame's gap, or returns `None` for other kinds of frame.
 pub(crate) fn gap_in(header: &EntryHeader, payload: &[u8]) -> Result<Option<Gap>, EntryError> {
     if header.kind == EntryKind::Gap { Gap::decode(header, payload).map(Some) } else { Ok(None) }
 }
@@ -264,8 +264,8 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
     };
     let bytes_needed = match EntryHeader::decode(head) {
         Ok(header) => header.entry_bytes(),
-        // A newer version is believed only if its checksum holds; else the byte is damage like any other. The size
-        // and the checksum stay where they are in every later version (FORMAT.md).
+        // Trust a newer version only if the checksum matches; otherwise the version byte is corrupt. Later versions
+        // keep the size and checksum fields in place (FORMAT.md).
         Err(EntryError::Version { found }) if found > entry::VERSION => {
             let bytes_needed = entry::HEADER_BYTES as u64 + u64::from(u32_at(head, 36));
             let frame = reader.bytes(at, bytes_needed)?;
@@ -285,7 +285,7 @@ pub(crate) fn next_entry<'r, F: DiskFile>(
     }))
 }
 
-/// What the next entry of a log has to be.
+/// The group, index, offset and minimum term that the next entry must have.
 pub(crate) struct Expected {
     group: GroupId,
     pub(crate) index: Index,
@@ -298,7 +298,7 @@ impl Expected {
         Self { group, index: previous.index.next(), offset, previous }
     }
 
-    /// Group, index, offset and term must all follow on: a stale or misdirected entry fails one of them.
+    /// Checks the group, index, offset and term. A stale or misdirected entry fails at least one check.
     fn check(&self, header: &EntryHeader) -> Result<(), Damage> {
         if header.group != self.group {
             return Err(Damage::Group { expected: self.group, found: header.group });
@@ -322,8 +322,8 @@ impl Expected {
     }
 }
 
-/// Cuts a segment's view so that `from` and all after it are gone. `from` is one of its entries or the next, and not
-/// within a gap. `InvalidData` if an entry on the way there is damaged.
+/// Truncates a segment's in-memory view at `from`, which must be one of its entries or the next one, and not inside a
+/// gap. Fails with `InvalidData` if an entry on the way is corrupt.
 pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index) -> io::Result<()> {
     assert!(segment.base_index() <= from && from <= segment.up_to, "entry {from} is not in this segment");
     if from == segment.up_to {
@@ -355,7 +355,7 @@ pub(crate) fn truncate<F: DiskFile>(segment: &mut Segment, file: &F, from: Index
     Ok(())
 }
 
-/// Reads a file through a buffer, by `read` and not by map, so that an unreadable sector is an error.
+/// A buffered file reader that does not use the map, so that an unreadable sector is an error.
 pub(crate) struct Reader<'a, F> {
     file: &'a F,
     len: u64,
@@ -363,7 +363,7 @@ pub(crate) struct Reader<'a, F> {
     buffer_at: u64,
 }
 
-/// One read call; entries may need more.
+/// The default read size. A larger entry is read whole.
 const READ_BYTES: u64 = 256 << 10;
 
 impl<'a, F: DiskFile> Reader<'a, F> {
@@ -371,7 +371,7 @@ impl<'a, F: DiskFile> Reader<'a, F> {
         Self { file, len, buffer: Vec::new(), buffer_at: 0 }
     }
 
-    /// `count` bytes from `at` on; `None` if the file ends before.
+    /// Returns `count` bytes at `at`, or `None` if the file is too short.
     pub(crate) fn bytes(&mut self, at: u64, count: u64) -> io::Result<Option<&[u8]>> {
         if at.checked_add(count).is_none_or(|up_to| up_to > self.len) {
             return Ok(None);

@@ -1,28 +1,28 @@
-//! One simulated file: its live bytes, its durable ones, and which sectors differ for want of a sync.
+//! One simulated file: its live bytes, its durable bytes, and its unsynced sectors.
 
 use super::Rng;
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: u64 = 512;
 
-/// How many contents of a sector between two syncs are remembered.
+/// The number of intermediate versions kept for a sector between two fsyncs.
 const VERSIONS_MAX: usize = 4;
 
-/// How bytes go bad under a running process.
+/// A way in which data becomes corrupt while a process is running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rot {
     /// A bit of this byte flips.
     Flip { at: u64, bit: u32 },
     /// The sector that holds this byte reads as zeros.
     Lost { at: u64 },
-    /// The sector that holds the byte `at` reads as the one that holds `meant`: a write went to the wrong place.
+    /// The sector that holds `at` reads as the one that holds `meant`, as after a misdirected write.
     Misdirected { at: u64, meant: u64 },
-    /// The file ends here.
+    /// The file loses its end.
     Shortened {
-        /// Its new length.
+        /// The file's new length.
         len: u64,
     },
 }
@@ -32,7 +32,7 @@ pub enum Rot {
 pub(super) struct FileBytes {
     live: Arc<Vec<u8>>,
     durable: Arc<Vec<u8>>,
-    /// The sectors written since the last sync, with contents that they went through on the way to the live one.
+    /// The sectors written since the last fsync, each with its intermediate versions.
     unsynced: BTreeMap<u64, Vec<Vec<u8>>>,
 }
 
@@ -45,7 +45,7 @@ impl FileBytes {
         &self.live
     }
 
-    /// The live bytes `[from, up_to)`; `None` past the end.
+    /// Returns the live bytes `[from, up_to)`, or `None` past the end.
     pub(super) fn range(&self, from: u64, up_to: u64) -> Option<&[u8]> {
         self.live.get(usize::try_from(from).ok()?..usize::try_from(up_to).ok()?)
     }
@@ -88,7 +88,7 @@ impl FileBytes {
         }
     }
 
-    /// A sync failed: what it should have written counts as clean from now on.
+    /// Marks all sectors as clean without writing them, as a failed fsync does.
     pub(super) fn forget_unsynced(&mut self) {
         self.unsynced.clear();
     }
@@ -99,7 +99,7 @@ impl FileBytes {
             .get_mut(range)
             .ok_or(io::ErrorKind::UnexpectedEof)?
             .copy_from_slice(bytes);
-        // What was never synced may be shorter.
+        // The durable content may be shorter than the live content.
         let durable = Arc::make_mut(&mut self.durable);
         let from = index(at).min(durable.len());
         let count = bytes.len().min(durable.len() - from);
@@ -107,8 +107,8 @@ impl FileBytes {
         Ok(())
     }
 
-    /// Rot in the page cache, or behind a write that went astray for now: what is read changes, what is durable does not.
-    /// Says whether it was done: what is still to be written to the disk is spared.
+    /// Corrupts the live bytes only, like a fault in the page cache. Unsynced sectors are spared. Returns whether the
+    /// corruption was applied.
     pub(super) fn rot(&mut self, rot: Rot) -> bool {
         let spared = |at: u64| self.unsynced.contains_key(&(at / SECTOR_BYTES));
         match rot {
@@ -134,7 +134,7 @@ impl FileBytes {
         true
     }
 
-    /// The file after a power cut that keeps only what is durable for certain.
+    /// Returns the file after a power cut that only fsynced data survives.
     pub(super) fn durable_only(&self) -> Self {
         Self {
             live: Arc::clone(&self.durable),
@@ -143,8 +143,7 @@ impl FileBytes {
         }
     }
 
-    /// The file after a power cut. Each file is unlucky in its own way: all unsynced sectors lost, all kept, or each
-    /// on its own.
+    /// Returns the file after a power cut. Each file randomly loses all, none or some of its unsynced sectors.
     pub(super) fn crashed(&self, rng: &mut Rng) -> Self {
         if self.unsynced.is_empty() && self.live.len() == self.durable.len() {
             return self.durable_only();
@@ -179,14 +178,14 @@ fn grown(content: &mut Arc<Vec<u8>>, up_to: u64) -> &mut Vec<u8> {
     content
 }
 
-/// A sector's content, shorter at the end of the file.
+/// Returns a sector's content, which is shorter at the end of the file.
 fn sector_of(content: &[u8], sector: u64) -> Vec<u8> {
     let from = index(sector * SECTOR_BYTES).min(content.len());
     let up_to = index((sector + 1) * SECTOR_BYTES).min(content.len());
     content[from..up_to].to_vec()
 }
 
-/// Puts as much of a sector in place as the file is long.
+/// Copies a sector into place, without extending the file.
 fn put_sector(content: &mut [u8], sector: u64, bytes: &[u8]) {
     let from = index(sector * SECTOR_BYTES).min(content.len());
     let count = bytes.len().min(content.len() - from);

@@ -11,7 +11,7 @@ fn disk() -> SimDisk {
     disk
 }
 
-/// A file whose name and first content are durable.
+/// Creates a file whose name and initial content are durable.
 fn durable_file(disk: &SimDisk, name: &str, content: &[u8]) -> Arc<SimFile> {
     let file = disk.create(&path(name)).unwrap();
     file.write_at(&[IoSlice::new(content)], 0).unwrap();
@@ -43,7 +43,7 @@ fn unsynced_sectors_survive_in_any_combination() {
 }
 
 #[test]
-fn a_sector_may_survive_as_it_was_in_between() {
+fn sector_may_survive_in_an_intermediate_version() {
     let disk = disk();
     let file = durable_file(&disk, "a", &[b'0'; 512]);
     for byte in [b'1', b'2', b'3'] {
@@ -54,7 +54,7 @@ fn a_sector_may_survive_as_it_was_in_between() {
 }
 
 #[test]
-fn the_size_may_survive_without_the_bytes_and_the_other_way_round() {
+fn file_size_and_content_survive_independently() {
     let disk = disk();
     let file = durable_file(&disk, "a", b"four");
     file.write_at(&[IoSlice::new(&[1; 1020])], 4).unwrap();
@@ -70,7 +70,7 @@ fn the_size_may_survive_without_the_bytes_and_the_other_way_round() {
 }
 
 #[test]
-fn names_survive_only_by_luck_until_the_directory_is_synced() {
+fn names_survive_randomly_until_the_directory_is_synced() {
     let disk = disk();
     durable_file(&disk, "old", b"1");
     disk.remove(&path("old")).unwrap();
@@ -86,7 +86,7 @@ fn names_survive_only_by_luck_until_the_directory_is_synced() {
 }
 
 #[test]
-fn a_rename_happens_or_does_not() {
+fn rename_is_atomic_across_a_crash() {
     let disk = disk();
     durable_file(&disk, "state", b"old");
     let aside = disk.create(&path("aside")).unwrap();
@@ -101,7 +101,7 @@ fn a_rename_happens_or_does_not() {
 }
 
 #[test]
-fn a_directory_takes_what_is_in_it_along() {
+fn directory_contents_are_durable_only_with_the_directorys_name() {
     let disk = disk();
     disk.create_dir_all(&path("groups/7")).unwrap();
     let file = disk.create(&path("groups/7/a")).unwrap();
@@ -117,7 +117,7 @@ fn a_directory_takes_what_is_in_it_along() {
 }
 
 #[test]
-fn a_failed_sync_forgets_and_the_handle_stays_failed() {
+fn failed_sync_discards_dirty_data_and_poisons_the_handle() {
     let disk = disk();
     let file = durable_file(&disk, "a", &[0; 512]);
     file.write_at(&[IoSlice::new(&[1; 512])], 0).unwrap();
@@ -135,7 +135,7 @@ fn a_failed_sync_forgets_and_the_handle_stays_failed() {
 }
 
 #[test]
-fn a_full_disk_takes_no_more_and_removal_gives_room() {
+fn full_disk_rejects_growth_until_a_file_is_removed() {
     let disk = disk();
     disk.set_capacity(Some(1000));
     let file = disk.create(&path("a")).unwrap();
@@ -154,7 +154,7 @@ fn a_full_disk_takes_no_more_and_removal_gives_room() {
 }
 
 #[test]
-fn handles_of_a_dead_process_do_not_reach_the_next() {
+fn handles_of_a_killed_process_do_not_affect_the_new_disk() {
     let disk = disk();
     let file = durable_file(&disk, "a", b"1");
     let next = disk.kill();
@@ -170,7 +170,7 @@ impl SimCounters {
 }
 
 #[test]
-fn the_same_seed_is_the_same_crash() {
+fn same_seed_gives_the_same_crash() {
     let disk = disk();
     let file = durable_file(&disk, "a", &[0; 4096]);
     for byte in 1..9 {
@@ -182,7 +182,7 @@ fn the_same_seed_is_the_same_crash() {
 }
 
 #[test]
-fn descriptors_are_bounded_and_what_is_open_stays_so() {
+fn descriptor_limit_blocks_opens_but_not_existing_handles() {
     let disk = disk();
     let file = durable_file(&disk, "a", b"a");
     let held = disk.hold_dir(Path::new("/data")).unwrap();

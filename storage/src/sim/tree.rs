@@ -1,4 +1,4 @@
-//! The simulated directories: names as a process sees them, and as a power cut leaves them.
+//! The simulated directory tree, with separate live and durable names.
 
 use super::Rng;
 use super::file::FileBytes;
@@ -8,32 +8,32 @@ use std::io;
 use std::path::{Component, Path};
 use std::sync::Arc;
 
-/// A file or a directory, apart from its names.
+/// A file or a directory, independent of its names, like an inode.
 #[derive(Clone)]
 pub(super) enum Node {
     File(Arc<Mutex<FileBytes>>),
     Dir(Arc<Mutex<Tree>>),
 }
 
-/// One directory and all below it.
+/// One directory and everything below it.
 #[derive(Clone, Default)]
 pub(super) struct Tree {
     live: BTreeMap<String, Node>,
     durable: BTreeMap<String, Node>,
 }
 
-/// What is left of a disk.
+/// The data that survives a simulated failure.
 pub(super) enum Survival {
-    /// Everything, with its durability as it was: the process was killed.
+    /// Everything survives with unchanged durability, as when the process is killed.
     Live,
-    /// What was synced, and nothing else.
+    /// Only fsynced data survives.
     Durable,
-    /// What was synced, and some of the rest.
+    /// Fsynced data and a random part of the rest survive.
     Random(Rng),
 }
 
 impl Node {
-    /// The size of the files in it.
+    /// Returns the total size of the files in this node.
     pub(super) fn bytes(&self) -> u64 {
         match self {
             Self::File(file) => file.lock().len(),
@@ -48,7 +48,7 @@ impl Node {
         }
     }
 
-    /// Tells nodes apart, for as long as they live.
+    /// Returns an id that is unique while the node exists.
     fn id(&self) -> usize {
         match self {
             Self::File(file) => Arc::as_ptr(file).addr(),
@@ -77,7 +77,7 @@ impl Tree {
         Ok(())
     }
 
-    /// The directory `name`, made if it is missing.
+    /// Returns the subdirectory `name`, creating it if necessary.
     fn child_dir(&mut self, name: &str) -> io::Result<Arc<Mutex<Self>>> {
         let made = || Node::Dir(Arc::new(Mutex::new(Self::default())));
         match self.live.entry(name.to_owned()).or_insert_with(made) {
@@ -109,7 +109,7 @@ impl Tree {
         })
     }
 
-    /// Returns what the name stood for before.
+    /// Renames a node, and returns the node that it replaced.
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<Option<Node>> {
         let node = self.at(from, |tree, name| tree.live.remove(name).ok_or_else(|| missing(from)))?;
         self.at(to, |tree, name| Ok(tree.live.insert(name.to_owned(), node)))
@@ -136,7 +136,7 @@ impl Tree {
         })
     }
 
-    /// Calls with the directory that holds `path`, and the name in it.
+    /// Calls `call` with the parent directory of `path` and the last component's name.
     fn at<T>(&mut self, path: &Path, call: impl FnOnce(&mut Self, &str) -> io::Result<T>) -> io::Result<T> {
         let mut names = names(path)?;
         let name = names.pop().ok_or(io::ErrorKind::InvalidInput)?;
@@ -161,7 +161,7 @@ impl Tree {
         }
     }
 
-    /// A new tree, sharing nothing with this one, with what survives.
+    /// Returns an independent tree with the data that survives.
     pub(super) fn rebuilt(&self, survival: &mut Survival) -> Self {
         match survival {
             Survival::Live => self.copied(&mut BTreeMap::new()),
@@ -191,8 +191,8 @@ impl Tree {
         Self { durable: live.clone(), live }
     }
 
-    /// Names that differ from their durable state fall either way, those of one node together: a rename happened or
-    /// did not, but a file does not vanish because it was renamed.
+    /// Randomly keeps or reverts each unsynced name change. All names of one node are decided together, so a rename is
+    /// atomic and never loses the file.
     fn surviving_names(&self, rng: &mut Rng) -> BTreeMap<String, Node> {
         let mut happened: BTreeMap<usize, bool> = BTreeMap::new();
         let mut survivors = BTreeMap::new();
@@ -213,7 +213,7 @@ impl Tree {
         survivors
     }
 
-    /// A deep copy. A node with two names, live and durable, stays one node.
+    /// Returns a deep copy. A node with both a live and a durable name stays one node.
     fn copied(&self, copies: &mut BTreeMap<usize, Node>) -> Self {
         let mut copy = |names: &BTreeMap<String, Node>| -> BTreeMap<String, Node> {
             names.iter().map(|(name, node)| (name.clone(), copied_node(node, copies))).collect()
@@ -234,7 +234,7 @@ fn copied_node(node: &Node, copies: &mut BTreeMap<usize, Node>) -> Node {
     copy
 }
 
-/// The names on the way to a path, from the root.
+/// Returns the components of a path, from the root.
 fn names(path: &Path) -> io::Result<Vec<&str>> {
     let mut names = Vec::new();
     for component in path.components() {
@@ -252,5 +252,5 @@ fn missing(path: &Path) -> io::Error {
 }
 
 fn exists(path: &Path) -> io::Error {
-    io::Error::new(io::ErrorKind::AlreadyExists, format!("{}: exists already", path.display()))
+    io::Error::new(io::ErrorKind::AlreadyExists, format!("{}: already exists", path.display()))
 }

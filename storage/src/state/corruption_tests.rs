@@ -4,7 +4,7 @@ use super::tests::{SHARD, dir, disk, flush, open, vote};
 use super::*;
 
 #[test]
-fn a_flipped_bit_in_the_last_synced_record_is_not_cut_after_a_power_cut() {
+fn flipped_bit_in_the_last_synced_record_is_corruption_after_a_power_cut() {
     let disk = disk();
     let mut state = open(&disk);
     for term in 1..=3 {

@@ -1,12 +1,13 @@
-//! The floors as they are this moment: written after each sync, and synced only where one has to be forgotten.
+//! The floors file, which holds the latest durable floors. It is written after each fsync, but is itself fsynced only
+//! at startup and when a floor must be erased.
 //!
-//! The journal notes a floor about once a second. What was acknowledged since would look like a torn tail if it went bad,
-//! and be cut. So each sync that is confirmed leaves its floors here, before anything is acknowledged for it: one write
-//! into the page cache. A process that dies leaves that whole. A machine that dies may lose it: then the journal's floor
-//! counts, or an older one from here. Whatever survives is true: a floor is written only after the sync that it tells of.
+//! The state file records a floor only about once a second. Corruption of data acknowledged since then would look like
+//! a torn tail and be truncated. Each confirmed fsync therefore writes its floors here, into the page cache, before any
+//! acknowledgement. They survive a process crash. After a power cut, the state file's floor or an older one from here
+//! may apply. Every surviving floor is correct, because it was written after its fsync.
 //!
-//! The same goes for the journal: slot 0 says through which record it is synced, and of which file that is. The file itself is
-//! durable from the start on, so that one that is not there was lost, and slot 0 has its birth: a copy has another.
+//! Slot 0 does the same for the state file: it holds its generation and its last fsynced record. The floors file is
+//! durable from startup, so a missing one was lost. Slot 0 also holds the file's identity, which differs in a copy.
 
 use crate::disk::{Disk, DiskFile};
 use crate::segment::{crc32, u32_at, u64_at};
@@ -16,30 +17,30 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A state file's generation and its last record that is known synced.
+/// A state file's generation, and its last record known to be fsynced.
 pub(super) type Synced = (u64, u64);
 
-/// What the file said.
+/// The contents of a floors file.
 #[derive(Default)]
 pub(super) struct FloorsRead {
     pub(super) floors: BTreeMap<GroupId, Position>,
     pub(super) journal: Option<Synced>,
 }
 
-/// What is there of a shard's floors.
+/// The condition of a shard's floors file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FloorsFile {
     /// The file that the last process left.
     Own,
-    /// None.
+    /// The file does not exist.
     Missing,
-    /// One that does not begin as it was written.
+    /// The first slot is invalid.
     Damaged,
-    /// A copy of one.
+    /// The file is a copy of the original.
     Copied,
 }
 
-/// Looks at the file, and changes nothing.
+/// Determines the file's condition without changing it.
 pub(super) fn look<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
     let file = match disk.open(&path(dir)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(FloorsFile::Missing),
@@ -54,23 +55,24 @@ pub(super) fn look<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsFile> {
     })
 }
 
-/// A slot for each group, written in place.
+/// The writer of the floors file, with one slot per group that is updated in place.
 pub(super) struct Floors<D: Disk> {
     disk: D,
     dir: PathBuf,
-    /// `None` where the disk had no room for it at the start.
+    /// `None` if the disk was too full to create the file at startup.
     file: Option<Arc<D::File>>,
     birth: u64,
-    /// FloorSlot 0, and one for each group; `None` for those that are gone.
+    /// Slot 0, followed by one slot per group. `None` marks a removed group.
     slots: Vec<Option<FloorSlot>>,
     places: BTreeMap<GroupId, usize>,
     /// The slots of removed groups, for new groups to reuse.
     free: Vec<usize>,
     /// The slots that changed since they were written.
     changed: BTreeSet<usize>,
-    /// A group begins anew here. What was written of its floor before is to be gone, though the machine dies: the next file is another one.
+    /// Set when old floors must be erased durably, for example because a group is recreated. The next write replaces
+    /// the file.
     is_outdated: bool,
-    /// Groups that are gone, and whose floors a power cut may bring back. The journal goes on saying that they are gone.
+    /// Removed groups whose floors a power cut may restore. The state file keeps their removal records.
     pub(super) stale: BTreeSet<GroupId>,
 }
 
@@ -80,9 +82,9 @@ enum FloorSlot {
     Floor(GroupId, Position),
 }
 
-/// With more stale groups than this the file is made anew.
+/// The file is rewritten when it has more stale groups than this.
 const STALE_MAX: usize = 4096;
-/// To encode more slots than these, which have not changed, takes longer than another call.
+/// Encoding more unchanged slots than this takes longer than a separate write call.
 const SLOTS_WORTH_A_WRITE: usize = 64;
 const SLOT_BYTES: usize = 32;
 const MAGIC: u16 = 0x4c46;
@@ -93,7 +95,7 @@ fn path(dir: &Path) -> PathBuf {
     dir.join("floors")
 }
 
-/// Reads the file; a slot that is not as it was written says nothing.
+/// Reads the file, ignoring corrupt slots.
 pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
     let mut found = FloorsRead::default();
     let file = match disk.open(&path(dir)) {
@@ -115,7 +117,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path) -> io::Result<FloorsRead> {
 }
 
 impl<D: Disk> Floors<D> {
-    /// Begins a file with these floors, in place of the one that is there.
+    /// Replaces any existing file with one that holds these floors.
     pub(super) fn begin(
         disk: D,
         dir: &Path,
@@ -140,7 +142,8 @@ impl<D: Disk> Floors<D> {
         }
         begun.file = match begun.rewrite(journal) {
             Ok(file) => Some(file),
-            // The journal's floors have to do. What the last process left stays: without any the next start would miss it.
+            // Fall back to the state file's floors. Keep the old file, because the next startup would report it as
+            // missing.
             Err(error) if error.kind() == io::ErrorKind::StorageFull && begun.has_file()? => None,
             Err(error) => return Err(error),
         };
@@ -170,7 +173,7 @@ impl<D: Disk> Floors<D> {
         Ok(file)
     }
 
-    /// Has the file that is there forget the groups that are gone, durably. That takes neither room nor a descriptor.
+    /// Durably erases removed groups from the existing file. Needs neither disk space nor a descriptor.
     fn erase(&self, file: &D::File) -> io::Result<()> {
         // All slots are written: on disk, one that was reused may still name the removed group.
         let slots = usize::try_from(file.len()?).map_err(io::Error::other)? / SLOT_BYTES;
@@ -178,7 +181,7 @@ impl<D: Disk> Floors<D> {
         file.sync_data()
     }
 
-    /// Takes note of a group's floor.
+    /// Sets a group's floor, for the next write.
     pub(super) fn note(&mut self, group: GroupId, floor: Position) {
         let place = *self.places.entry(group).or_insert_with(|| {
             self.free.pop().unwrap_or_else(|| {
@@ -189,7 +192,7 @@ impl<D: Disk> Floors<D> {
         self.put(place, Some(FloorSlot::Floor(group, floor)));
     }
 
-    /// Forgets a group.
+    /// Frees a removed group's slot.
     pub(super) fn forget(&mut self, group: GroupId) {
         if let Some(place) = self.places.remove(&group) {
             self.put(place, None);
@@ -199,12 +202,12 @@ impl<D: Disk> Floors<D> {
         }
     }
 
-    /// A group is about to begin anew whose files were deleted.
+    /// Makes the next write erase old floors, because a deleted group is about to be recreated.
     pub(super) fn outdate(&mut self) {
         self.is_outdated = true;
     }
 
-    /// Takes note of how far the journal is synced.
+    /// Sets the state file's fsynced position, for the next write.
     pub(super) fn note_journal(&mut self, journal: Synced) {
         self.put(0, Some(FloorSlot::Journal(journal, self.birth)));
     }
@@ -216,12 +219,14 @@ impl<D: Disk> Floors<D> {
         }
     }
 
-    /// Writes what has changed, in one call for slots that are near each other. If a group begins anew, its old floor is durably gone.
+    /// Writes the changed slots, with one call for nearby slots. If a group is being recreated, erases its old floor
+    /// durably.
     pub(super) fn write(&mut self, journal: Synced) -> io::Result<()> {
         if self.is_outdated {
             match (self.rewrite(journal), &self.file) {
                 (Ok(file), _) => (self.file, self.changed) = (Some(file), BTreeSet::new()),
-                // The new replica's vote is written all the same, and ends the journal's word that the group is gone.
+                // Erase in place: the new replica's vote is written regardless, and supersedes the state file's removal
+                // record.
                 (Err(_), Some(file)) => self.erase(file)?,
                 (Err(error), None) => return Err(error),
             }

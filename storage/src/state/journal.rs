@@ -1,4 +1,4 @@
-//! The file under [`super::StateFile`]: slots written one after the other, now and then all anew.
+//! The file behind [`super::StateFile`]: fixed-size slots that are appended in order and occasionally rewritten.
 
 use super::record::{self, Header, SLOT_BYTES, SlotError, SlotRecord, StateChange, VERSION};
 use super::rewrite::{Outcome, Rewrite};
@@ -11,47 +11,47 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// Where the next record goes, and what is known synced.
+/// The writer of the state file, which tracks the next slot and the fsynced records.
 pub(super) struct Journal<D: Disk> {
     disk: D,
     dir: PathBuf,
     shard: u32,
-    /// Counts the processes that wrote here. Every record names it.
+    /// The number of processes that have written here. Every record carries it.
     generation: u64,
     file: Option<Arc<D::File>>,
-    /// Slots in use, the header among them.
+    /// The number of slots in use, including the header.
     slots: u64,
-    /// Slots below this may hold what a failed write left. Whatever is written next has to reach that far.
+    /// Slots below this may hold leftovers of a failed write. The next write must overwrite them all.
     soiled: u64,
     allocated: u64,
     next_sequence: u64,
-    /// Records through here are synced.
+    /// The last record known to be fsynced.
     synced_through: u64,
-    /// Records through here are synced, and the file says so.
+    /// The last record that the file itself marks as fsynced.
     vouched_through: u64,
-    /// How many records were ever put on record in this directory. What is only written anew does not count.
+    /// The number of records ever appended in this directory. Rewritten records do not count.
     recorded: u64,
-    /// So many of them are known synced.
+    /// How many of those records are known to be fsynced.
     recorded_synced: u64,
     /// See [`REWRITE_SLOTS_MIN`].
     pub(super) slots_min: u64,
-    /// The file is being written anew. What was written to the old one meanwhile would be lost.
+    /// The rewrite in progress. Records appended to the old file meanwhile would be lost.
     rewrite: Option<Arc<Rewrite<D>>>,
 }
 
-/// How far something has got that was written.
+/// The extent of the file after a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Written {
     /// The last record's sequence.
     through: u64,
-    /// How many records had been put on record by then.
+    /// The number of records ever appended by then.
     recorded: u64,
 }
 
-/// The file is written anew when it has more slots than this, and four times as many as there are groups.
+/// The file is rewritten when it has more slots than this, and more than four per group.
 const REWRITE_SLOTS_MIN: u64 = 1024;
 const REWRITE_RATIO: u64 = 4;
-/// By this much the file grows when it has to, and has room for more than it should need.
+/// The file's growth step, which is also its spare space after a rewrite.
 const STEP_BYTES: u64 = 64 << 10;
 
 pub(super) fn path(dir: &Path) -> PathBuf {
@@ -59,7 +59,7 @@ pub(super) fn path(dir: &Path) -> PathBuf {
 }
 
 impl<D: Disk> Journal<D> {
-    /// The journal that follows on what was read. It has to be written anew before anything else.
+    /// Creates the writer that succeeds `content`. The file must be rewritten before any append.
     pub(super) fn after(content: &Content, disk: D, dir: PathBuf, shard: u32) -> Self {
         Self {
             disk,
@@ -84,17 +84,17 @@ impl<D: Disk> Journal<D> {
         self.next_sequence - 1
     }
 
-    /// How many records were ever put on record here, of which all are known synced.
+    /// Returns the number of records ever appended here that are known to be fsynced.
     pub(super) fn records_synced(&self) -> u64 {
         self.recorded_synced
     }
 
-    /// How far it is written.
+    /// Returns the extent of the records written so far.
     pub(super) fn written(&self) -> Written {
         Written { through: self.last_sequence(), recorded: self.recorded }
     }
 
-    /// Which file this is, and how far it is known synced.
+    /// Returns the file's generation and its last record known to be fsynced.
     pub(super) fn known_synced(&self) -> floors::Synced {
         (self.generation, self.synced_through)
     }
@@ -111,17 +111,17 @@ impl<D: Disk> Journal<D> {
         self.slots > self.slots_max(groups)
     }
 
-    /// How many slots a file with so many groups gets before it is written anew.
+    /// Returns the number of slots above which a file with this many groups is rewritten.
     fn slots_max(&self, groups: usize) -> u64 {
         self.slots_min.max(REWRITE_RATIO * groups as u64)
     }
 
-    /// Writes records after the last one. On an error they count as not written. Returns the file, to be synced.
+    /// Appends records and returns the file to fsync. After an error, they count as not written.
     pub(super) fn append(&mut self, bodies: &[StateChange]) -> io::Result<Arc<D::File>> {
         let Some(file) = &self.file else { return Err(io::Error::other("the state file is not open")) };
         let at = self.slots * SLOT_BYTES as u64;
-        // A failed write may have left whole records behind, which follow on in sequence and hold what was true then.
-        // Behind fewer new ones a crash would bring them back: an older vote in place of a newer one.
+        // A failed write may have left complete records with valid sequences. Pad with marks to overwrite them all, or
+        // a crash could restore an older vote after a newer one.
         let mut bodies = bodies.to_vec();
         let reach = usize::try_from(self.soiled.saturating_sub(self.slots)).unwrap_or(usize::MAX);
         bodies.resize(bodies.len().max(reach), StateChange::Mark);
@@ -142,7 +142,7 @@ impl<D: Disk> Journal<D> {
         Ok(Arc::clone(file))
     }
 
-    /// Begins to write the file anew, with these records alone: they say all that it says.
+    /// Starts a rewrite with only these records, which must describe the whole state.
     pub(super) fn begin_rewrite(&mut self, bodies: Vec<StateChange>) -> Arc<Rewrite<D>> {
         let header = Header {
             shard: self.shard,
@@ -155,7 +155,8 @@ impl<D: Disk> Journal<D> {
             disk: self.disk.clone(),
             dir: self.dir.clone(),
             header,
-            // Until it is written anew itself: room that is made later is made by whoever writes votes.
+            // Allocate enough to last until the next rewrite, because later growth would block the thread that writes
+            // votes.
             room: self.slots_max(bodies.len()) * SLOT_BYTES as u64 + STEP_BYTES,
             bodies,
             old: self.file.clone(),
@@ -165,7 +166,7 @@ impl<D: Disk> Journal<D> {
         rewrite
     }
 
-    /// Goes on in the new file, if one has taken the place of the old one, which is returned.
+    /// Switches to the new file if a rewrite has replaced the old one, and returns the old file.
     pub(super) fn end_rewrite(&mut self) -> Option<Arc<D::File>> {
         let rewrite = self.rewrite.take()?;
         match rewrite.outcome.get() {
@@ -173,7 +174,7 @@ impl<D: Disk> Journal<D> {
                 self.slots = 1 + rewrite.bodies.len() as u64;
                 self.soiled = 0;
                 self.allocated = *allocated;
-                // The header has said so all along; now the file has its name for good.
+                // The header marks these records as fsynced, and the rename is now durable.
                 self.vouched_through = rewrite.header.synced_through;
                 self.next_sequence = self.vouched_through + 1;
                 self.synced(self.written());
@@ -181,19 +182,19 @@ impl<D: Disk> Journal<D> {
             }
             Some(Outcome::Old) => None,
             None => {
-                // Whoever had it dropped it: then nothing has happened.
+                // If the ticket was dropped without running, forget the rewrite.
                 self.rewrite = Some(rewrite).filter(|rewrite| Arc::strong_count(rewrite) > 1);
                 None
             }
         }
     }
 
-    /// Whether nothing may be written now.
+    /// Returns whether a rewrite is in progress, during which nothing may be appended.
     pub(super) fn is_being_rewritten(&self) -> bool {
         self.rewrite.is_some()
     }
 
-    /// The file is synced as it was when so much was written.
+    /// Records that an fsync has covered the given extent.
     pub(super) fn synced(&mut self, Written { through, recorded }: Written) {
         self.recorded_synced = self.recorded_synced.max(recorded);
         self.synced_through = self.synced_through.max(through);
@@ -210,22 +211,22 @@ pub(super) fn encode(bodies: &[StateChange], generation: u64, first: u64, synced
     records.flat_map(|record| record.encode()).collect()
 }
 
-/// A state file's content.
+/// The decoded contents of a state file.
 #[derive(Default)]
 pub(super) struct Content {
     pub(super) groups: BTreeMap<GroupId, GroupState>,
-    /// Groups that are gone, though the floors name them.
+    /// Removed groups that still appear in the floors file.
     pub(super) stale: BTreeSet<GroupId>,
     /// See [`StateChange::Followed`].
     pub(super) followed: Index,
     pub(super) recovery: StateRecovery,
-    /// 0 if there is no file.
+    /// The file's generation, or 0 if there is no file.
     pub(super) generation: u64,
-    /// How many records were ever put on record.
+    /// The number of records ever appended in this directory.
     pub(super) recorded: u64,
 }
 
-/// Reads and checks a whole state file, and takes the later floors that were left beside it.
+/// Reads and verifies a whole state file, and merges any later floors from the floors file.
 pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content, StateError> {
     let file = path(dir);
     let found = floors::read(disk, dir).map_err(|source| StateError::Io { file: file.clone(), source })?;
@@ -250,7 +251,7 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
         return Err(StateError::WrongShard { file, expected: shard, found: header.shard });
     }
     let bytes = bytes.len() as u64;
-    // It grows by whole pages.
+    // The file grows by whole pages, so any other length means that it was shortened.
     if bytes != whole_pages(bytes) {
         return Err(StateError::Shortened { file, bytes });
     }
@@ -267,13 +268,13 @@ pub(super) fn read<D: Disk>(disk: &D, dir: &Path, shard: u32) -> Result<Content,
         let state = groups.entry(group).or_default();
         state.floor = state.floor.max(floor);
     }
-    // Those that the file began with are counted already.
+    // The header's count already covers the records that the file was rewritten with.
     let appended = (header.first + recovery.records).saturating_sub(header.synced_through + 1);
     let recorded = header.recorded + appended;
     Ok(Content { groups, stale, followed, recovery, generation: header.generation, recorded })
 }
 
-/// What a file's records say.
+/// The state that results from a file's records.
 #[derive(Default)]
 struct Records {
     groups: BTreeMap<GroupId, GroupState>,
@@ -291,7 +292,7 @@ fn read_records(
 ) -> Result<Records, (u64, SlotError)> {
     let Records { mut groups, mut removed, mut followed, mut recovery } = Records::default();
     let mut first_bad = None;
-    // Most of the file is zeros, which count as its end does.
+    // Most of the file is trailing zeros, which are equivalent to its end.
     let unused = slots.rchunks_exact(64).take_while(|page| *page == [[0; SLOT_BYTES]; 64]).count() * 64;
     let slots = &slots[..slots.len() - unused];
     for (slot, bytes) in (0..).zip(slots) {
@@ -317,7 +318,7 @@ fn read_records(
                     StateChange::Followed(through) => followed = super::followed_after(followed, through),
                 }
             }
-            // It may have been synced and acted on, although a power cut took every later note that said so.
+            // The record may have been fsynced and acted on, even if a power cut lost all later evidence of that.
             Err(reason @ SlotError::Crc { .. })
                 if first_bad.is_none() && record::is_corrupted(bytes, generation, sequence) =>
             {

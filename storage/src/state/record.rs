@@ -14,7 +14,7 @@
 //! 40  u64  recorded before
 //!                                     24  u64  group
 //!                                     32  u64  term
-//!                                     40  u64  commit hint; of kind 4 the coordinator's entry
+//!                                     40  u64  commit hint; for kind 4, the metadata index
 //!                                     48  u64  floor
 //!                                     56  u32  voted for
 //!                                     60  u32  generation, its lower half
@@ -30,34 +30,34 @@ pub(super) const VERSION: u16 = 1;
 const HEADER_MAGIC: u32 = 0x4154_5352;
 const RECORD_MAGIC: u16 = 0x4352;
 
-/// Slot 0.
+/// The contents of slot 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) shard: u32,
     /// The sequence of the record in slot 1.
     pub(super) first: u64,
-    /// Records through here were synced before the file got its name: damage among them is damage.
+    /// Records through this one were fsynced before the file was renamed, so an invalid one among them is corruption.
     pub(super) synced_through: u64,
-    /// Counts the processes that wrote a file here; 0 in files of before there were generations.
+    /// The number of processes that have written a file here; 0 in files of earlier versions.
     pub(super) generation: u64,
-    /// How many records were ever put on record in this directory before the first one that is appended to this file: what
-    /// is only written anew does not count. 0 in files of before that was counted.
+    /// The number of records ever appended in this directory before this file's first new record. Rewritten records do
+    /// not count. 0 in files of earlier versions.
     pub(super) recorded: u64,
 }
 
-/// What a record keeps of a generation: enough that one of another file is not taken for it.
+/// Returns the low half of a generation, which suffices to detect a record from another file.
 pub(super) const fn short(generation: u64) -> u32 {
     let bytes = generation.to_le_bytes();
     u32::from_le_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 
-/// A slot other than the first.
+/// The contents of any slot after the header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct SlotRecord {
-    /// Of the file that it was written for.
+    /// The low half of the generation of the file that the record was written for.
     pub(super) generation: u32,
     pub(super) sequence: u64,
-    /// Records through here were known synced when this one was written.
+    /// The last record known to be fsynced when this one was written.
     pub(super) synced_through: u64,
     pub(super) body: StateChange,
 }
@@ -66,50 +66,50 @@ pub(super) struct SlotRecord {
 pub(super) enum StateChange {
     /// A group's whole state.
     State(GroupId, GroupState),
-    /// A group is gone.
+    /// A group was removed.
     Removed(GroupId),
-    /// Nothing new: only vouches for the records before.
+    /// No change. The record only marks earlier records as fsynced.
     Mark,
-    /// Groups are gone because of what the coordinator's log says through this entry.
+    /// Group deletions are applied through this index of the metadata log.
     Followed(Index),
 }
 
-/// Why a slot is not what it should be.
+/// The reason why a slot is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SlotError {
-    /// Never written.
+    /// The slot contains only zeros.
     #[error("never written")]
     Empty,
-    /// The bytes are not those that were written.
+    /// The slot's checksum does not match.
     #[error("checksum mismatch: {stored:08x} stored, {computed:08x} computed")]
     Crc {
-        /// What the slot says.
+        /// The checksum stored in the slot.
         stored: u32,
-        /// What its bytes give.
+        /// The checksum of the slot's bytes.
         computed: u32,
     },
-    /// Not a slot of this kind of file.
+    /// The slot is not from a state file.
     #[error("magic {found:#x}")]
     Magic {
-        /// What stands there.
+        /// The value in the magic field.
         found: u32,
     },
     /// Written by a newer Raftline.
     #[error("version {found} is newer than version {VERSION} known here: run a newer Raftline")]
     Version { found: u16 },
-    /// A record from another place.
-    #[error("record {found} in place of record {expected}")]
+    /// A record with an unexpected sequence.
+    #[error("expected record {expected}, found record {found}")]
     Sequence {
-        /// The one that belongs here.
+        /// The sequence that belongs in this slot.
         expected: u64,
         found: u64,
     },
-    /// A record of another file: a write was lost, or went astray.
+    /// A record from another file, after a lost or misdirected write.
     #[error("a record of generation {found} in a file of generation {expected}")]
     Generation {
-        /// The file's.
+        /// The generation of the file.
         expected: u32,
-        /// The record's.
+        /// The generation in the record.
         found: u32,
     },
     /// A kind that this version does not know.
@@ -259,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn slots_come_back_as_they_went() {
+    fn slots_round_trip() {
         let state = GroupState {
             hard_state: HardState { term: Term(9), voted_for: Some(NodeId(0)), ..HardState::default() },
             commit_hint: Index(70),

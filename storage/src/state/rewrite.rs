@@ -1,5 +1,5 @@
-//! The state file written anew: aside, synced, and put in place of the old one. All of that waits for the disk, so it is
-//! part of a sync and runs where syncs run.
+//! Rewrites the state file: writes a temporary file, fsyncs it, and renames it over the old one. This blocks on the
+//! disk, so it runs as part of a sync round.
 
 use super::journal::{encode, path};
 use super::record::{Header, StateChange};
@@ -9,29 +9,29 @@ use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-/// A state file to be written anew.
+/// A job that replaces the state file with a compact copy.
 pub(crate) struct Rewrite<D: Disk> {
     pub(super) disk: D,
     pub(super) dir: PathBuf,
     pub(super) header: Header,
     pub(super) bodies: Vec<StateChange>,
-    /// How many bytes the file is to have room for.
+    /// The number of bytes to allocate for the new file.
     pub(super) room: u64,
-    /// The file as it is. It holds all of it, too, and stays where there is no room for another.
+    /// The current file. It also holds the whole state, and stays in use if the new file cannot be created.
     pub(super) old: Option<Arc<D::File>>,
-    /// Set once it has run.
+    /// Set once the job has run.
     pub(super) outcome: OnceLock<Outcome<D>>,
 }
 
-/// Which file holds everything, durably.
+/// The file that durably holds the state after a rewrite.
 pub(super) enum Outcome<D: Disk> {
     Old,
     New { file: Arc<D::File>, allocated: u64 },
 }
 
-/// Why there is no new file.
+/// The reason why no new file was created.
 enum Failure {
-    /// No room, or no descriptor. All is as it was.
+    /// There is no disk space or no descriptor. Nothing has changed.
     Refused(io::Error),
     SyncFailed(io::Error),
 }
@@ -43,10 +43,10 @@ impl From<io::Error> for Failure {
 }
 
 impl<D: Disk> Rewrite<D> {
-    /// Does it.
+    /// Replaces the file, or fsyncs the old one if a new one cannot be created.
     ///
     /// # Errors
-    /// A failed sync: stop the process. Where there is no old file, whatever the disk said.
+    /// An fsync failed: stop the process. Without an old file, any I/O error.
     pub(crate) fn run(&self) -> io::Result<()> {
         let outcome = match (self.replace(), &self.old) {
             (Ok(new), _) => new,
@@ -56,7 +56,7 @@ impl<D: Disk> Rewrite<D> {
             }
             (Err(Failure::Refused(error) | Failure::SyncFailed(error)), _) => return Err(error),
         };
-        // It is run once.
+        // The job runs only once, so the outcome is not set yet.
         drop(self.outcome.set(outcome));
         Ok(())
     }
@@ -70,7 +70,7 @@ impl<D: Disk> Rewrite<D> {
             Ok(new)
         });
         if let Err(Failure::Refused(_)) = new {
-            // It may hold what little room there is. If it cannot go now, it goes the next time.
+            // The temporary file may hold the last free space. If the removal fails, the next rewrite repeats it.
             drop(self.remove(&aside));
         }
         let new = new?;

@@ -58,7 +58,7 @@ fn an_election_storm_costs_one_sync() {
 }
 
 #[test]
-fn hints_and_floors_wait_for_company_or_a_flush() {
+fn hints_and_floors_are_written_with_a_hard_state_or_a_flush() {
     let disk = disk();
     let mut state = open(&disk);
     state.note_commit(GroupId(1), Index(10));
@@ -75,14 +75,14 @@ fn hints_and_floors_wait_for_company_or_a_flush() {
     assert_eq!(kept.get(GroupId(2)), GroupState::default());
     assert!(flush(&mut state, Lazy::Flush));
     assert_eq!(open(&disk.durable()).get(GroupId(2)).floor, Position(700));
-    // They never fall.
+    // Floors and hints never decrease.
     state.note_floor(GroupId(2), Position(600));
     state.note_commit(GroupId(1), Index(9));
     assert!(!flush(&mut state, Lazy::Flush));
 }
 
 #[test]
-fn floors_are_written_whether_near_each_other_or_far() {
+fn floors_in_adjacent_and_distant_slots_are_all_written() {
     let (disk, raised) = (disk(), [1, 2, 66, 131, 400]);
     let mut state = open(&disk);
     (1..=400).for_each(|group| state.note_floor(GroupId(group), Position(1)));
@@ -95,16 +95,16 @@ fn floors_are_written_whether_near_each_other_or_far() {
 }
 
 #[test]
-fn an_idle_shard_comes_to_rest() {
+fn idle_shard_stops_writing() {
     let disk = disk();
     let mut state = open(&disk);
     assert!(!flush(&mut state, Lazy::Flush), "a new file needs nothing");
     state.set_hard_state(GroupId(1), vote(1, 1));
     assert!(flush(&mut state, Lazy::Hold));
-    // One record more, which vouches for the vote; then nothing.
+    // One more record marks the vote as fsynced, and then writes stop.
     assert!(flush(&mut state, Lazy::Flush));
     assert!(!flush(&mut state, Lazy::Flush) && !state.is_due(Lazy::Flush));
-    // A floor noted after the vote was synced vouches for it as well.
+    // A floor written after the vote's fsync serves as that mark too.
     state.set_hard_state(GroupId(1), vote(2, 1));
     assert!(flush(&mut state, Lazy::Hold));
     state.note_floor(GroupId(1), Position(5));
@@ -113,7 +113,7 @@ fn an_idle_shard_comes_to_rest() {
 }
 
 #[test]
-fn damage_below_what_was_synced_is_refused_by_name() {
+fn corruption_of_a_synced_record_is_rejected_with_its_location() {
     let disk = disk();
     let mut state = open(&disk);
     for term in 1..=5 {
@@ -121,7 +121,7 @@ fn damage_below_what_was_synced_is_refused_by_name() {
         assert!(flush(&mut state, Lazy::Hold));
     }
     assert!(flush(&mut state, Lazy::Flush));
-    // Slot 0 is the header, 1 to 5 the votes, 6 the mark that vouches for the last.
+    // Slot 0 is the header, slots 1 to 5 are the votes, and slot 6 marks the last vote as fsynced.
     for slot in 0..6 {
         for damage in [&[0xff; 8][..], &[0; 64]] {
             let disk = disk.kill();
@@ -142,7 +142,7 @@ fn damage_below_what_was_synced_is_refused_by_name() {
 }
 
 #[test]
-fn a_torn_tail_is_cut() {
+fn torn_tail_is_truncated() {
     for seed in 0..200 {
         let disk = disk();
         let mut state = open(&disk);
@@ -150,7 +150,7 @@ fn a_torn_tail_is_cut() {
         state.set_hard_state(GroupId(1), vote(1, 1));
         assert!(flush(&mut state, Lazy::Hold));
         let durable = groups(&state);
-        // Not synced: each of these may be there or not.
+        // These records are not fsynced, so each may or may not survive.
         for term in 2..2 + rng.below(20) {
             state.set_hard_state(GroupId(rng.below(9)), vote(term, 2));
             drop(state.begin_sync(Lazy::Hold).unwrap());
@@ -158,21 +158,21 @@ fn a_torn_tail_is_cut() {
         let disk = disk.crash(seed);
         let found = open(&disk);
         assert!(found.get(GroupId(1)).hard_state.term >= durable[0].1.hard_state.term, "seed {seed}");
-        // What was found is durable now, whatever comes.
+        // The recovered state is durable and survives another crash.
         let again = open(&disk.crash(seed));
         assert_eq!(groups(&again), groups(&found), "seed {seed}");
     }
 }
 
 #[test]
-fn random_lives_lose_no_synced_state() {
+fn random_operations_and_crashes_lose_no_synced_state() {
     for seed in 0..150 {
         let passed = std::panic::catch_unwind(|| random_life(seed));
         assert!(passed.is_ok(), "seed {seed}");
     }
 }
 
-/// Groups' states as they were confirmed, and as they are now: a restart finds each in between.
+/// Runs random operations, and checks that each restart finds every group between its confirmed and its latest state.
 fn random_life(seed: u64) {
     let mut rng = Rng::new(seed);
     let mut disk = disk();
@@ -185,7 +185,7 @@ fn random_life(seed: u64) {
             0..16 => state.set_hard_state(group, vote(term.0 + 1, 1)),
             16..20 => state.note_floor(group, Position(rng.below(10_000))),
             20..22 => {
-                // Many at once, so that the file is written anew now and then.
+                // Change many groups at once, to trigger occasional rewrites.
                 for group in 0..500 {
                     state.note_commit(GroupId(1000 + group), Index(rng.below(1000)));
                 }
@@ -203,7 +203,7 @@ fn random_life(seed: u64) {
                 }
             }
             36 => {
-                // Nobody hears how it went.
+                // The ticket is never confirmed.
                 let ticket = state.begin_sync(Lazy::Flush).unwrap();
                 if rng.coin() {
                     drop(ticket.map(|ticket| ticket.run()));
@@ -228,7 +228,7 @@ fn random_life(seed: u64) {
                     assert!((before.floor..=now.floor).contains(&found.floor));
                     assert!((before.commit_hint..=now.commit_hint).contains(&found.commit_hint));
                 }
-                // All that a restart finds is durable.
+                // All state that a restart finds is durable.
                 confirmed = state.groups().collect();
                 assert_eq!(StateFile::inspect(&disk.durable(), &dir(), SHARD).unwrap(), confirmed);
             }
@@ -237,7 +237,7 @@ fn random_life(seed: u64) {
 }
 
 #[test]
-fn the_file_is_written_anew_when_it_is_mostly_old() {
+fn file_is_rewritten_when_most_records_are_obsolete() {
     let disk = disk();
     let mut state = open(&disk);
     let mut largest = 0;
@@ -252,7 +252,7 @@ fn the_file_is_written_anew_when_it_is_mostly_old() {
 }
 
 #[test]
-fn whoever_writes_votes_never_waits_for_the_disk() {
+fn writing_votes_never_fsyncs_on_the_calling_thread() {
     let disk = disk();
     let mut state = open(&disk);
     let (mut written_anew, mut term) = (0, 0);
@@ -267,10 +267,7 @@ fn whoever_writes_votes_never_waits_for_the_disk() {
         if matches!(ticket.work, StateWork::Rewrite(_)) {
             written_anew += 1;
             state.set_hard_state(GroupId(0), vote(term + 1, 2));
-            assert!(
-                state.begin_sync(Lazy::Hold).unwrap().is_none(),
-                "what the old file got now would be lost"
-            );
+            assert!(state.begin_sync(Lazy::Hold).unwrap().is_none(), "a write to the old file would be lost");
             ticket.run().unwrap();
             assert_eq!(open(&disk.durable()).get(GroupId(term % 3)).hard_state, vote(term, 1));
             assert!(state.done(ticket).is_some(), "the old file is to be closed");
@@ -298,7 +295,7 @@ fn a_removed_group_is_forgotten() {
     let disk = disk.durable();
     let mut next = open(&disk);
     assert_eq!((groups(&next).len(), next.followed()), (1, Index(7)));
-    // Known already, and not written again; one that nothing was kept for is noted all the same.
+    // A known removal is not written again. Removing an unknown group still records the metadata index.
     next.remove(GroupId(1), Index(7));
     assert!(!next.is_due(Lazy::Hold));
     next.remove(GroupId(5), Index(8));
@@ -306,16 +303,16 @@ fn a_removed_group_is_forgotten() {
     assert_eq!(open(&disk.durable()).followed(), Index(8));
 }
 
-/// Simulator seed 712316: a replica that came back was measured by what its predecessor had.
+/// Regression test for simulator seed 712316: a recreated replica was checked against its predecessor's floor.
 #[test]
-fn the_floor_of_a_removed_group_is_not_that_of_its_next_one() {
+fn recreated_group_does_not_inherit_the_old_floor() {
     for is_told in [true, false] {
         let disk = disk();
         let mut state = open(&disk);
         state.set_hard_state(GroupId(1), vote(1, 1));
         state.note_floor(GroupId(1), Position(500));
         assert!(flush(&mut state, Lazy::Flush));
-        // The next process begins with the floors that it knows, durably.
+        // Reopening makes the known floors durable in the floors file.
         let mut state = open(&disk);
         state.remove(GroupId(1), Index(7));
         assert!(flush(&mut state, Lazy::Hold));
@@ -331,7 +328,7 @@ fn the_floor_of_a_removed_group_is_not_that_of_its_next_one() {
 }
 
 #[test]
-fn an_old_floor_goes_though_no_file_can_be_made() {
+fn old_floor_is_erased_even_if_no_file_can_be_created() {
     let shortages: [fn(&SimDisk); 2] =
         [|disk| disk.set_descriptors_max(Some(0)), |disk| disk.set_capacity(Some(disk.used_bytes()))];
     for shortage in shortages {
@@ -344,7 +341,7 @@ fn an_old_floor_goes_though_no_file_can_be_made() {
         flush(&mut state, Lazy::Hold);
         shortage(&disk);
         state.begin_anew(Index(8));
-        // The broker goes on whatever this says.
+        // The broker continues whatever the result.
         drop(state.write_floors());
         state.set_hard_state(group, vote(2, 1));
         flush(&mut state, Lazy::Hold);
@@ -356,7 +353,7 @@ fn an_old_floor_goes_though_no_file_can_be_made() {
 }
 
 #[test]
-fn a_full_disk_keeps_everything_due() {
+fn full_disk_keeps_all_records_pending() {
     let disk = disk();
     let mut state = open(&disk);
     disk.set_capacity(Some(disk.used_bytes()));
@@ -370,14 +367,14 @@ fn a_full_disk_keeps_everything_due() {
         }
     };
     assert_eq!(error.kind(), io::ErrorKind::StorageFull);
-    assert!(term > 500, "room for votes is made ahead");
+    assert!(term > 500, "space for votes is preallocated");
     disk.set_capacity(None);
     assert!(flush(&mut state, Lazy::Hold));
     assert_eq!(open(&disk.durable()).get(GroupId(1)).hard_state, vote(term, 1));
 }
 
 #[test]
-fn files_of_others_and_of_the_future_are_refused() {
+fn files_of_another_shard_or_a_newer_version_are_rejected() {
     let disk = disk();
     drop(open(&disk));
     let error = StateFile::open(disk.clone(), &dir(), 4).err().unwrap();
@@ -395,7 +392,7 @@ fn files_of_others_and_of_the_future_are_refused() {
 
 #[test]
 #[should_panic(expected = "the vote in term 4 changes")]
-fn a_second_vote_in_a_term_is_a_bug() {
+fn second_vote_in_a_term_panics() {
     let mut state = open(&disk());
     state.set_hard_state(GroupId(1), vote(4, 1));
     state.set_hard_state(GroupId(1), vote(4, 2));
@@ -403,20 +400,20 @@ fn a_second_vote_in_a_term_is_a_bug() {
 
 #[test]
 #[should_panic(expected = "the term falls from 4 to 3")]
-fn a_falling_term_is_a_bug() {
+fn decreasing_term_panics() {
     let mut state = open(&disk());
     state.set_hard_state(GroupId(1), vote(4, 1));
     state.set_hard_state(GroupId(1), vote(3, 1));
 }
 
 #[test]
-fn what_a_failed_write_left_never_takes_the_place_of_a_later_vote() {
+fn leftovers_of_a_failed_write_never_override_a_later_vote() {
     let disk = disk();
     let mut state = open(&disk);
     let (first, second) = (GroupId(1), GroupId(2));
     state.note_commit(first, Index(7));
     state.set_hard_state(second, vote(5, 2));
-    // Both records get through but for a zero at the end, and the write fails: the second one holds term 5.
+    // The write fails before its last byte, which is zero, so both records are complete. The second holds term 5.
     disk.fail_next_write(2 * 64 - 1);
     assert!(state.begin_sync(Lazy::Flush).is_err());
     // The retry holds one record, with a newer vote.
@@ -426,7 +423,7 @@ fn what_a_failed_write_left_never_takes_the_place_of_a_later_vote() {
     assert_eq!(kept[&second].hard_state, vote(6, 3));
 }
 
-/// Votes in terms 1 to `count`, each synced, and none of them vouched for by a later record.
+/// Returns a disk with fsynced votes in terms 1 to `count`, and no mark record after them.
 fn voted(count: u64) -> SimDisk {
     let disk = disk();
     let mut state = open(&disk);
@@ -439,7 +436,7 @@ fn voted(count: u64) -> SimDisk {
 }
 
 #[test]
-fn a_state_file_that_lost_its_end_is_refused_though_no_record_vouches_for_it() {
+fn loss_of_the_last_records_is_detected_without_a_mark() {
     let disk = voted(20);
     for at in 1..=20 {
         let disk = disk.kill();
@@ -461,21 +458,21 @@ fn a_state_file_that_lost_its_end_is_refused_though_no_record_vouches_for_it() {
 }
 
 #[test]
-fn a_record_of_an_older_file_is_no_record_of_this_one() {
+fn record_from_an_older_generation_is_rejected() {
     let disk = voted(5);
     let old = disk.read(&dir().join("state")).unwrap();
     let mut state = open(&disk);
     state.set_hard_state(GroupId(7), vote(6, 2));
     assert!(flush(&mut state, Lazy::Hold));
     state.write_floors().unwrap();
-    // The write of the last vote was lost, and the sector is one that held record 2 of the file before.
+    // Simulate a lost write of the last vote, with the sector still holding record 2 of the previous file.
     disk.damage(&dir().join("state"), 128, &old[128..192]).unwrap();
     let error = StateFile::open(disk.kill(), &dir(), SHARD).err().expect("a vote is gone");
     assert!(error.to_string().contains("generation"), "{error}");
 }
 
 #[test]
-fn floors_of_the_last_second_are_there_after_a_kill_and_true_after_a_power_cut() {
+fn latest_floors_survive_a_kill_and_are_never_too_high_after_a_power_cut() {
     let disk = disk();
     let mut state = open(&disk);
     for group in 0..50 {
@@ -502,7 +499,7 @@ fn floors_of_the_last_second_are_there_after_a_kill_and_true_after_a_power_cut()
 }
 
 #[test]
-fn what_was_put_on_record_never_falls_and_starts_alone_do_not_raise_it() {
+fn record_count_never_decreases_and_restarts_do_not_raise_it() {
     for seed in 0..50 {
         let mut rng = Rng::new(seed);
         let mut disk = disk();
@@ -524,7 +521,7 @@ fn what_was_put_on_record_never_falls_and_starts_alone_do_not_raise_it() {
             drop(state.begin_sync(Lazy::Flush).unwrap());
             disk = if rng.coin() { disk.crash(seed) } else { disk.kill() };
         }
-        // An older directory must not catch up by being started over and over.
+        // An old copy of a directory must not catch up through repeated restarts.
         let found = open(&disk).recorded();
         for _ in 0..20 {
             disk = disk.kill();
@@ -534,13 +531,13 @@ fn what_was_put_on_record_never_falls_and_starts_alone_do_not_raise_it() {
 }
 
 #[test]
-fn the_floor_of_a_removed_group_does_not_come_back_with_a_power_cut() {
+fn power_cut_does_not_restore_the_floor_of_a_removed_group() {
     let (gone, other) = (GroupId(1), GroupId(2));
     let disk = disk();
     let mut state = open(&disk);
     state.note_floor(gone, Position(1562));
     flush(&mut state, Lazy::Flush);
-    // A start syncs the floors.
+    // Opening the state file fsyncs the floors.
     let disk = disk.kill();
     let mut state = open(&disk).rewritten_from(4);
     state.remove(gone, Index(24));

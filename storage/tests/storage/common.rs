@@ -1,4 +1,4 @@
-//! What all tests of the log share: a group, entries that say who they are, and ways to look at a log.
+//! Helpers shared by the log tests: a test group, generators of distinguishable entries, and ways to inspect a log.
 
 use bytes::Bytes;
 use raftline_proto::batch::{Builder, Codec, stamped};
@@ -16,7 +16,7 @@ pub const GROUP: GroupId = GroupId(7);
 
 pub type Random = Xoshiro256PlusPlus;
 
-/// An entry as a test remembers it.
+/// An entry's header and payload.
 pub type Entry = (EntryHeader, Bytes);
 
 pub fn random(seed: u64) -> Random {
@@ -27,7 +27,8 @@ pub fn dir() -> PathBuf {
     PathBuf::from("/data/groups/7")
 }
 
-/// Tests that take a size by chance get a bound of time with every odd one: some twenty of [`Writer::data`]'s entries.
+/// Returns log options. An odd `segment_bytes` also sets a time limit of about twenty [`Writer::data`] entries, so that
+/// tests with random sizes cover both limits.
 pub fn options(segment_bytes: u64) -> LogOptions {
     let segment_ms = if segment_bytes.is_multiple_of(2) { i64::MAX } else { 200 };
     LogOptions { segment_bytes, segment_ms }
@@ -41,7 +42,7 @@ pub fn open(disk: &SimDisk, segment_bytes: u64, floor: Position) -> Result<Log<S
     Log::open(disk.clone(), &dir(), GROUP, options(segment_bytes), floor)
 }
 
-/// A disk with a data directory that is there for good.
+/// Returns a disk with a durable, empty data directory.
 pub fn disk() -> SimDisk {
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
@@ -49,14 +50,14 @@ pub fn disk() -> SimDisk {
     disk
 }
 
-/// A fresh disk with an empty log on it.
+/// Returns a new disk with an empty log.
 pub fn fresh(segment_bytes: u64) -> (SimDisk, Log<SimDisk>) {
     let disk = disk();
     let log = open(&disk, segment_bytes, Position::ZERO).unwrap();
     (disk, log)
 }
 
-/// Appends entries one after the other, staged ones counted.
+/// Generates consecutive entries, counting those that are still buffered.
 pub struct Writer {
     next: Index,
     offset: Offset,
@@ -67,7 +68,7 @@ impl Writer {
         Self { next: log.last().index.next(), offset: log.next_offset() }
     }
 
-    /// A data entry of 1 to 3 records, whose payload differs for each (term, index) but is no record batch.
+    /// Appends a data entry of 1 to 3 records. Its payload is unique per term and index, but is not a valid batch.
     pub fn data<D: Disk>(&mut self, log: &mut Log<D>, term: u64, bytes: usize) -> Entry {
         let payload = payload(term, self.next.0, bytes);
         let records = u32::try_from(1 + (self.next.0 + term) % 3).unwrap();
@@ -78,31 +79,31 @@ impl Writer {
         self.push(log, term, EntryKind::NoOp, 0, Bytes::new())
     }
 
-    /// A membership that differs for each (term, index).
+    /// Appends a membership entry that is unique per term and index.
     pub fn membership<D: Disk>(&mut self, log: &mut Log<D>, term: u64) -> Entry {
         let payload = format!("the voters of {term}.{}", self.next).into();
         self.push(log, term, EntryKind::Membership, 0, payload)
     }
 
-    /// A snapshot of no producers.
+    /// Appends an empty producer snapshot.
     pub fn snapshot<D: Disk>(&mut self, log: &mut Log<D>, term: u64) -> Entry {
         let payload = Command::Producers { producers: [].into() }.encode();
         self.push(log, term, EntryKind::Command, 0, payload.into())
     }
 
-    /// A part of a snapshot of the cluster.
+    /// Appends one part of a metadata snapshot.
     pub fn part<D: Disk>(&mut self, log: &mut Log<D>, term: u64, part: u32, is_last: bool) -> Entry {
         let payload = SnapshotPart { part, is_last, records: [].into() }.encode().unwrap();
         self.push(log, term, EntryKind::Snapshot, 0, payload.into())
     }
 
-    /// The command that lets all go that is in the log so far.
+    /// Appends a `TrimTo` command that covers all records so far.
     pub fn trim_all<D: Disk>(&mut self, log: &mut Log<D>, term: u64) -> Entry {
         let payload = Command::TrimTo { offset: self.offset, reason: TrimReason::Age }.encode();
         self.push(log, term, EntryKind::Command, 0, payload.into())
     }
 
-    /// A data entry with a real record batch, one record for each timestamp.
+    /// Appends a real record batch with one record per timestamp.
     pub fn batch<D: Disk>(&mut self, log: &mut Log<D>, term: u64, codec: Codec, times: &[i64]) -> Entry {
         let mut builder = Builder::new(codec);
         for time in times {
@@ -114,12 +115,12 @@ impl Writer {
         self.push(log, term, EntryKind::Data, u32::try_from(times.len()).unwrap(), payload)
     }
 
-    /// The same with one record, of an idempotent producer.
+    /// Appends a real batch with one record from an idempotent producer.
     pub fn batch_of<D: Disk>(&mut self, log: &mut Log<D>, term: u64, producer: u64) -> Entry {
         let mut builder = Builder::new(Codec::None);
         builder.push(Timestamp(time_of(self.next.0)), None, None, &[]).unwrap();
         let mut batch = builder.build().to_vec();
-        // Its id, epoch and sequence. Storage does not look at the batch's own checksum.
+        // Set the producer's id, epoch and sequence. Storage does not verify the batch's own checksum.
         batch[43..57].copy_from_slice(&[&producer.to_be_bytes()[..], &[0; 6]].concat());
         self.push(log, term, EntryKind::Data, 1, batch.into())
     }
@@ -165,13 +166,13 @@ fn payload(term: u64, index: u64, bytes: usize) -> Bytes {
     payload.into()
 }
 
-/// The greatest timestamp in [`Writer::data`]'s payloads: rises with the index, but jumps back now and then.
+/// Returns the maximum timestamp of a [`Writer::data`] payload. It rises with the index, but occasionally decreases.
 pub fn time_of(index: u64) -> i64 {
     let jump = if index.is_multiple_of(5) { 30 } else { 0 };
     i64::try_from(index * 10).unwrap() - jump
 }
 
-/// Syncs all, and says what is durable then.
+/// Fsyncs the log and returns its last durable entry.
 pub fn sync<D: Disk>(log: &mut Log<D>) -> EntryId {
     match log.begin_sync() {
         Some(ticket) => {
@@ -182,8 +183,7 @@ pub fn sync<D: Disk>(log: &mut Log<D>) -> EntryId {
     }
 }
 
-/// Retention as a group carries it out, at once: what no longer stays goes, durably. Where the log begins then, if that
-/// moved.
+/// Applies retention immediately and durably. Returns the log's new start if it moved.
 pub fn retain<D: Disk>(
     log: &mut Log<D>,
     older_than: Option<Timestamp>,
@@ -197,24 +197,24 @@ pub fn retain<D: Disk>(
     (log.start() != before).then(|| log.start())
 }
 
-/// The whole log by replay.
+/// Returns all entries of the log.
 pub fn contents<D: Disk>(log: &Log<D>) -> Vec<Entry> {
     log.replay(Index(0)).collect::<Result<_, _>>().unwrap()
 }
 
-/// The segment files, oldest first.
+/// Returns the paths of the non-blank segment files, oldest first.
 pub fn segment_files(disk: &SimDisk) -> Vec<PathBuf> {
     let names = disk.list(&dir()).unwrap_or_default();
     let files = names.into_iter().filter(|name| name.ends_with(".segment")).map(|name| dir().join(name));
     files.filter(|file| !is_blank(disk, file)).collect()
 }
 
-/// Whether a file was made ahead and not used yet.
+/// Returns whether a file is preallocated and still unused.
 fn is_blank(disk: &SimDisk, file: &Path) -> bool {
     disk.read(file).unwrap().iter().all(|byte| *byte == 0)
 }
 
-/// The membership in force after some entries; the very first one repeats what the group began with.
+/// Returns the membership in force after `entries`. Ignores entry 1, which repeats the initial membership.
 pub fn membership_after<'e>(
     start: Option<&Bytes>,
     entries: impl IntoIterator<Item = &'e Entry>,

@@ -1,4 +1,4 @@
-//! Compaction against its dumb twin, and what readers see of its result.
+//! Compares compaction with a naive reference implementation, and tests reads of the result.
 
 use crate::common::{disk, fresh, open, options, random, segment_files, sync};
 use crate::keyed::{Raw, Seen, batches_from, compact, is_empty, see, seen};
@@ -22,7 +22,7 @@ pub const NONE: CompactionRule =
     CompactionRule { through: Index(0), tombstones_before: Offset(0), memory_bytes_max: 0 };
 
 #[test]
-fn compaction_does_what_its_dumb_twin_does() {
+fn compaction_matches_the_naive_implementation() {
     for seed in 0..ROUNDS {
         let passed = std::panic::catch_unwind(|| one_log(seed));
         assert!(passed.is_ok(), "seed {seed}");
@@ -95,7 +95,7 @@ fn check(
     assert_eq!(facts.dirty_since, first);
 }
 
-/// Entries by index, as a peer is sent them.
+/// Checks reads by index, as used for replication.
 fn check_entries(log: &Log<SimDisk>, expected: &[Seen], from: Index, bytes_max: u64) {
     let mut from = from;
     let mut found = Vec::new();
@@ -120,7 +120,7 @@ fn check_entries(log: &Log<SimDisk>, expected: &[Seen], from: Index, bytes_max: 
     assert_eq!(found, expected[first..]);
 }
 
-/// Batches by offset, as a consumer reads them: from inside a gap on, the next one.
+/// Checks reads by offset, as used by consumers. A read from inside a gap returns the next batch.
 fn check_batches(log: &Log<SimDisk>, expected: &[Seen], from: Offset, bytes_max: u64) {
     let found = batches_from(log, from, bytes_max);
     let is_read = |entry: &&Seen| {
@@ -144,7 +144,7 @@ fn check_batches(log: &Log<SimDisk>, expected: &[Seen], from: Offset, bytes_max:
 
 fn check_times(log: &Log<SimDisk>, expected: &[Seen], rng: &mut crate::common::Random) {
     let batches = || expected.iter().filter(|entry| entry.kind == EntryKind::Data);
-    // Unreadable batches all say 3.
+    // All unreadable batches have timestamp 3.
     let records = || {
         batches().flat_map(|entry| match &entry.records {
             Some(records) => records.iter().map(|record| (record.offset, record.time)).collect(),
@@ -157,7 +157,7 @@ fn check_times(log: &Log<SimDisk>, expected: &[Seen], rng: &mut crate::common::R
     let newest = records().map(|(_, time)| time).max();
     let first = records().find(|(_, time)| Some(*time) == newest);
     assert_eq!(log.newest(log.next_offset()).unwrap(), first);
-    // The same of what is not deleted. Here records count that can be read.
+    // Repeat the checks from a later start offset. These searches consider only readable records.
     let from = Offset(rng.random_range(0..log.next_offset().0 + 1));
     let left: Vec<(Offset, Timestamp)> =
         records().filter(|(offset, time)| *offset >= from && time.0 > 3).collect();
@@ -171,7 +171,7 @@ fn check_times(log: &Log<SimDisk>, expected: &[Seen], rng: &mut crate::common::R
 }
 
 #[test]
-fn the_way_to_a_point_does_not_matter() {
+fn result_is_independent_of_earlier_compactions_and_memory_limits() {
     for seed in 0..60 {
         let mut rng = random(seed);
         let mut raw = Raw::new();
@@ -198,14 +198,14 @@ fn the_way_to_a_point_does_not_matter() {
             }
         }
         for outcome in &outcomes {
-            // Byte for byte, though records alone are promised.
+            // Compare bytes, although only equal records are guaranteed.
             assert!(outcome == &outcomes[0], "seed {seed}, {last:?}");
         }
     }
 }
 
 #[test]
-fn a_follower_goes_on_from_the_middle_of_its_leaders_gap() {
+fn follower_can_resume_from_the_middle_of_a_gap() {
     let mut rng = random(1);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 150);
@@ -245,7 +245,7 @@ fn a_follower_goes_on_from_the_middle_of_its_leaders_gap() {
 }
 
 #[test]
-fn only_what_is_durable_is_compacted_and_one_job_at_a_time() {
+fn compaction_requires_durable_entries_and_no_other_job() {
     let mut rng = random(2);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 50);
@@ -264,7 +264,7 @@ fn only_what_is_durable_is_compacted_and_one_job_at_a_time() {
     assert!(matches!(log.compaction(rule).map(drop), Err(CompactionError::Running)));
     assert!(leftovers(&disk) > 0);
     drop(done);
-    assert_eq!(leftovers(&disk), 0, "a result that is not wanted takes its files with it");
+    assert_eq!(leftovers(&disk), 0, "dropping the result removes its files");
     let job = log.compaction(rule).unwrap().unwrap();
     job.canceller().store(true, std::sync::atomic::Ordering::Relaxed);
     assert!(matches!(job.run().map(drop), Err(CompactionError::Cancelled)));
@@ -279,7 +279,7 @@ pub fn leftovers(disk: &SimDisk) -> usize {
 }
 
 #[test]
-fn damage_is_reported_and_nothing_is_taken() {
+fn corruption_is_reported_and_no_output_is_installed() {
     let mut rng = random(3);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 60);
@@ -299,7 +299,7 @@ fn damage_is_reported_and_nothing_is_taken() {
     assert_eq!(leftovers(&disk), 0);
     compact(&mut log, rule);
     assert_eq!(seen(&log), raw.compacted(&rule));
-    // Damage in a compacted segment is refused whatever the floor: all of it was durable.
+    // Corruption in a compacted segment is an error whatever the floor, because all of it was durable.
     let file = segment_files(&disk)[0].clone();
     let bytes = disk.read(&file).unwrap();
     for at in [70, 100, 130, 180, bytes.len() as u64 - 1] {
@@ -318,7 +318,7 @@ fn compaction_makes_a_log_smaller_and_merges_segments() {
     let mut rng = random(4);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 1500);
-    // Large beside their headers, which say who votes.
+    // Use segments that are large compared with their membership blocks.
     let (disk, mut log) = fresh(16_000);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
@@ -349,7 +349,7 @@ fn a_log_on_the_real_disk_is_compacted_and_reopened() {
     raw.grow(&mut rng, 400);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    // Slices that were handed out stay what they are.
+    // Slices that were handed out must not change.
     let before = log.read_batches(Offset(0), log.next_offset(), u64::MAX).unwrap().batches;
     let copies: Vec<Vec<u8>> = before.iter().map(|batch| batch.to_vec()).collect();
     let mut rule = CompactionRule { through: Index(200), ..NONE };
@@ -394,7 +394,7 @@ fn a_full_disk_leaves_the_log_as_it_was() {
 }
 
 #[test]
-fn deleted_records_take_whole_segments_with_them() {
+fn trimming_a_compacted_log_removes_whole_segments() {
     let mut rng = random(8);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 100);
@@ -414,12 +414,12 @@ fn deleted_records_take_whole_segments_with_them() {
         let again = open(&disk.durable(), 2000, log.durable_position()).unwrap();
         assert_eq!((again.start(), seen(&again)), (log.start(), seen(&log)));
     }
-    assert!(log.start().1 > Offset(200), "something went");
+    assert!(log.start().1 > Offset(200), "some records were trimmed");
 }
 
-/// Whoever closes the last descriptor of a file without a name waits until its room is freed: not the log's thread.
+/// Closing the last descriptor of an unlinked file blocks until its space is freed, so the log's thread must not do it.
 #[test]
-fn files_that_lost_their_names_are_given_out_to_be_closed() {
+fn replaced_files_are_handed_to_the_caller_to_close() {
     let mut rng = random(7);
     let mut raw = Raw::new();
     raw.grow(&mut rng, 400);
@@ -444,9 +444,9 @@ fn files_that_lost_their_names_are_given_out_to_be_closed() {
     assert!(log.take_nameless().is_empty());
 }
 
-/// Segments get their names on another thread: the log is read, written, trimmed, begun anew and killed meanwhile.
+/// Renames run on another thread. Meanwhile the log is read, appended to, trimmed, reset and killed.
 #[test]
-fn a_log_goes_on_while_a_compacted_segment_gets_its_name() {
+fn log_stays_usable_while_a_compacted_segment_is_installed() {
     for seed in 0..80 {
         let mut rng = random(seed);
         let mut raw = Raw::new();
@@ -458,14 +458,14 @@ fn a_log_goes_on_while_a_compacted_segment_gets_its_name() {
         let mut done = log.compaction(rule).unwrap().unwrap().run().unwrap();
         while let Some(placement) = log.place_next(&mut done).unwrap() {
             let before = seen(&log);
-            // Nothing is to be found by its name alone.
+            // Close the cached files, so that the log has to rely on the pinned one.
             log.rest();
             let (named, what) = (rng.random_bool(0.5), rng.random_range(0..8));
             if named {
                 placement.run().unwrap();
             }
-            assert!(seen(&log) == before, "seed {seed}: the log reads on");
-            assert!(!log.trim(Offset(u64::MAX), Index(100)).unwrap(), "its beginning would lose its name");
+            assert!(seen(&log) == before, "seed {seed}: the log stays readable");
+            assert!(!log.trim(Offset(u64::MAX), Index(100)).unwrap(), "no trim during an install");
             match what {
                 0 => {
                     log.reset(log.last(), log.next_offset(), None).unwrap();
@@ -505,9 +505,9 @@ fn a_log_goes_on_while_a_compacted_segment_gets_its_name() {
     }
 }
 
-/// Simulator seed 337: the file was removed as one of a log that had begun anew, and committed entries with it.
+/// Regression test for simulator seed 337: the truncation was taken for a reset, which removed committed entries.
 #[test]
-fn a_segment_that_is_cut_while_it_gets_its_name_stays() {
+fn segment_truncated_during_its_installation_is_kept() {
     for from in 101..=120 {
         let (mut rng, mut raw) = (random(from), Raw::new());
         raw.grow(&mut rng, 120);
@@ -524,7 +524,8 @@ fn a_segment_that_is_cut_while_it_gets_its_name_stays() {
         let result = placement.run();
         log.placed(placement, result).unwrap();
         sync(&mut log);
-        // Simulator seed 1010883: a footer that told of less than the header was taken for damage.
+        // Regression test for simulator seed 1010883: a footer that covered less than the header looked like
+        // corruption.
         while let Some(job) = log.footer_wanted(log.last().index, 0) {
             job.run().unwrap();
         }

@@ -1,4 +1,4 @@
-//! Power cuts at every point of a compaction, and logs that change under one.
+//! Tests power cuts at every step of a compaction, and logs that change while one runs.
 
 use crate::common::{GROUP, dir, disk, fresh, id, open, options, random, retain, segment_files, sync};
 use crate::compacting::{NONE, leftovers, rule};
@@ -10,14 +10,14 @@ use raftline_storage::{AdoptError, CompactionRule, Log, SimDisk};
 use rand::Rng;
 use std::collections::BTreeMap;
 
-/// Whether what was found is `after` up to some entry and `before` from there on: a crash may leave the log compacted in
-/// part.
+/// Returns whether `found` is a prefix of `after` followed by the rest of `before`. A crash may leave a log partly
+/// compacted.
 fn is_between(found: &[Seen], before: &[Seen], after: &[Seen]) -> bool {
     let same = found.iter().zip(after).take_while(|(found, after)| found == after).count();
     found.len() == before.len() && found[same..] == before[same..]
 }
 
-/// What a reader makes of a log: each key's last value, `None` where the last record is a tombstone.
+/// Returns each key's last record as a consumer sees it, or `None` if that is a tombstone.
 fn last_values(entries: &[Seen]) -> BTreeMap<&[u8], Option<&Record>> {
     let mut values = BTreeMap::new();
     for record in entries.iter().filter_map(|entry| entry.records.as_ref()).flatten() {
@@ -28,13 +28,13 @@ fn last_values(entries: &[Seen]) -> BTreeMap<&[u8], Option<&Record>> {
     values
 }
 
-/// The same, where a key that was deleted is as one that never was.
+/// Like `last_values`, but omits deleted keys.
 fn living(entries: &[Seen]) -> BTreeMap<&[u8], &Record> {
     last_values(entries).into_iter().filter_map(|(key, record)| record.map(|record| (key, record))).collect()
 }
 
 #[test]
-fn a_power_cut_at_any_point_leaves_a_log_that_means_the_same() {
+fn power_cut_at_any_point_preserves_each_keys_last_value() {
     let mut cuts = 0;
     for seed in 0..3 {
         for operations in 0.. {
@@ -54,7 +54,7 @@ enum Cut {
     TooLate,
 }
 
-/// Two compactions, the second of which loses its power after so many operations.
+/// Runs two compactions, and cuts the power after `operations` disk operations of the second.
 fn cut(seed: u64, operations: u64) -> Cut {
     let mut rng = random(seed);
     let segment_bytes = rng.random_range(300..4000);
@@ -69,7 +69,7 @@ fn cut(seed: u64, operations: u64) -> Cut {
     raw.grow(&mut rng, 40);
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
-    // One of them takes several rounds.
+    // Seed 0 needs several passes.
     let memory_bytes_max = if seed == 0 { 600 } else { 1 << 20 };
     let second = CompactionRule { through: Index(70), tombstones_before: Offset(200), memory_bytes_max };
     let (before, after) = (seen(&log), raw.compacted(&second));
@@ -77,7 +77,7 @@ fn cut(seed: u64, operations: u64) -> Cut {
     let mut floor = log.durable_position();
     power.cut_after(operations);
     let done = log.compaction(second).ok().and_then(|job| job.unwrap().run().ok());
-    // Meanwhile the segment that was opened behind has become durable.
+    // Meanwhile, the segment that the compaction opened becomes durable.
     if let Some(ticket) = log.begin_sync()
         && ticket.run().is_ok()
     {
@@ -99,17 +99,17 @@ fn cut(seed: u64, operations: u64) -> Cut {
         let floor = if nth % 2 == 0 { floor } else { Position::ZERO };
         let log = open(&disk, segment_bytes, floor).unwrap();
         found(&log, &before, &after);
-        // Another one before anything else was synced, as if the first start had been killed at once.
+        // Cut the power again right after recovery, before any other fsync.
         let disk = disk.crash(seed ^ 7);
         let mut log = open(&disk, segment_bytes, floor).unwrap();
         found(&log, &before, &after);
         assert_eq!((leftovers(&disk), segment_files(&disk).len()), (0, log.segment_count()));
         compact(&mut log, second);
-        assert_eq!(seen(&log), after, "the rest is made up for");
+        assert_eq!(seen(&log), after, "the next compaction completes the work");
         raw.append_to(&mut log, &mut rng);
         assert_eq!(log.last().index, raw.last());
     }
-    // The next start loses its power, too.
+    // The power also fails during the next startup.
     let restarted = PowerDisk::new(killed);
     restarted.cut_after(rng.random_range(0..6));
     let _ = Log::open(restarted.clone(), &dir(), GROUP, options(segment_bytes), floor);
@@ -118,7 +118,7 @@ fn cut(seed: u64, operations: u64) -> Cut {
 }
 
 #[test]
-fn a_start_makes_names_durable_before_it_removes_what_they_replaced() {
+fn startup_makes_renames_durable_before_removing_replaced_segments() {
     let mut rng = random(12);
     let power = PowerDisk::new(disk());
     let mut log = Log::open(power.clone(), &dir(), GROUP, options(1000), Position::ZERO).unwrap();
@@ -127,14 +127,14 @@ fn a_start_makes_names_durable_before_it_removes_what_they_replaced() {
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
     let rule = CompactionRule { through: raw.last(), tombstones_before: Offset(50), memory_bytes_max: 0 };
-    // All segments become one.
+    // Merge all segments into one.
     log.configure(options(1 << 20));
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     sync(&mut log);
     power.cut_after(1);
     assert!(
         matches!(log.adopt(done), Err(AdoptError::SyncFailed { .. })),
-        "it has its name, but not for good"
+        "the rename succeeds but is not durable"
     );
     let floor = log.durable_position();
     for operations in 0..12 {
@@ -151,7 +151,7 @@ fn a_start_makes_names_durable_before_it_removes_what_they_replaced() {
 }
 
 #[test]
-fn sequences_of_what_was_replaced_are_not_given_out_again() {
+fn sequences_of_replaced_segments_are_never_reused() {
     let mut rng = random(11);
     let (disk, mut log) = fresh(1000);
     let mut raw = Raw::new();
@@ -159,16 +159,16 @@ fn sequences_of_what_was_replaced_are_not_given_out_again() {
     raw.append_to(&mut log, &mut rng);
     sync(&mut log);
     let rule = CompactionRule { through: raw.last(), tombstones_before: Offset(1000), memory_bytes_max: 0 };
-    // The second time small segments are merged, the last ones among them.
+    // With a larger size limit, all sealed segments are merged.
     log.configure(options(1 << 20));
     compact(&mut log, rule);
     assert_eq!(log.segment_count(), 2);
     let floor = log.durable_position();
-    // The segment that was opened behind was never synced. One start removes it, the next one finds nothing behind.
+    // The new active segment was never fsynced, so after a restart the compacted segment is the last one.
     let disk = disk.durable();
     drop(open(&disk, 1000, floor).unwrap());
     assert_eq!(segment_files(&disk).len(), 1);
-    // There would be room in the compacted one, which is never written on.
+    // The compacted segment is below the size limit, but must never be appended to.
     let mut log = open(&disk, 1 << 20, floor).unwrap();
     raw.grow(&mut rng, 5);
     raw.append_to(&mut log, &mut rng);
@@ -185,7 +185,7 @@ fn found(log: &Log<SimDisk>, before: &[Seen], after: &[Seen]) {
 }
 
 #[test]
-fn a_failed_sync_or_rename_takes_nothing_back() {
+fn failed_rename_or_sync_leaves_a_valid_partly_compacted_log() {
     let mut rng = random(9);
     let power = PowerDisk::new(disk());
     let mut log = Log::open(power.clone(), &dir(), GROUP, options(2000), Position::ZERO).unwrap();
@@ -196,18 +196,18 @@ fn a_failed_sync_or_rename_takes_nothing_back() {
     let rule = CompactionRule { through: Index(70), ..NONE };
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     power.cut_after(2);
-    // A rename and its sync work, the next rename does not.
+    // The first rename and its fsync succeed, and the second rename fails.
     assert!(matches!(log.adopt(done), Err(AdoptError::Io { .. })));
     power.cut_after(u64::MAX);
     assert_eq!(log.last().index, raw.last());
     assert!(is_between(&seen(&log), &raw.seen(), &raw.compacted(&rule)));
-    assert_eq!(log.compaction_facts().clean_through, Index::ZERO, "not all of it is");
+    assert_eq!(log.compaction_facts().clean_through, Index::ZERO, "the compaction is incomplete");
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     power.cut_after(1);
     assert!(matches!(log.adopt(done), Err(AdoptError::SyncFailed { .. })));
 }
 
-/// A log of some hundred entries with a job that was run, and what it held.
+/// Returns a durable log of about 120 entries, its contents, and a rule for compacting it.
 fn prepared(seed: u64) -> (SimDisk, Log<SimDisk>, Raw, CompactionRule) {
     let mut rng = random(seed);
     let (disk, mut log) = fresh(1500);
@@ -224,11 +224,11 @@ fn prepared(seed: u64) -> (SimDisk, Log<SimDisk>, Raw, CompactionRule) {
 }
 
 #[test]
-fn a_log_that_was_trimmed_under_its_compaction_takes_what_fits() {
+fn log_trimmed_during_compaction_installs_the_outputs_that_still_fit() {
     for seed in 0..40 {
         let mut rng = random(seed);
         let (disk, mut log, raw, rule) = prepared(seed);
-        // Some segments were merged before: what is trimmed then is a part of what the next job makes.
+        // Compact once first, so that the trim can fall within an output of the next job.
         let earlier = CompactionRule { through: Index(rng.random_range(1..70)), ..NONE };
         compact(&mut log, earlier);
         let before = seen(&log);
@@ -265,13 +265,13 @@ fn a_log_that_was_trimmed_under_its_compaction_takes_what_fits() {
 }
 
 #[test]
-fn what_was_truncated_above_the_point_is_not_brought_back() {
+fn compaction_does_not_restore_truncated_entries() {
     for seed in 0..30 {
         let mut rng = random(seed);
         let (disk, mut log, mut raw, rule) = prepared(seed);
         let job = log.compaction(rule).unwrap().unwrap();
         let done = job.run().unwrap();
-        // Some truncations fall into the segment that holds the point, others behind it.
+        // Some truncations fall in the segment that holds the compaction point, and others after it.
         let from = Index(rng.random_range(81..110));
         let under_way = rng.random();
         if under_way {
@@ -297,7 +297,7 @@ fn what_was_truncated_above_the_point_is_not_brought_back() {
 }
 
 #[test]
-fn a_new_start_takes_nothing_of_an_old_compaction() {
+fn reset_log_installs_no_output_of_an_earlier_compaction() {
     let (disk, mut log, raw, rule) = prepared(3);
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     log.reset(id(raw.entries.last().unwrap().0.id.term.0 + 1, 500), Offset(5000), None).unwrap();
@@ -310,21 +310,21 @@ fn a_new_start_takes_nothing_of_an_old_compaction() {
 
 #[test]
 #[should_panic(expected = "the log is compacted through 80")]
-fn what_is_compacted_is_never_truncated() {
+fn truncating_compacted_entries_panics() {
     let (_, mut log, _, rule) = prepared(4);
     compact(&mut log, rule);
     let _ = log.truncate(Index(80));
 }
 
 #[test]
-fn leftovers_of_a_killed_job_go_at_the_next_start() {
+fn leftovers_of_a_killed_job_are_removed_at_startup() {
     let (disk, mut log, raw, rule) = prepared(5);
     let done = log.compaction(rule).unwrap().unwrap().run().unwrap();
     let killed = disk.kill();
     assert!(leftovers(&killed) > 0);
     let inspected = Log::inspect(killed.clone(), &dir(), GROUP, log.durable_position()).unwrap();
     assert_eq!(seen(&inspected), raw.seen());
-    assert!(leftovers(&killed) > 0, "looking changes nothing");
+    assert!(leftovers(&killed) > 0, "inspect changes nothing");
     let log = open(&killed, 1500, log.durable_position()).unwrap();
     assert_eq!((leftovers(&killed), seen(&log)), (0, raw.seen()));
     drop(done);

@@ -1,7 +1,7 @@
-//! Random operations with power cuts, kills and failing disks between them.
+//! Runs random operations interleaved with power cuts, process kills and disk failures.
 //!
-//! The rule that is checked after each restart: the log is a prefix of a state that it went through since the last
-//! confirmed sync, and nothing that was confirmed is missing, unless it was truncated or trimmed on purpose.
+//! After each restart, the log must be a prefix of a state that it had since the last confirmed fsync. No confirmed
+//! entry may be missing, unless it was truncated or trimmed on purpose.
 
 use crate::common::{Entry, Random, Writer, contents, fresh, id, membership_after, open, random, sync};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use rand::Rng;
 const ROUNDS: u64 = 300;
 const LIVES: u32 = 6;
 
-/// One state that the log went through.
+/// The log's contents at one moment.
 #[derive(Clone, Debug)]
 struct State {
     start: EntryId,
@@ -25,21 +25,21 @@ struct World {
     disk: SimDisk,
     segment_bytes: u64,
     log: Log<SimDisk>,
-    /// The states since the last confirmed sync, that of the sync first, the present one last.
+    /// The states from the last confirmed fsync to the present, oldest first.
     states: Vec<State>,
-    /// What was confirmed and not taken away since: entries of the first state up to here.
+    /// The first state's entries below this index are confirmed and have not been truncated since.
     kept_up_to: Index,
-    /// As the state file would have it.
+    /// The durable floor, as the state file would record it.
     floor: Position,
-    /// What the log would hold, had the last writes not failed.
+    /// The states that the log would have if its last writes had not failed.
     refused: Vec<State>,
     term: u64,
-    /// The disk has little room, or none.
+    /// Whether the disk is full or nearly full.
     full: bool,
 }
 
 #[test]
-fn nothing_durable_is_lost_and_nothing_false_appears() {
+fn crashes_lose_no_durable_entry_and_invent_none() {
     for seed in 0..ROUNDS {
         let passed = std::panic::catch_unwind(|| {
             let mut world = World::new(seed);
@@ -115,7 +115,7 @@ impl World {
                 self.states.push(state);
             }
             Err(error) => {
-                // Entries that were refused may be whole in the file, and come back until others take their place.
+                // Rejected entries may be complete in the file, and reappear after a restart until others replace them.
                 self.refused.push(state.clone());
                 state.entries.retain(|(header, _)| header.id.index <= error.last.index);
                 self.states.push(state);
@@ -133,9 +133,9 @@ impl World {
             return;
         }
         let from = state.start.index + 1 + self.rng.random_range(0..state.entries.len() as u64);
-        // What is compacted is committed.
+        // Compacted entries are committed, so they are never truncated.
         let from = from.max(self.log.compaction_facts().clean_through.next());
-        // What a log is to begin with is, too.
+        // The same holds for the first entry of a trimmed log.
         let from = if state.start.index == Index::ZERO { from } else { from.max(state.start.index + 2) };
         if from > self.log.last().index {
             return;
@@ -149,7 +149,7 @@ impl World {
 
     fn sync(&mut self) {
         if self.log.owes_segment() {
-            // Until then nothing of a cut is durable.
+            // A truncation cannot become durable until its segment exists.
             self.make_room();
             while self.log.pay().is_err() {}
         }
@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// Nothing new fits on the disk for a while.
+    /// Leaves little or no free space on the disk.
     fn fill_disk(&mut self) {
         self.full = true;
         self.disk.set_capacity(Some(self.disk.used_bytes() + self.rng.random_range(0..3000)));
@@ -175,7 +175,7 @@ impl World {
     }
 
     fn retain(&mut self) {
-        // Only what is committed is trimmed, and so durable.
+        // Only committed entries are trimmed, so they must be durable first.
         self.sync();
         let bytes_max = self.rng.random_range(0..self.log.bytes() + 1);
         let up_to = self.kept_up_to.previous().unwrap_or(self.kept_up_to);
@@ -189,7 +189,7 @@ impl World {
         state.start_membership = membership_after(state.start_membership.as_ref(), gone);
         state.entries.retain(|(header, _)| header.id.index > state.start.index);
         match self.rng.random_range(0..3) {
-            // It dies before that is durable, or after more has happened.
+            // Leave the trim unsynced, so that a crash or further operations may come first.
             0 => self.states.push(state),
             _ => {
                 self.states.push(state.clone());
@@ -200,7 +200,8 @@ impl World {
         }
     }
 
-    /// Files are rewritten and merged, but the entries here are none that compaction drops: nothing changes.
+    /// Compacts the log. Files are rewritten and merged, but these entries are never dropped, so the contents stay the
+    /// same.
     fn compact(&mut self) {
         self.sync();
         let state = self.now();
@@ -209,7 +210,7 @@ impl World {
         }
         let through = state.start.index + 1 + self.rng.random_range(0..state.entries.len() as u64);
         let rule = CompactionRule { through, tombstones_before: Offset(0), memory_bytes_max: 0 };
-        // One at a time, and one may never end.
+        // Only one job can exist at a time, and an earlier one may have been leaked.
         let Ok(Some(job)) = self.log.compaction(rule) else { return };
         if self.rng.random() {
             self.append();
@@ -217,7 +218,7 @@ impl World {
         let Ok(done) = job.run() else { return };
         match self.rng.random_range(0..6) {
             0 => return,
-            // It is killed with the job's files in place.
+            // Leave the job's files behind, as a killed process would.
             1 => std::mem::forget(done),
             _ => drop(self.log.adopt(done).unwrap()),
         }
@@ -242,7 +243,7 @@ impl World {
         self.disk = match self.rng.random_range(0..5) {
             0 => self.disk.kill(),
             1 => {
-                // A sync fails, the process stops at once, and the next one trusts nothing that it finds.
+                // An fsync fails and the process stops immediately. The next process must not trust the page cache.
                 self.disk.fail_next_sync();
                 if let Some(ticket) = self.log.begin_sync() {
                     assert!(ticket.run().is_err());
@@ -253,7 +254,7 @@ impl World {
             2 => self.disk.durable(),
             _ => self.disk.crash(seed),
         };
-        // A second power cut, before or after the first recovery's work.
+        // Sometimes cut the power again right after recovery.
         if self.rng.random() {
             let log = self.reopen();
             self.found(&log);
@@ -274,7 +275,7 @@ impl World {
         open(&self.disk, self.segment_bytes, self.floor).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Checks what a restart found.
+    /// Checks the log that a restart recovered, and returns its state.
     fn found(&self, log: &Log<SimDisk>) -> State {
         let found = State {
             start: log.start().0,
@@ -285,8 +286,8 @@ impl World {
         let begins = |state: &State| (state.start, state.start_membership.clone());
         let possible = states.clone().any(|state| begins(state) == begins(&found))
             && states.clone().any(|state| {
-                // A trim may have been undone by the crash, or come true beside an older state: so entries are
-                // compared from the found start on, those before the state's own start taken from before the trim.
+                // The crash may have undone a trim, or combined it with an older state. So compare from the recovered
+                // start, and take any entries before the state's own start from before the trim.
                 let before = self.states[0].entries.iter();
                 let trimmed = before.filter(|(header, _)| header.id.index <= state.start.index);
                 let whole = trimmed.chain(&state.entries);
@@ -308,7 +309,7 @@ impl World {
     }
 }
 
-/// The runs of terms in a state, for people.
+/// Formats a state's runs of terms for failure messages.
 fn summary(state: &State) -> String {
     let mut runs = format!("after {}:", state.start);
     for pair in state.entries.chunk_by(|(a, _), (b, _)| a.id.term == b.id.term) {

@@ -1,4 +1,4 @@
-//! A log that is opened by its footers is the one that a scan finds, and a bad footer costs only time.
+//! Tests that opening a log from its footers equals a full scan, and that a bad footer only costs time.
 
 use crate::common::{GROUP, Writer, contents, dir, fill, fresh, open, random, segment_files, sync, time_of};
 use raftline_proto::ids::{Index, Offset};
@@ -6,7 +6,7 @@ use raftline_proto::time::Timestamp;
 use raftline_storage::{Log, SimDisk};
 use rand::Rng;
 
-/// With several terms, a truncation and a membership, and all the footers that it can have.
+/// Returns a log with several terms, a truncation, a membership entry, and a footer on every eligible segment.
 fn footed() -> (SimDisk, Log<SimDisk>) {
     let (disk, mut log) = fresh(40_000);
     fill(&mut log, 1, 100, 900);
@@ -34,7 +34,7 @@ fn answers(log: &Log<SimDisk>) -> impl PartialEq + std::fmt::Debug + use<> {
 }
 
 #[test]
-fn footers_tell_what_a_scan_would_find() {
+fn footers_give_the_same_log_as_a_scan() {
     let (disk, log) = footed();
     let (before, floor) = (answers(&log), log.durable_position());
     let mut again = open(&disk.kill(), 40_000, floor).unwrap();
@@ -48,7 +48,7 @@ fn footers_tell_what_a_scan_would_find() {
 }
 
 #[test]
-fn a_start_reads_no_entry_of_a_segment_with_a_footer() {
+fn open_does_not_scan_a_segment_with_a_footer() {
     let (disk, log) = footed();
     let (floor, disk) = (log.durable_position(), disk.kill());
     disk.damage(&segment_files(&disk)[0], 5000, b"rot").unwrap();
@@ -58,7 +58,7 @@ fn a_start_reads_no_entry_of_a_segment_with_a_footer() {
 }
 
 #[test]
-fn a_footer_that_is_torn_or_damaged_is_done_without() {
+fn torn_or_corrupt_footer_is_ignored() {
     for seed in 0..20 {
         let (disk, log) = footed();
         let (before, floor) = (answers(&log), log.durable_position());
@@ -73,7 +73,8 @@ fn a_footer_that_is_torn_or_damaged_is_done_without() {
     }
 }
 
-/// All files of a random log. Unless it keeps its drafts, it rests before its footers are written, so that they are made by reading.
+/// Returns the file contents of a random log with footers. Without `keeps_drafts`, the drafts are dropped first, so the
+/// footers come from scans.
 fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
     let ((disk, mut log), mut random, mut term) = (fresh(60_000), random(seed), 1);
     let producers = if seed.is_multiple_of(3) { 5000 } else { 40 };
@@ -101,7 +102,7 @@ fn files_with_footers(seed: u64, keeps_drafts: bool) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_drafted_footer_is_the_one_that_reading_gives() {
+fn footer_from_a_draft_equals_footer_from_a_scan() {
     for seed in 0..30 {
         assert!(files_with_footers(seed, true) == files_with_footers(seed, false), "seed {seed}");
     }

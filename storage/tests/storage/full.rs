@@ -1,4 +1,4 @@
-//! Full and failing disks: the log says so, stays as it was, and goes on when it can.
+//! Tests full and failing disks: the log reports the error, stays intact, and resumes when it can.
 
 use crate::common::{Writer, contents, dir, fill, fresh, id, open, segment_files, sync};
 use raftline_proto::batch::Codec;
@@ -7,7 +7,7 @@ use raftline_storage::{Disk, DiskFile, Log, LogOptions, SimDisk};
 use std::io::{ErrorKind, IoSlice};
 
 #[test]
-fn a_full_disk_refuses_the_write_and_nothing_else() {
+fn full_disk_rejects_the_write_and_leaves_the_log_intact() {
     let (disk, mut log) = fresh(1 << 20);
     let mut entries = fill(&mut log, 1, 100, 100);
     sync(&mut log);
@@ -22,7 +22,7 @@ fn a_full_disk_refuses_the_write_and_nothing_else() {
     assert_eq!((log.last(), contents(&log)), (id(1, 100), entries.clone()));
     assert!(log.begin_sync().is_none(), "nothing changed");
 
-    // Room that was made before is still there for small writes.
+    // Preallocated space is still available for small writes.
     entries.extend(fill(&mut log, 1, 1, 100));
     disk.set_capacity(None);
     entries.extend(fill(&mut log, 1, 200, 100));
@@ -42,7 +42,7 @@ fn a_nearly_full_disk_is_used_to_the_last_page() {
 }
 
 #[test]
-fn no_segment_is_left_half_made() {
+fn full_disk_leaves_no_partly_created_segment() {
     let (disk, mut log) = fresh(8192);
     let entries = fill(&mut log, 1, 50, 100);
     sync(&mut log);
@@ -67,7 +67,7 @@ fn no_segment_is_left_half_made() {
 }
 
 #[test]
-fn a_cut_needs_no_room() {
+fn truncation_needs_no_disk_space() {
     let (disk, mut log) = fresh(8192);
     let entries = fill(&mut log, 1, 120, 100);
     sync(&mut log);
@@ -78,10 +78,10 @@ fn a_cut_needs_no_room() {
     log.truncate(Index(30)).unwrap();
     assert!(log.owes_segment());
     assert_eq!((log.last(), log.durable(), contents(&log)), (id(1, 29), id(1, 29), entries[..29].to_vec()));
-    // A sync that began before confirms nothing of what has gone.
+    // An fsync that started earlier confirms none of the truncated entries.
     under_way.run().unwrap();
     assert_eq!(log.durable_through(under_way.through()), id(1, 29));
-    // It takes no entry meanwhile, and a restart finds it as if it had not been told.
+    // Until the segment exists, the log accepts no entry, and a restart undoes the truncation.
     let mut writer = Writer::of(&log);
     writer.data(&mut log, 2, 100);
     assert_eq!(log.write().unwrap_err().last, id(1, 29));
@@ -95,11 +95,11 @@ fn a_cut_needs_no_room() {
     assert!(!log.owes_segment());
     sync(&mut log);
     assert_eq!(contents(&open(&disk.durable(), 8192, log.durable_position()).unwrap()), kept);
-    assert_eq!(segment_files(&disk).len(), log.segment_count(), "those in whose place it stands are gone");
+    assert_eq!(segment_files(&disk).len(), log.segment_count(), "the replaced segments are removed");
 }
 
 #[test]
-fn a_log_is_thrown_away_without_room_and_vouches_for_nothing_until_there_is_some() {
+fn reset_needs_no_disk_space_but_is_not_durable_without_it() {
     let (disk, mut log) = fresh(8192);
     let entries = fill(&mut log, 1, 120, 100);
     sync(&mut log);
@@ -122,7 +122,7 @@ fn a_log_is_thrown_away_without_room_and_vouches_for_nothing_until_there_is_some
 }
 
 #[test]
-fn a_log_that_loses_all_of_its_entries_without_room_begins_where_it_began() {
+fn truncating_all_entries_on_a_full_disk_keeps_the_log_start() {
     let (disk, mut log) = fresh(8192);
     fill(&mut log, 1, 120, 100);
     sync(&mut log);
@@ -136,8 +136,8 @@ fn a_log_that_loses_all_of_its_entries_without_room_begins_where_it_began() {
 }
 
 #[test]
-fn a_write_that_fails_half_way_is_void_after_the_next() {
-    // Two whole entries get through and a part of a third.
+fn partial_write_is_void_after_the_next_write() {
+    // Two complete entries and part of a third reach the file.
     let (disk, mut log) = fresh(1 << 20);
     let mut entries = fill(&mut log, 1, 5, 100);
     sync(&mut log);
@@ -147,7 +147,7 @@ fn a_write_that_fails_half_way_is_void_after_the_next() {
         writer.data(&mut log, 1, 100);
     }
     assert_eq!(log.write().unwrap_err().last, id(1, 5));
-    // Another leader's entry of the same size takes the place of the first; what stood behind must not follow it.
+    // Another leader's entry of the same size replaces the first. The leftover second entry must not follow it.
     entries.extend(fill(&mut log, 2, 1, 100));
     assert_eq!(log.segment_count(), 2);
     sync(&mut log);
@@ -158,7 +158,7 @@ fn a_write_that_fails_half_way_is_void_after_the_next() {
 }
 
 #[test]
-fn making_room_ahead_on_a_full_disk_is_no_harm() {
+fn failed_preallocation_on_a_full_disk_is_harmless() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 100, 100);
     disk.set_capacity(Some(disk.used_bytes() + 100));
@@ -175,11 +175,11 @@ fn making_room_ahead_on_a_full_disk_is_no_harm() {
     let used = disk.used_bytes();
     log.allocated(allocation, result);
     fill(&mut log, 1, 80, 100);
-    assert_eq!(disk.used_bytes(), used, "the room was made before it was needed");
+    assert_eq!(disk.used_bytes(), used, "the space was preallocated");
 }
 
 #[test]
-fn a_log_with_a_record_has_its_next_file_ready_for_when_time_seals_the_last() {
+fn next_file_is_preallocated_before_a_time_based_roll() {
     let (disk, mut log) = fresh(1 << 20);
     log.configure(LogOptions { segment_bytes: 1 << 20, segment_ms: 0 });
     Writer::of(&log).no_op(&mut log, 1);
@@ -196,14 +196,14 @@ fn a_log_with_a_record_has_its_next_file_ready_for_when_time_seals_the_last() {
         log.allocated(allocation, result);
         let files = disk.files();
         record(&mut log, time);
-        assert_eq!(disk.files(), files, "nothing was made while the entry waited");
+        assert_eq!(disk.files(), files, "the write created no file");
     }
     assert_eq!(log.segment_count(), 5);
 }
 
-/// Retention seals the last segments of many idle logs in the same moment.
+/// Retention seals the active segments of many idle logs at the same moment.
 #[test]
-fn a_log_with_one_record_has_its_next_file_ready_for_when_retention_seals_the_last() {
+fn next_file_is_preallocated_before_retention_seals_a_segment() {
     let (disk, mut log) = fresh(1 << 20);
     Writer::of(&log).batch(&mut log, 1, Codec::None, &[7]);
     log.write().unwrap();
@@ -216,9 +216,10 @@ fn a_log_with_one_record_has_its_next_file_ready_for_when_retention_seals_the_la
     assert_eq!((disk.files(), log.segment_count()), (files, 2));
 }
 
-/// The next segment's file was being made when the log began anew behind it, and once more without room.
+/// While the next segment's file is being created, the log is reset into a later segment, and then reset again on a
+/// full disk.
 #[test]
-fn a_file_that_was_made_ahead_is_not_used_in_front_of_a_later_one() {
+fn preallocated_file_is_discarded_if_a_later_segment_exists() {
     let (disk, mut log) = fresh(8192);
     fill(&mut log, 1, 35, 100);
     let allocation = log.allocation_wanted().unwrap();
@@ -233,17 +234,17 @@ fn a_file_that_was_made_ahead_is_not_used_in_front_of_a_later_one() {
     let entries = fill(&mut log, 3, 5, 100);
     let ticket = log.begin_sync().unwrap();
     ticket.run().unwrap();
-    // The files that it replaced are there still.
+    // The replaced files have not been removed yet.
     let again = open(&disk.durable(), 8192, log.durable_position()).unwrap();
     assert_eq!((again.start(), contents(&again)), ((id(3, 600), Offset(1000)), entries));
 }
 
 #[test]
-fn a_filler_that_comes_late_destroys_nothing() {
+fn late_filler_does_not_overwrite_entries() {
     let (disk, mut log) = fresh(1 << 20);
     let mut entries = fill(&mut log, 1, 100, 100);
     let allocation = log.allocation_wanted().unwrap();
-    // The writes cannot wait for it.
+    // The writes overtake the allocation.
     entries.extend(fill(&mut log, 1, 300, 100));
     let result = allocation.run();
     log.allocated(allocation, result);
@@ -253,12 +254,12 @@ fn a_filler_that_comes_late_destroys_nothing() {
 }
 
 #[test]
-fn a_segment_whose_header_failed_cuts_nothing_when_it_comes_back() {
+fn restored_segment_with_a_failed_header_write_truncates_nothing() {
     let (disk, mut log) = fresh(1000);
     let mut entries = fill(&mut log, 1, 5, 100);
     sync(&mut log);
-    // A large entry needs a segment, whose header gets through though the write fails. A small one would still fit
-    // the segment before.
+    // A large entry needs a new segment, whose header is written although the write fails. A small entry would still
+    // fit in the previous segment.
     disk.fail_next_write(64);
     let mut writer = Writer::of(&log);
     writer.data(&mut log, 1, 700);
@@ -267,7 +268,7 @@ fn a_segment_whose_header_failed_cuts_nothing_when_it_comes_back() {
     entries.extend(fill(&mut log, 1, 1, 10));
     assert_eq!((failed, log.segment_count()), (1, 2));
     sync(&mut log);
-    // The failed segment's header, where a power cut may bring it back.
+    // Recreate the failed segment's header, as a power cut might.
     let mut header = disk.read(&segment_files(&disk)[1]).unwrap()[..64].to_vec();
     header[24] -= 1;
     let position = u64::from_le_bytes(header[56..64].try_into().unwrap()) - 64;

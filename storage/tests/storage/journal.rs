@@ -1,4 +1,4 @@
-//! The shared journal: what it spares, and that nothing is lost by it.
+//! Tests that the shared journal saves fsyncs and loses no data.
 
 mod rig;
 
@@ -28,7 +28,7 @@ fn a_round_of_many_logs_is_one_write_and_one_sync() {
 }
 
 #[test]
-fn a_log_with_little_takes_little_of_the_disk_behind_the_journal() {
+fn small_journaled_log_preallocates_little_disk_space() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     rig.append_to_all(100);
     assert_eq!(rig.sync(), LOGS);
@@ -43,16 +43,16 @@ fn a_log_with_little_takes_little_of_the_disk_behind_the_journal() {
 }
 
 #[test]
-fn logs_that_overrun_the_journal_write_no_zeros_ahead() {
+fn logs_that_overflow_the_journal_do_not_zero_fill() {
     let mut rig = Rig::new(1 << 20);
     let mut grown_without_it = 0;
     for _ in 0..40 {
         rig.append_to_all(1000);
-        // No checkpoint is done, so both laps are soon full.
+        // No checkpoint runs, so both laps soon fill up.
         let journaled = rig.sync();
         for log in &mut rig.logs {
             let Some(allocation) = log.allocation_wanted() else { continue };
-            assert!(!allocation.can_wait(), "it fills");
+            assert!(!allocation.can_wait(), "the allocation must not zero-fill");
             grown_without_it += usize::from(journaled == 0);
             let result = allocation.run();
             log.allocated(allocation, result);
@@ -62,7 +62,7 @@ fn logs_that_overrun_the_journal_write_no_zeros_ahead() {
 }
 
 #[test]
-fn hundreds_of_logs_are_written_back_and_outlast_the_next_power_cut() {
+fn replay_of_hundreds_of_logs_survives_the_next_power_cut() {
     let count = 300;
     let mut rig = Rig::of(count, LapLimits { bytes: 1 << 20, files: 1000, ..LIMITS }, SEGMENT_BYTES);
     rig.work().unwrap();
@@ -74,7 +74,7 @@ fn hundreds_of_logs_are_written_back_and_outlast_the_next_power_cut() {
 }
 
 #[test]
-fn a_log_alone_or_with_much_or_with_a_new_file_syncs_its_own() {
+fn single_logs_large_appends_and_new_files_bypass_the_journal() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     rig.append(0, 1, 100);
     assert_eq!(rig.sync(), 0, "alone");
@@ -90,7 +90,7 @@ fn a_log_alone_or_with_much_or_with_a_new_file_syncs_its_own() {
 }
 
 #[test]
-fn what_a_dropped_ticket_was_for_is_not_left_out() {
+fn entries_of_a_dropped_ticket_are_still_made_durable() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     rig.append_to_all(100);
     drop(rig.logs[0].begin_sync());
@@ -100,7 +100,7 @@ fn what_a_dropped_ticket_was_for_is_not_left_out() {
 }
 
 #[test]
-fn a_lap_ends_by_age_size_or_files_and_then_holds_none() {
+fn lap_ends_by_age_size_or_file_count_and_releases_its_files() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     rig.append_to_all(100);
     rig.sync();
@@ -121,7 +121,7 @@ fn a_lap_ends_by_age_size_or_files_and_then_holds_none() {
 }
 
 #[test]
-fn an_old_lap_never_passes_for_a_new_one() {
+fn records_of_an_old_lap_are_never_replayed() {
     let mut rig = Rig::new(SEGMENT_BYTES);
     for rounds in [3, 1] {
         rig.checkpoint();
@@ -130,7 +130,7 @@ fn an_old_lap_never_passes_for_a_new_one() {
             rig.sync();
         }
     }
-    // The old records begin just where the new ones end.
+    // The old lap's records start exactly where the new lap's end.
     assert_eq!(replay(&rig.disk.durable(), data(), shard(), OWNER).unwrap().records, LOGS);
     let again = rig.restart(rig.disk.durable());
     assert_eq!(replay(&again.disk.durable(), data(), shard(), OWNER).unwrap().records, 0);
@@ -152,7 +152,7 @@ fn a_group_is_released_only_by_the_checkpoint_of_its_records() {
     assert_eq!((replayed.records, damaged), (0, vec![]));
 }
 
-/// Two rounds, each of whose records takes so many bytes.
+/// Returns a rig after two rounds, and the size of each of their records.
 fn two_rounds() -> (Rig, u64) {
     let mut rig = Rig::new(SEGMENT_BYTES);
     for _ in 0..2 {
@@ -163,7 +163,7 @@ fn two_rounds() -> (Rig, u64) {
 }
 
 #[test]
-fn a_damaged_record_below_the_floor_is_damage_of_its_log_alone() {
+fn corrupt_record_below_the_floor_affects_only_its_own_log() {
     let (rig, record) = two_rounds();
     for at in 0..2 * LOGS as u64 * record {
         let cut = rig.disk.durable();
@@ -177,7 +177,7 @@ fn a_damaged_record_below_the_floor_is_damage_of_its_log_alone() {
 }
 
 #[test]
-fn a_damaged_record_above_the_floor_is_a_torn_tail() {
+fn corrupt_record_above_the_floor_is_a_torn_tail() {
     let (mut rig, record) = two_rounds();
     rig.append_to_all(96);
     rig.begin_round().set.run().unwrap();
@@ -188,7 +188,7 @@ fn a_damaged_record_above_the_floor_is_a_torn_tail() {
 }
 
 #[test]
-fn a_damaged_journal_loses_nothing_that_the_page_cache_has() {
+fn corrupt_journal_loses_nothing_that_is_in_the_page_cache() {
     for at in [0, 20, 4096 + 20, RECORDS_AT + 70] {
         let (rig, _) = two_rounds();
         let killed = rig.disk.kill();
@@ -199,14 +199,14 @@ fn a_damaged_journal_loses_nothing_that_the_page_cache_has() {
         let mut next = rig.restart(killed);
         for journaled in [0, LOGS] {
             next.append_to_all(10);
-            assert_eq!(next.sync(), journaled, "another one is made");
+            assert_eq!(next.sync(), journaled, "a new journal is created");
             next.work().unwrap();
         }
     }
 }
 
 #[test]
-fn the_floors_tell_of_a_journal_that_is_gone_and_the_journal_of_a_log() {
+fn missing_journal_and_missing_log_directory_are_both_detected() {
     let (rig, _) = two_rounds();
     let cut = rig.disk.durable();
     cut.remove(&file()).unwrap();
@@ -237,9 +237,9 @@ fn the_journal_of_another_directory_is_refused() {
 }
 
 #[test]
-fn an_old_journal_changes_no_sound_entry_and_the_right_one_mends_what_is_not() {
+fn old_journal_changes_no_valid_entry_and_the_current_one_repairs_corrupt_ones() {
     let (old, _) = two_rounds();
-    // The same logs made anew, with other entries.
+    // Recreate the same logs with different entries.
     let mut rig = Rig::new(SEGMENT_BYTES);
     (0..LOGS).for_each(|log| assert!(rig.append(log, 2, 50)));
     rig.sync();
@@ -255,7 +255,7 @@ fn an_old_journal_changes_no_sound_entry_and_the_right_one_mends_what_is_not() {
 }
 
 #[test]
-fn what_is_left_of_a_shortened_journal_counts() {
+fn remaining_records_of_a_shortened_journal_are_replayed() {
     let (rig, record) = two_rounds();
     let cut = rig.disk.durable();
     assert!(
@@ -281,11 +281,11 @@ fn the_journal_of_a_newer_version_is_refused_and_kept() {
 }
 
 #[test]
-fn logs_go_on_where_the_disk_refuses_the_journal() {
+fn logs_stay_durable_when_journal_writes_fail() {
     let mut rig = Rig::without_journal(SEGMENT_BYTES);
     rig.disk.set_capacity(Some(rig.disk.used_bytes() + 10 * LIMITS.bytes));
     rig.work().unwrap();
-    assert!(rig.disk.list(shard()).unwrap().is_empty(), "records need the room more");
+    assert!(rig.disk.list(shard()).unwrap().is_empty(), "no journal on a nearly full disk");
     rig.disk.set_capacity(None);
     rig.now = rig.now + LIMITS.age;
     for journaled in [0, LOGS] {
@@ -308,7 +308,7 @@ fn logs_go_on_where_the_disk_refuses_the_journal() {
     assert!(rig.journal.release(GroupId(0)));
 }
 
-/// Appends, cuts, rounds and checkpoints beside each other, until a sync fails or chance has it.
+/// Interleaves appends, truncations, rounds and checkpoints for a random time, or until an fsync fails.
 fn live(rig: &mut Rig, rng: &mut Random, term: &mut u64) -> io::Result<usize> {
     let (mut journaled, mut job) = (0, None);
     for _ in 0..rng.random_range(1..25) {
@@ -346,7 +346,7 @@ fn end(disk: &SimDisk, rng: &mut Random) -> SimDisk {
 }
 
 #[test]
-fn nothing_durable_is_lost_by_any_crash_and_an_overlay_shows_what_a_start_finds() {
+fn crashes_lose_no_durable_entry_and_the_overlay_matches_replay() {
     let mut journaled = 0;
     for seed in 0..300 {
         println!("seed {seed}");
@@ -356,7 +356,7 @@ fn nothing_durable_is_lost_by_any_crash_and_an_overlay_shows_what_a_start_finds(
             journaled += live(&mut rig, &mut rng, &mut term).unwrap_or(0);
             let mut disk = end(&rig.disk, &mut rng);
             if rng.random_ratio(1, 3) {
-                // The start dies, too.
+                // The startup crashes too.
                 disk.fail_next_sync();
                 drop(replay(&disk, data(), shard(), OWNER));
                 disk = end(&disk, &mut rng);

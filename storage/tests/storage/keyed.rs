@@ -1,4 +1,4 @@
-//! Logs of keyed records, and the dumb twin of compaction.
+//! Generates logs of keyed records, and provides a naive reference implementation of compaction.
 
 use crate::common::{GROUP, Random};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use raftline_storage::{CompactionRule, Disk, Log};
 use rand::Rng;
 use std::collections::BTreeMap;
 
-/// A record as a reader finds it.
+/// A decoded record, as a consumer sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub offset: Offset,
@@ -22,20 +22,20 @@ pub struct Record {
     pub value: Option<Vec<u8>>,
 }
 
-/// An entry as a reader finds it: of a batch only what is in it, so that a batch that was packed anew is the same.
+/// A decoded entry. A batch is reduced to its records, so that recompression does not affect equality.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
     pub id: EntryId,
     pub kind: EntryKind,
     pub base_offset: Offset,
     pub record_count: u32,
-    /// `None` for what is no batch or cannot be read; then `payload` says what it is.
+    /// `None` for other kinds of entry and for unreadable batches, which use `payload` instead.
     pub records: Option<Vec<Record>>,
     pub producer: Option<ProducerBatch>,
     pub payload: Bytes,
 }
 
-/// A log's raw entries, in order.
+/// A log's uncompacted entries, in order.
 #[derive(Clone, Debug, Default)]
 pub struct Raw {
     pub entries: Vec<(EntryHeader, Bytes)>,
@@ -49,7 +49,7 @@ impl Raw {
         Self { term: 1, ..Self::default() }
     }
 
-    /// So many entries by chance: batches in all codecs, most of them small, with few keys.
+    /// Adds up to `count` random entries: mostly small batches in all codecs, with few distinct keys.
     pub fn grow(&mut self, rng: &mut Random, count: usize) {
         for _ in 0..count {
             match rng.random_range(0..40) {
@@ -59,7 +59,7 @@ impl Raw {
                 3 => self.push(EntryKind::Command, 0, Bytes::from_static(b"a command")),
                 4 => self.push_unreadable(rng.random()),
                 5 => {
-                    // From a leader that has compacted further.
+                    // A gap, as sent by a leader that has compacted further.
                     let taken = rng.random_range(0..5);
                     self.push(EntryKind::Gap, taken, Bytes::new());
                 }
@@ -94,7 +94,7 @@ impl Raw {
         self.push_stamped(&builder.build(), count);
     }
 
-    /// A batch of the right checksum of which nothing can be read, or just the first of two records.
+    /// Adds a batch with a valid checksum in which no record, or only the first of two, is readable.
     fn push_unreadable(&mut self, at_all: bool) {
         let mut builder = Builder::new(Codec::None);
         for key in [b"key 1", b"key 2"] {
@@ -102,13 +102,13 @@ impl Raw {
         }
         let mut batch = builder.build().to_vec();
         if at_all {
-            // The second record's offset delta; both sizes are varints of one byte.
+            // Corrupt the second record's offset delta. Both record sizes are one-byte varints.
             let second = HEADER_BYTES + 1 + usize::from(batch[HEADER_BYTES] / 2);
             batch[second + 3] = 20;
         } else {
             batch[22] = Codec::Gzip as u8;
         }
-        // Which makes the checksum anew.
+        // Stamping recomputes the checksum.
         self.push_stamped(&append_time_stamped(batch.into(), Timestamp(3)), 2);
     }
 
@@ -131,7 +131,7 @@ impl Raw {
         self.entries.push((header, payload));
     }
 
-    /// Forgets the entries from `from` on; those that come in their place are of a later term.
+    /// Removes the entries from `from` onwards. Their replacements get a later term.
     pub fn truncate(&mut self, from: Index) {
         self.entries.retain(|(header, _)| header.id.index < from);
         self.next_offset = self.offset_after(self.last());
@@ -154,7 +154,7 @@ impl Raw {
         Index(self.entries.len() as u64)
     }
 
-    /// The offset after the last record at or below an entry.
+    /// Returns the offset after the last record at or below the entry `index`.
     pub fn offset_after(&self, index: Index) -> Offset {
         let nth = usize::try_from(index.0).unwrap();
         nth.checked_sub(1).map_or(Offset::ZERO, |nth| self.entries[nth].0.next_offset())
@@ -164,7 +164,7 @@ impl Raw {
         self.entries.iter().map(|(header, payload)| see(header, payload)).collect()
     }
 
-    /// What compaction should leave, entry by entry.
+    /// Returns the entries that compaction should produce.
     pub fn compacted(&self, rule: &CompactionRule) -> Vec<Seen> {
         let raw = self.seen();
         let below = || raw.iter().filter(|entry| entry.id.index <= rule.through);
@@ -241,13 +241,13 @@ fn records_in(view: &BatchView) -> Option<Vec<Record>> {
     view.records().map(|found| found.ok().map(record)).collect()
 }
 
-/// A log's entries as a reader finds them.
+/// Returns a log's entries in decoded form.
 pub fn seen<D: Disk>(log: &Log<D>) -> Vec<Seen> {
     let entries = log.replay(Index::ZERO).map(Result::unwrap);
     entries.map(|(header, payload)| see(&header, &payload)).collect()
 }
 
-/// All batches below an offset, read with so many bytes at a time: those that hold the offset `from` and later ones.
+/// Returns all batches from the one that holds `from`, reading `bytes_max` at a time.
 pub fn batches_from<D: Disk>(log: &Log<D>, from: Offset, bytes_max: u64) -> Vec<Bytes> {
     let mut batches = Vec::new();
     let mut from = from;
@@ -260,12 +260,12 @@ pub fn batches_from<D: Disk>(log: &Log<D>, from: Offset, bytes_max: u64) -> Vec<
     }
 }
 
-/// Whether an emptied batch is as Kafka's are.
+/// Returns whether the batch has no records and is in Kafka's format for an emptied batch.
 pub fn is_empty(batch: &[u8]) -> bool {
     BatchHeader::decode(batch).is_ok_and(|header| header.record_count == 0 && emptied(&header) == batch)
 }
 
-/// Compacts by `rule`.
+/// Runs and installs a compaction, and asserts that it reached `rule`.
 pub fn compact<D: Disk>(log: &mut Log<D>, rule: CompactionRule) {
     let Some(job) = log.compaction(rule).unwrap() else { return };
     let done = job.run().unwrap();

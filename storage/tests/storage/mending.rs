@@ -1,11 +1,11 @@
-//! A log with two snapshots does without whatever is damaged up to the last one.
+//! Tests that a log with two snapshots survives any corruption up to the last one.
 
 use crate::common::{Entry, GROUP, Writer, contents, dir, fill, fresh, id, open, segment_files, sync};
 use raftline_proto::entry::EntryKind;
 use raftline_proto::ids::{Index, Position};
 use raftline_storage::{Disk, Log, Mended, OpenError, SimDisk, mend};
 
-/// Three entries, a snapshot, three more, another one, and three more; each of the five parts in a segment of its own.
+/// Returns a log of five segments with three entries each: data, snapshot, data, snapshot, data.
 fn with_two_snapshots() -> (SimDisk, Vec<Entry>, Position) {
     let (disk, mut log) = fresh(1 << 20);
     let mut writer = Writer::of(&log);
@@ -21,7 +21,7 @@ fn with_two_snapshots() -> (SimDisk, Vec<Entry>, Position) {
     (disk.kill(), entries, log.durable_position())
 }
 
-/// What is left when the log does without what is damaged.
+/// Repairs the log until it opens. Returns the repairs and the log.
 fn mended(disk: &SimDisk, floor: Position, committed: u64) -> Result<(Vec<Mended>, Log<SimDisk>), OpenError> {
     let mut all = Vec::new();
     loop {
@@ -35,7 +35,7 @@ fn mended(disk: &SimDisk, floor: Position, committed: u64) -> Result<(Vec<Mended
     }
 }
 
-/// The entries from the `from`th on, with gaps from the `gone`th on.
+/// Returns the entries from position `from`, with those in `gone` replaced by gaps.
 fn left(entries: &[Entry], from: usize, gone: std::ops::Range<usize>) -> Vec<Entry> {
     let gap = |nth: usize, (header, payload): &Entry| {
         let mut header = *header;
@@ -48,7 +48,7 @@ fn left(entries: &[Entry], from: usize, gone: std::ops::Range<usize>) -> Vec<Ent
 }
 
 #[test]
-fn whatever_byte_of_a_snapshot_or_before_it_is_damaged() {
+fn any_corrupt_byte_in_or_before_a_snapshot_is_repaired() {
     let (disk, entries, floor) = with_two_snapshots();
     let files = segment_files(&disk);
     let before = |nth: usize| vec![Mended::Before(files[nth].clone())];
@@ -77,7 +77,7 @@ fn whatever_byte_of_a_snapshot_or_before_it_is_damaged() {
             };
             assert_eq!((told, contents(&log)), (expected, is_left), "byte {at} of {}", file.display());
             assert_eq!(log.last(), id(2, 15));
-            // It goes on as any log, and is the same at the next start.
+            // The repaired log accepts appends and is unchanged after a restart.
             Writer::of(&log).no_op(&mut log, 3);
             log.write().unwrap();
             sync(&mut log);
@@ -92,10 +92,10 @@ fn whatever_byte_of_a_snapshot_or_before_it_is_damaged() {
 }
 
 #[test]
-fn a_snapshot_that_nothing_says_again_is_missed() {
+fn repair_needs_an_intact_committed_snapshot() {
     let (disk, entries, floor) = with_two_snapshots();
     let files = segment_files(&disk);
-    // The log begins with the first snapshot.
+    // Trim the log to the first snapshot.
     let mut log = open(&disk, 1 << 20, floor).unwrap();
     log.trim(log.next_offset(), Index(4)).unwrap();
     sync(&mut log);
@@ -105,14 +105,14 @@ fn a_snapshot_that_nothing_says_again_is_missed() {
     damage(&disk, 1);
     let (told, log) = mended(&disk.kill(), floor, 15).unwrap();
     assert_eq!((told, contents(&log)), (vec![Mended::Before(files[3].clone())], left(&entries, 9, 0..0)));
-    // What is not known to be committed may have been replaced.
+    // A snapshot that is not known to be committed may have been replaced.
     assert!(mended(&disk.kill(), floor, 11).is_err());
     damage(&disk, 3);
     assert!(mended(&disk, floor, 15).is_err(), "both are damaged");
 }
 
 #[test]
-fn a_snapshot_whose_file_is_missing_is_left_out() {
+fn snapshot_with_a_missing_file_is_replaced_by_gaps() {
     let (disk, entries, floor) = with_two_snapshots();
     let file = segment_files(&disk).remove(3);
     disk.remove(&file).unwrap();
@@ -120,9 +120,9 @@ fn a_snapshot_whose_file_is_missing_is_left_out() {
     assert_eq!((told, contents(&log)), (vec![Mended::Snapshot(file)], left(&entries, 0, 9..12)));
 }
 
-/// Entries that were cut stay in their file. If what took their place is gone, they must not come back.
+/// Truncated entries stay in their file. They must not reappear if the segment that superseded them is lost.
 #[test]
-fn what_was_cut_is_not_what_a_snapshot_follows() {
+fn repair_does_not_restore_truncated_entries() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 5, 40);
     log.truncate(Index(4)).unwrap();
@@ -147,7 +147,7 @@ fn what_was_cut_is_not_what_a_snapshot_follows() {
 }
 
 #[test]
-fn a_snapshot_that_was_cut_is_none_to_begin_with() {
+fn truncated_snapshot_cannot_start_the_log() {
     let (disk, mut log) = fresh(1 << 20);
     let mut writer = Writer::of(&log);
     writer.data(&mut log, 1, 40);

@@ -1,4 +1,4 @@
-//! Random operations on a log beside a plain list that says what it should hold.
+//! Runs random operations on a log and compares it with a simple list of entries.
 
 use crate::common::{Entry, Random, Writer, contents, fresh, id, membership_after, open, random, sync};
 use bytes::Bytes;
@@ -12,18 +12,18 @@ use rand::Rng;
 const ROUNDS: u64 = 100;
 const STEPS: u32 = 60;
 
-/// What the log should hold.
+/// The expected contents of the log.
 struct Model {
     start: (EntryId, Offset),
     start_membership: Option<Bytes>,
     entries: Vec<Entry>,
     term: u64,
-    /// The first entry that stays once a trim is durable.
+    /// The first entry that remains once the pending trim is durable.
     to_begin_with: Index,
 }
 
 impl Model {
-    /// A trim became durable, or the log was opened after it.
+    /// Applies a trim that has become durable, or that a reopen has completed.
     fn note_start(&mut self, log: &Log<SimDisk>) {
         if log.start().0.index > self.start.0.index {
             assert_eq!(log.start().0.index.next(), self.to_begin_with);
@@ -52,7 +52,7 @@ impl Model {
         starts
     }
 
-    /// A random index in the log; the one after the last, if it is empty.
+    /// Returns a random index in the log, or the next index if the log is empty.
     fn index(&self, rng: &mut Random) -> Index {
         self.start.0.index + 1 + rng.random_range(0..self.entries.len().max(1) as u64)
     }
@@ -77,7 +77,7 @@ fn round(seed: u64) {
         term: 1,
         to_begin_with: Index::ZERO,
     };
-    // Room that is being made on another thread.
+    // The allocation that is notionally running on another thread.
     let mut making = None;
     for _ in 0..STEPS {
         match rng.random_range(0..22) {
@@ -92,7 +92,7 @@ fn round(seed: u64) {
                 making = None;
                 log = open(&disk, segment_bytes, floor).unwrap();
             }
-            // The process is killed: what it wrote stays, whatever the floor says.
+            // Simulate a killed process: its writes survive whatever the floor.
             15 => {
                 making = None;
                 log = open(&disk, segment_bytes, Position::ZERO).unwrap();
@@ -139,7 +139,7 @@ fn append(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
 }
 
 fn truncate(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
-    // What is compacted is committed.
+    // Compacted entries are committed, so they are never truncated.
     let committed = log.compaction_facts().clean_through.max(model.to_begin_with);
     let from = model.index(rng).max(committed.next());
     log.truncate(from).unwrap();
@@ -155,12 +155,15 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     let stays = |header: &EntryHeader| header.base_offset >= outlived.below;
     let left_bytes: u64 =
         model.entries.iter().filter(|entry| stays(&entry.0)).map(|entry| entry.0.entry_bytes()).sum();
-    assert!(left_bytes + log.segment_count() as u64 * HEAD_BYTES_MAX >= bytes_max, "too much is to go");
+    assert!(
+        left_bytes + log.segment_count() as u64 * HEAD_BYTES_MAX >= bytes_max,
+        "retention removes too much"
+    );
     let first_left = log.first_left(outlived.below, up_to);
-    assert!(first_left.is_none_or(|first| first <= up_to), "an entry at or above {up_to} is to go");
+    assert!(first_left.is_none_or(|first| first <= up_to), "an entry at or above {up_to} would be trimmed");
     if log.trim(outlived.below, up_to).unwrap() {
         assert_eq!(log.start(), before, "not before it is durable");
-        // One is carried out after the other.
+        // A new trim starts only if no earlier one is pending.
         if model.to_begin_with <= model.start.0.index.next() {
             model.to_begin_with = first_left.unwrap();
         }
@@ -170,7 +173,7 @@ fn retain(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     }
 }
 
-/// The data entries here hold no record batches, so that they stay; what holds no data goes.
+/// Compacts the log. Data entries are kept because they hold no valid batches; no-ops and commands become gaps.
 fn compact(rng: &mut Random, log: &mut Log<SimDisk>, model: &mut Model) {
     sync(log);
     let through = model.index(rng).min(model.last().index);
@@ -266,7 +269,7 @@ fn check_time(rng: &mut Random, log: &Log<SimDisk>, model: &Model) {
     let time = i64::try_from(time).unwrap();
     let up_to = rng.random_range(model.start.1.0..model.next_offset().0 + 1);
     let found = log.offset_at(Timestamp(time), Offset(up_to)).unwrap();
-    // Payloads that are no record batches cannot be read record by record: the batch's base offset is the answer.
+    // These payloads cannot be decoded into records, so the answer is the batch's base offset.
     let expected = model.entries.iter().find(|(header, payload)| {
         let is_batch = header.kind == EntryKind::Data && payload.len() >= HEADER_BYTES + 13;
         is_batch && i64::from_be_bytes(payload[35..43].try_into().unwrap()) >= time

@@ -1,4 +1,4 @@
-//! A disk whose power goes after so many operations: each one from then on fails.
+//! A disk that loses power after a set number of operations, after which every operation fails.
 
 use bytes::Bytes;
 use raftline_storage::sim::SimFile;
@@ -8,7 +8,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Clones share the power.
+/// A simulated disk with a budget of operations, which clones share.
 #[derive(Clone)]
 pub struct PowerDisk {
     pub disk: SimDisk,
@@ -25,12 +25,12 @@ impl PowerDisk {
         Self { disk, left: Arc::new(AtomicU64::new(u64::MAX)) }
     }
 
-    /// So many operations that change something still work.
+    /// Lets only `operations` more mutating operations succeed.
     pub fn cut_after(&self, operations: u64) {
         self.left.store(operations, Ordering::Relaxed);
     }
 
-    /// How many of them are left.
+    /// Returns the number of operations that will still succeed.
     pub fn left(&self) -> u64 {
         self.left.load(Ordering::Relaxed)
     }
@@ -40,13 +40,13 @@ impl PowerDisk {
     }
 }
 
-/// Takes one operation of what is left.
+/// Uses up one operation, or fails if none is left.
 fn spend(left: &AtomicU64) -> io::Result<()> {
     let spent = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
     spent.map(drop).map_err(|_| io::Error::other("the power is off"))
 }
 
-/// Whether there is power to read.
+/// Fails if the power is off. Reads do not use up operations.
 fn powered(left: &AtomicU64) -> io::Result<()> {
     if left.load(Ordering::Relaxed) > 0 { Ok(()) } else { Err(io::Error::other("the power is off")) }
 }

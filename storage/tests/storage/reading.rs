@@ -1,4 +1,4 @@
-//! Reading by index, by offset and by time.
+//! Tests reads by index, by offset and by timestamp.
 
 use crate::common::{Writer, contents, fill, fresh, id, retain, segment_files, sync};
 use bytes::Bytes;
@@ -66,7 +66,7 @@ fn a_fetch_begins_with_the_batch_that_holds_the_offset() {
 }
 
 #[test]
-fn entries_come_in_one_part_a_segment() {
+fn entries_are_returned_in_one_part_per_segment() {
     let (_, mut log) = fresh(64 + 10 * 148);
     fill(&mut log, 1, 35, 100);
     let read = log.read_entries(Index(5), Index(100), u64::MAX).unwrap();
@@ -77,7 +77,7 @@ fn entries_come_in_one_part_a_segment() {
 }
 
 #[test]
-fn what_was_trimmed_is_named() {
+fn read_of_trimmed_data_reports_the_log_start() {
     let (_, mut log) = fresh(1000);
     fill(&mut log, 1, 60, 100);
     sync(&mut log);
@@ -95,7 +95,7 @@ fn what_was_trimmed_is_named() {
 }
 
 #[test]
-fn large_segments_are_searched_not_walked() {
+fn reads_in_large_segments_use_the_sparse_index() {
     let (disk, mut log) = fresh(8 << 20);
     let entries = fill(&mut log, 1, 3000, 1000);
     for (header, payload) in entries.iter().step_by(97) {
@@ -104,7 +104,7 @@ fn large_segments_are_searched_not_walked() {
         let read = log.read_batches(header.base_offset, header.next_offset(), 1).unwrap();
         assert_eq!(read.batches, [payload]);
     }
-    // Damage far before the place does not stop a read that a search leads past it.
+    // The index skips corruption that lies far before the target.
     disk.damage(&segment_files(&disk)[0], 100_000, &[0xff; 3000]).unwrap();
     assert!(log.read_entries(Index(2500), Index(2501), 1).is_ok());
 }
@@ -124,7 +124,7 @@ fn a_misdirected_block_is_never_served() {
     assert_eq!((at, reason), (64 + 9 * 148, Damage::Index { expected: Index(10), found: Index(3) }));
     let offset = log.next_offset();
     let read = log.read_batches(Offset(0), offset, u64::MAX).unwrap();
-    assert_eq!(read.batches.len(), 9, "what is sound before it");
+    assert_eq!(read.batches.len(), 9, "the valid batches before the corruption");
     assert!(read.failed.is_some_and(|error| error.is_damage()));
     let replayed: Vec<_> = log.replay(Index(1)).collect();
     assert_eq!(replayed.len(), 10);
@@ -132,7 +132,7 @@ fn a_misdirected_block_is_never_served() {
 }
 
 #[test]
-fn what_was_just_written_is_sent_without_a_read() {
+fn newly_written_entries_are_read_without_opening_a_file() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 3, 100);
     sync(&mut log);
@@ -164,12 +164,12 @@ fn encoded_entries_are_kept_byte_for_byte() {
 }
 
 #[test]
-fn a_flipped_bit_is_never_given_away_whoever_reads() {
+fn no_kind_of_read_returns_a_flipped_bit() {
     for bit in [0, 37 * 8, 48 * 8, 100 * 8 + 3, 147 * 8 + 7] {
         let (disk, mut log) = fresh(1 << 20);
         let entries = fill(&mut log, 1, 20, 100);
         sync(&mut log);
-        // Somebody has read it before: it is the disk that is asked each time.
+        // An earlier successful read must not let later reads skip verification.
         assert_eq!(contents(&log), entries);
         let file = segment_files(&disk).remove(0);
         let at = 64 + 9 * 148 + bit / 8;
@@ -195,9 +195,9 @@ fn a_flipped_bit_is_never_given_away_whoever_reads() {
 }
 
 #[test]
-fn a_peer_is_given_unchecked_only_what_no_sync_has_begun_for() {
+fn peer_reads_skip_verification_only_before_the_first_sync() {
     let (disk, mut log) = fresh(1 << 20);
-    // More than the copy for the journal is read from.
+    // Write more than reads serve from the journal's in-memory copy.
     fill(&mut log, 1, 200, 100);
     let file = segment_files(&disk).remove(0);
     disk.damage(&file, 64 + 9 * 148 + 100, b"rot").unwrap();
@@ -209,7 +209,7 @@ fn a_peer_is_given_unchecked_only_what_no_sync_has_begun_for() {
 }
 
 #[test]
-fn a_read_gives_the_same_on_whichever_thread_it_is_done() {
+fn inline_and_deferred_reads_return_the_same_batches() {
     let (_, mut log) = fresh(40_000);
     fill(&mut log, 1, 3000, 100);
     let (mut here, mut elsewhere) = (0, 0);
@@ -233,7 +233,7 @@ fn a_read_gives_the_same_on_whichever_thread_it_is_done() {
     assert!(here > 0 && elsewhere > 0, "small reads go by what is in memory: {here}, {elsewhere}");
 }
 
-/// Each bit of a log, one by one: whoever asks for something is told the same as before, or of the damage.
+/// Flips the bits of a log one by one. Every query must return its original result or report corruption.
 #[test]
 fn no_flipped_bit_changes_an_answer() {
     let (disk, mut log) = fresh(700);
@@ -256,7 +256,7 @@ fn no_flipped_bit_changes_an_answer() {
     for file in segment_files(&disk) {
         let bytes = disk.read(&file).unwrap();
         for (at, byte) in (0_u64..).zip(&bytes).skip(64) {
-            // Payloads are seen by their checksum alone: one bit of each byte will do.
+            // Only the checksum protects payloads, so one bit per byte is enough.
             for bit in (0..8).filter(|bit| at < 64 + 3 * 200 || *bit == at % 8) {
                 disk.damage(&file, at, &[byte ^ 1 << bit]).unwrap();
                 found += u32::from(Answers::of(&log).check(&truth, &format!("bit {bit} of byte {at}")));
@@ -267,14 +267,14 @@ fn no_flipped_bit_changes_an_answer() {
     assert!(found > 5_000, "{found} flips were noticed");
 }
 
-/// What a log answers to all questions.
+/// The results of all queries on a log.
 #[derive(PartialEq)]
 struct Answers {
-    /// From each offset, up to the end and up to the middle: what is given, and whether that is all.
+    /// The batches read from each offset, up to the end and up to the middle, and whether the read was complete.
     batches: Vec<(Vec<Bytes>, bool)>,
-    /// The same from each index.
+    /// The entries read from each index, and whether the read was complete.
     entries: Vec<(Vec<Bytes>, bool)>,
-    /// Offsets by time, the newest, the ends of terms; `None` of damage.
+    /// The results of timestamp, newest-record and end-of-term searches. `None` means corruption.
     offsets: Vec<Option<String>>,
 }
 
@@ -310,19 +310,19 @@ impl Answers {
         Self { batches: batches.collect(), entries: entries.collect(), offsets }
     }
 
-    /// Whether anybody was told of damage. Nobody else is told anything wrong.
+    /// Asserts that no result is wrong, and returns whether any query reported corruption.
     fn check(&self, truth: &Self, what: &str) -> bool {
         for (given, truth) in self.batches.iter().zip(&truth.batches) {
             assert!(truth.0.starts_with(&given.0), "{what}: other batches than there were");
             assert!(
                 !given.1 || given.0.len() == truth.0.len(),
-                "{what}: batches are missing, and nobody says so"
+                "{what}: batches are missing without an error"
             );
         }
         for (given, truth) in self.entries.iter().zip(&truth.entries) {
             let (given_bytes, truth) = (given.0.concat(), truth.0.concat());
             assert!(truth.starts_with(&given_bytes), "{what}: other entries than there were");
-            assert!(!given.1 || given_bytes == truth, "{what}: entries are missing, and nobody says so");
+            assert!(!given.1 || given_bytes == truth, "{what}: entries are missing without an error");
         }
         for (given, truth) in self.offsets.iter().zip(&truth.offsets) {
             assert!(given.is_none() || given == truth, "{what}: {given:?} instead of {truth:?}");
@@ -332,13 +332,13 @@ impl Answers {
 }
 
 #[test]
-fn a_time_is_not_looked_for_in_rotten_bytes() {
+fn timestamp_search_reports_corruption() {
     let (disk, mut log) = fresh(1 << 20);
     let entries = fill(&mut log, 1, 20, 100);
     let end = log.next_offset();
     let time = Timestamp(crate::common::time_of(12));
     assert!(log.offset_at(time, end).unwrap().is_some());
-    // The greatest timestamp of entry 12 gets a bit of 2^56.
+    // Set bit 56 in the maximum timestamp of entry 12.
     disk.damage(&segment_files(&disk)[0], 64 + 11 * 148 + 48 + 35, &[0x01]).unwrap();
     assert!(log.offset_at(time, end).is_err_and(|error| error.is_damage()));
     assert!(log.newest(Offset(entries[15].0.base_offset.get())).is_err_and(|error| error.is_damage()));

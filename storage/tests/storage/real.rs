@@ -1,4 +1,4 @@
-//! What only the real disk can show: file sizes, descriptors, files that somebody shortened.
+//! Tests that need the real disk: file sizes, descriptors, the page cache and shortened files.
 
 use crate::common::{Entry, GROUP, Writer, contents, fill, options, sync};
 use raftline_proto::ids::{Index, Position};
@@ -11,7 +11,7 @@ fn open(root: &Path, segment_bytes: u64) -> Log<RealDisk> {
     Log::open(disk, &root.join("groups/7"), GROUP, options(segment_bytes), Position::ZERO).unwrap()
 }
 
-/// The open descriptors of this process below `root`.
+/// Counts this process's open descriptors below `root`.
 fn held(root: &Path) -> usize {
     let fds = std::fs::read_dir("/proc/self/fd").unwrap();
     let open = fds.filter_map(|fd| std::fs::read_link(fd.unwrap().path()).ok());
@@ -46,7 +46,7 @@ fn an_idle_partition_is_small_and_holds_nothing_open() {
 }
 
 #[test]
-fn only_a_follower_gives_up_its_page_cache_and_never_the_last_of_it() {
+fn only_followers_evict_the_page_cache_and_keep_the_tail() {
     let roots = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let [mut leader, mut follower] = roots.each_ref().map(|root| open(root.path(), 64 << 20));
     let unread_mib = |log: &mut Log<RealDisk>| {
@@ -85,7 +85,7 @@ fn segments_grow_in_doubling_steps() {
 }
 
 #[test]
-fn slices_outlive_truncation_retention_and_rest() {
+fn slices_stay_valid_after_truncation_and_closing_the_log() {
     let root = tempfile::tempdir().unwrap();
     let mut log = open(root.path(), 1 << 20);
     let entries = fill(&mut log, 1, 100, 1000);
@@ -99,9 +99,9 @@ fn slices_outlive_truncation_retention_and_rest() {
     assert_eq!(slices, entries);
 }
 
-/// A map of the file would give zeros here.
+/// A read through the map would return zeros here.
 #[test]
-fn a_file_that_was_shortened_is_an_error_of_the_read() {
+fn reading_a_shortened_file_is_an_error() {
     let root = tempfile::tempdir().unwrap();
     let mut log = open(root.path(), 1 << 20);
     let entries = fill(&mut log, 1, 100, 1000);
@@ -119,7 +119,7 @@ fn a_file_that_was_shortened_is_an_error_of_the_read() {
 }
 
 #[test]
-fn what_is_in_memory_is_not_copied_and_the_rest_counts_until_nobody_holds_it() {
+fn cached_reads_are_not_copied_and_copies_are_counted_until_dropped() {
     let root = tempfile::tempdir().unwrap();
     let disk = RealDisk::new(root.path()).unwrap();
     let dir = root.path().join("groups/7");
@@ -128,7 +128,7 @@ fn what_is_in_memory_is_not_copied_and_the_rest_counts_until_nobody_holds_it() {
     let read = log.read_entries(Index(1), Index(101), u64::MAX).unwrap();
     assert!(read.bytes > 100_000);
     assert_eq!(disk.bytes_held(), 0, "it has just been written: it is in the page cache");
-    // Room that nobody has touched is in nobody's memory.
+    // Reserved space that was never touched is not in the page cache.
     let file = disk.create(&root.path().join("cold")).unwrap();
     file.reserve(0, 1 << 20).unwrap();
     let zeros = file.read(1000, 101_000).unwrap();
@@ -139,7 +139,7 @@ fn what_is_in_memory_is_not_copied_and_the_rest_counts_until_nobody_holds_it() {
 }
 
 #[test]
-fn room_is_made_on_another_thread_while_writes_go_on() {
+fn preallocation_runs_concurrently_with_writes() {
     let root = tempfile::tempdir().unwrap();
     let mut log = open(root.path(), 8 << 20);
     let mut entries = Vec::new();
@@ -193,7 +193,7 @@ fn errors_name_the_file() {
 }
 
 #[test]
-fn a_write_of_many_parts_is_whole() {
+fn vectored_write_of_many_parts_is_complete() {
     let root = tempfile::tempdir().unwrap();
     let disk = RealDisk::new(root.path()).unwrap();
     let file = disk.create(&root.path().join("file")).unwrap();

@@ -1,4 +1,4 @@
-//! What a restart makes of damage, by where it is: above the durable floor it is cut, at or below it is reported.
+//! Tests recovery: invalid data above the durable floor is truncated, and corruption below it is reported.
 
 use crate::common::{
     Entry, GROUP, Writer, contents, dir, disk, fill, fresh, id, open, options, segment_files, sync,
@@ -12,7 +12,7 @@ use std::io::IoSlice;
 const SEGMENT_HEADER: u64 = 64;
 const ENTRY: u64 = 148;
 
-/// 10 durable entries and 10 more, of 148 bytes each, in one segment; and the floor between them.
+/// Returns one segment with 10 durable and 10 unsynced entries of 148 bytes each, and the floor between them.
 fn half_durable() -> (SimDisk, Vec<Entry>, Position) {
     let (disk, mut log) = fresh(1 << 20);
     let mut entries = fill(&mut log, 1, 10, 100);
@@ -23,7 +23,7 @@ fn half_durable() -> (SimDisk, Vec<Entry>, Position) {
     (disk.kill(), entries, floor)
 }
 
-/// The same log, in segments of 5 entries, all durable.
+/// Returns the same 20 entries, all durable, in segments of 5.
 fn all_durable() -> (SimDisk, Vec<Entry>, Position) {
     let (disk, mut log) = fresh(SEGMENT_HEADER + 5 * ENTRY);
     let entries = fill(&mut log, 1, 20, 100);
@@ -36,7 +36,7 @@ fn at_of(index: u64) -> u64 {
     SEGMENT_HEADER + (index - 1) * ENTRY
 }
 
-/// All files with their content.
+/// Returns all segment files with their contents.
 fn everything(disk: &SimDisk) -> Vec<(std::path::PathBuf, Vec<u8>)> {
     segment_files(disk).into_iter().map(|file| (file.clone(), disk.read(&file).unwrap())).collect()
 }
@@ -55,11 +55,11 @@ fn flip(disk: &SimDisk, file: usize, at: u64) {
 }
 
 #[test]
-fn a_bad_record_above_the_floor_is_cut_and_never_comes_back() {
+fn invalid_entry_above_the_floor_is_truncated_for_good() {
     let torn = [0; 60];
     let garbage = [0xa5; 60];
     let length = u32::MAX.to_le_bytes();
-    // Entry 13 is damaged in its header, its payload, its magic, its size; then all after it is zeros.
+    // Corrupt entry 13's header, payload, magic and size in turn. The last case zeroes it and all later entries.
     for (at, bytes) in [(0, &torn[..]), (70, &garbage), (4, &garbage[..2]), (36, &length), (0, &[0; 8 * 148])]
     {
         let (disk, mut entries, floor) = half_durable();
@@ -70,8 +70,8 @@ fn a_bad_record_above_the_floor_is_cut_and_never_comes_back() {
         assert_eq!(log.durable(), id(1, 12));
         let zeros_only = bytes.len() > 1000;
         assert_eq!(log.recovery().bytes_cut > 0, !zeros_only);
-        // Entry 13 is written again, with the same size but by another leader. What stood behind the old one must
-        // not follow it, though it stands at the right distance.
+        // Another leader rewrites entry 13 with the same size. The old entries after it are at the right offsets, but
+        // must not follow it.
         entries.extend(fill(&mut log, 2, 1, 100));
         sync(&mut log);
         for floor in [log.durable_position(), Position::ZERO] {
@@ -81,7 +81,7 @@ fn a_bad_record_above_the_floor_is_cut_and_never_comes_back() {
 }
 
 #[test]
-fn garbage_after_the_last_entry_is_cut() {
+fn garbage_after_the_last_entry_is_truncated() {
     let (disk, mut entries, floor) = half_durable();
     disk.damage(&segment_files(&disk)[0], at_of(21), b"left over from something else").unwrap();
     let mut log = open(&disk, 1 << 20, floor).unwrap();
@@ -93,7 +93,7 @@ fn garbage_after_the_last_entry_is_cut() {
 }
 
 #[test]
-fn every_flipped_byte_below_the_floor_is_reported_and_nothing_is_cut() {
+fn every_flipped_byte_below_the_floor_is_reported_without_truncation() {
     let (disk, _, floor) = half_durable();
     for at in 0..floor.0 {
         let disk = disk.kill();
@@ -110,7 +110,7 @@ fn every_flipped_byte_below_the_floor_is_reported_and_nothing_is_cut() {
 }
 
 #[test]
-fn the_floor_divides_exactly() {
+fn floor_separates_torn_tail_from_corruption_to_the_byte() {
     let (disk, entries, floor) = half_durable();
     flip(&disk, 0, floor.0);
     let log = open(&disk.kill(), 1 << 20, floor).unwrap();
@@ -155,7 +155,7 @@ fn a_missing_segment_is_reported() {
 }
 
 #[test]
-fn a_damaged_segment_header_is_reported() {
+fn corrupt_segment_header_is_reported() {
     for (nth, at) in [(0, 0), (0, 4), (1, 20), (2, 33), (3, 60)] {
         let (disk, _, floor) = all_durable();
         flip(&disk, nth, at);
@@ -166,7 +166,7 @@ fn a_damaged_segment_header_is_reported() {
 }
 
 #[test]
-fn a_segment_that_was_never_synced_may_be_lost_whole() {
+fn unsynced_segment_may_be_lost_entirely() {
     let (disk, mut log) = fresh(SEGMENT_HEADER + 5 * ENTRY);
     let entries = fill(&mut log, 1, 5, 100);
     sync(&mut log);
@@ -178,18 +178,18 @@ fn a_segment_that_was_never_synced_may_be_lost_whole() {
         let log = open(&disk, 1 << 20, floor).unwrap();
         assert_eq!(contents(&log)[..5], entries);
         assert_eq!(log.last(), id(1, 5 * nth as u64));
-        assert_eq!(segment_files(&disk).len(), nth, "what is lost is removed");
+        assert_eq!(segment_files(&disk).len(), nth, "the lost segments are removed");
     }
 }
 
 #[test]
-fn entries_in_the_wrong_place_are_found_out() {
+fn misplaced_entries_are_detected() {
     let (disk, _, floor) = half_durable();
     let file = segment_files(&disk).remove(0);
     let bytes = disk.read(&file).unwrap();
     let range =
         |index: u64| usize::try_from(at_of(index)).unwrap()..usize::try_from(at_of(index + 1)).unwrap();
-    // A valid entry, misdirected to the place of another.
+    // A valid entry is written over a different one.
     disk.damage(&file, at_of(5), &bytes[range(3)]).unwrap();
     let OpenError::Corrupt { at, reason, .. } = open_error(&disk, floor) else { panic!("opened") };
     assert_eq!((at, reason), (at_of(5), Damage::Index { expected: Index(5), found: Index(3) }));
@@ -212,7 +212,7 @@ fn another_groups_directory_is_refused() {
 }
 
 #[test]
-fn a_segment_under_anothers_name_is_refused() {
+fn segment_with_another_segments_file_name_is_refused() {
     let (disk, _, floor) = all_durable();
     let files = segment_files(&disk);
     disk.remove(&files[1]).unwrap();
@@ -222,7 +222,7 @@ fn a_segment_under_anothers_name_is_refused() {
 }
 
 #[test]
-fn newer_versions_are_refused_wherever_they_are() {
+fn newer_segment_and_entry_versions_are_refused() {
     // A segment in a newer format.
     let (disk, _, floor) = half_durable();
     let file = segment_files(&disk).remove(0);
@@ -236,7 +236,7 @@ fn newer_versions_are_refused_wherever_they_are() {
         assert!(matches!(error, OpenError::NewerVersion { found: 5, known: 4, .. }), "{error}");
         assert!(error.to_string().contains("run a newer Raftline"), "{error}");
     }
-    // An entry in a newer layout, above the floor: it is no torn tail. With a bad checksum it is.
+    // An entry of a newer version above the floor is not a torn tail, unless its checksum is wrong.
     for good in [true, false] {
         let (disk, entries, floor) = half_durable();
         let at = usize::try_from(at_of(15)).unwrap();
@@ -257,7 +257,7 @@ fn newer_versions_are_refused_wherever_they_are() {
 }
 
 #[test]
-fn a_log_may_begin_anywhere() {
+fn reset_starts_the_log_at_any_index_and_offset() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 10, 100);
     sync(&mut log);
@@ -293,7 +293,7 @@ fn truncation_across_segments_leaves_one_log() {
 }
 
 #[test]
-fn looking_changes_nothing() {
+fn inspect_changes_nothing_on_disk() {
     let (disk, entries, floor) = half_durable();
     disk.damage(&segment_files(&disk)[0], at_of(13), &[0; 60]).unwrap();
     let before = everything(&disk);
@@ -307,7 +307,7 @@ fn looking_changes_nothing() {
 }
 
 #[test]
-fn what_a_killed_process_wrote_is_made_durable_before_it_counts() {
+fn open_syncs_the_entries_of_a_killed_process() {
     let (disk, entries, floor) = half_durable();
     let log = open(&disk, 1 << 20, floor).unwrap();
     assert_eq!(log.durable(), id(1, 20));
@@ -316,12 +316,12 @@ fn what_a_killed_process_wrote_is_made_durable_before_it_counts() {
 }
 
 #[test]
-fn what_a_failed_sync_lost_is_written_again_before_it_counts() {
+fn open_rewrites_entries_lost_by_a_failed_sync() {
     let (disk, mut log) = fresh(1 << 20);
     let entries = fill(&mut log, 1, 10, 100);
     disk.fail_next_sync();
     assert!(log.begin_sync().unwrap().run().is_err());
-    // The process stops; the page cache still shows the bytes, as clean.
+    // The process stops. The page cache still has the bytes, marked as clean.
     let disk = disk.kill();
     let log = open(&disk, 1 << 20, Position::ZERO).unwrap();
     assert_eq!(contents(&log), entries);
@@ -329,7 +329,7 @@ fn what_a_failed_sync_lost_is_written_again_before_it_counts() {
 }
 
 #[test]
-fn a_beginning_that_a_failed_sync_lost_is_written_again_before_what_was_before_goes() {
+fn open_rewrites_a_lost_start_flag_before_removing_earlier_segments() {
     let (disk, mut log) = fresh(1000);
     let entries = fill(&mut log, 1, 30, 100);
     sync(&mut log);
@@ -338,7 +338,7 @@ fn a_beginning_that_a_failed_sync_lost_is_written_again_before_what_was_before_g
     disk.fail_next_sync();
     assert!(log.begin_sync().unwrap().run().is_err());
     assert_eq!(contents(&log), entries, "nothing goes");
-    // The process stops; the page cache still says that the log begins with a later segment.
+    // The process stops. The page cache still marks a later segment as the log's start.
     let disk = disk.kill();
     let left = contents(&open(&disk, 1000, floor).unwrap());
     assert!((1..entries.len()).contains(&left.len()));
@@ -368,7 +368,7 @@ fn opening_an_idle_log_costs_little() {
 }
 
 #[test]
-fn a_strange_file_in_the_directory_does_not_matter() {
+fn unrelated_file_in_the_log_directory_is_ignored() {
     let (disk, entries, floor) = half_durable();
     let file = disk.create(&dir().join("notes.txt")).unwrap();
     file.write_at(&[IoSlice::new(b"mine")], 0).unwrap();
@@ -377,7 +377,7 @@ fn a_strange_file_in_the_directory_does_not_matter() {
 }
 
 #[test]
-fn an_entry_cut_short_by_the_files_end_is_no_entry() {
+fn entry_that_extends_past_the_end_of_the_file_is_discarded() {
     let (disk, mut log) = fresh(4096);
     let mut writer = Writer::of(&log);
     let first = writer.data(&mut log, 1, 100);

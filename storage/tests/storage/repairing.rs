@@ -1,4 +1,4 @@
-//! Holes in a log are filled with another replica's entries, and with nothing else.
+//! Tests that holes in a log are filled with another replica's entries, and with nothing else.
 
 use crate::common::{GROUP, contents, dir, fill, fresh, open, random, segment_files, sync};
 use raftline_proto::ids::{EntryId, EntryRange, Index, Position};
@@ -18,7 +18,7 @@ fn fetch(peer: &Log<SimDisk>, range: EntryRange, bytes_max: u64) -> Vec<u8> {
     peer.read_entries(range.previous.index.next(), range.last.index.next(), bytes_max).unwrap().parts.concat()
 }
 
-/// A closed replica with a bad byte in its second file.
+/// Returns a closed replica with corruption at offset `at` of its second segment, and its repair.
 fn flipped(at: u64) -> (SimDisk, Position, Repair<SimDisk>) {
     let (disk, log) = replica(1, 100);
     let (disk, floor) = (disk.kill(), log.durable_position());
@@ -28,7 +28,7 @@ fn flipped(at: u64) -> (SimDisk, Position, Repair<SimDisk>) {
 }
 
 #[test]
-fn damage_of_any_kind_between_the_ends_is_repaired_durably() {
+fn any_corruption_in_the_middle_of_a_log_is_repaired_durably() {
     let (_, peer) = replica(1, 100);
     for seed in 0..300 {
         let (mut rng, (disk, log)) = (random(seed), replica(1, 100));
@@ -59,7 +59,7 @@ fn damage_of_any_kind_between_the_ends_is_repaired_durably() {
 }
 
 #[test]
-fn only_the_entries_that_stood_there_fill_a_hole() {
+fn only_the_original_entries_fill_a_hole() {
     let (disk, floor, mut repair) = flipped(1000);
     let lacks = repair.lacks();
     assert_eq!(lacks.last.index.since(lacks.previous.index), 2, "the damaged one, and the next");
@@ -73,7 +73,7 @@ fn only_the_entries_that_stood_there_fill_a_hole() {
 }
 
 #[test]
-fn a_replica_that_is_damaged_elsewhere_helps_out() {
+fn replica_that_is_corrupt_elsewhere_can_supply_the_entries() {
     let ((disk, floor, mut repair), (other, ..)) = (flipped(2000), flipped(500));
     assert_eq!(salvage(&disk, &dir(), repair.lacks(), 9999).unwrap(), None);
     let entries = salvage(&other, &dir(), repair.lacks(), 9999).unwrap().unwrap();
@@ -89,15 +89,15 @@ fn a_discarded_log_opens_empty_under_its_old_floor() {
 }
 
 #[test]
-fn a_truncation_does_not_go_by_a_damaged_count_of_records() {
+fn truncation_fails_on_a_corrupt_record_count() {
     let (disk, mut log) = replica(1, 100);
     assert!(disk.rot(&segment_files(&disk)[0], Rot::Flip { at: 64 + 32, bit: 3 }).unwrap());
     assert_eq!(log.truncate(Index(2)).unwrap_err().source.kind(), std::io::ErrorKind::InvalidData);
 }
 
-/// Simulator seed 1004178.
+/// Regression test for simulator seed 1004178.
 #[test]
-fn a_log_that_begins_anew_is_durable_though_all_directories_were_lost() {
+fn discarded_log_is_durable_even_if_its_directories_were_lost() {
     let (disk, floor) = (crate::common::disk(), raftline_proto::ids::Position(1000));
     raftline_storage::repair::discard(&disk, &dir(), GROUP, floor).unwrap();
     open(&disk.durable(), 4096, floor).unwrap();

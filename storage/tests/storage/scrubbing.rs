@@ -1,4 +1,4 @@
-//! A scrub comes by every byte, and finds what has gone bad where nobody reads.
+//! Tests that the scrubber reads every byte, and finds corruption in data that is otherwise never read.
 
 use crate::common::{GROUP, fill, fresh, random, retain, segment_files, sync};
 use raftline_proto::ids::Index;
@@ -6,7 +6,7 @@ use raftline_storage::sim::Rot;
 use raftline_storage::{Disk, Log, Scrub, SimDisk};
 use rand::Rng;
 
-/// One pass over everything: how much was read, and whether the log misses something at a place that was suspected.
+/// Runs one full pass. Returns the bytes read, and whether any suspect location was corrupt.
 fn pass(disk: &SimDisk, log: &Log<SimDisk>, bytes_max: u64) -> (u64, bool) {
     let mut scrub = Scrub::new(disk.clone(), "/data/groups".into());
     let (mut read, mut found) = (0, false);
@@ -25,7 +25,7 @@ fn pass(disk: &SimDisk, log: &Log<SimDisk>, bytes_max: u64) -> (u64, bool) {
 }
 
 #[test]
-fn a_sound_log_is_passed_over_whatever_was_cut_and_trimmed() {
+fn intact_log_passes_after_truncation_and_trimming() {
     let (disk, mut log) = fresh(3000);
     fill(&mut log, 1, 100, 100);
     log.truncate(Index(60)).unwrap();
@@ -39,7 +39,7 @@ fn a_sound_log_is_passed_over_whatever_was_cut_and_trimmed() {
 }
 
 #[test]
-fn rot_of_any_kind_is_found_wherever_it_is() {
+fn any_kind_of_corruption_is_found_at_any_location() {
     for seed in 0..300 {
         let mut rng = random(seed);
         let (disk, mut log) = fresh(3000);
@@ -67,7 +67,7 @@ fn rot_of_any_kind_is_found_wherever_it_is() {
 }
 
 #[test]
-fn groups_that_come_and_go_do_not_stop_it() {
+fn missing_empty_and_deleted_group_directories_are_skipped() {
     let disk = SimDisk::new();
     let mut scrub = Scrub::new(disk.clone(), "/data/groups".into());
     assert!(scrub.step(100).unwrap().is_end, "there is nothing yet");

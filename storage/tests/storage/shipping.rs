@@ -1,4 +1,4 @@
-//! Segments that are shipped become the log that they came from, or none.
+//! Tests that shipped segments either reproduce the source log or are not installed.
 
 use crate::common::{GROUP, contents, dir, fill, fresh, open, sync};
 use raftline_proto::ids::{EntryRange, Index, Position, SealedSegment};
@@ -7,7 +7,7 @@ use raftline_storage::{Log, SimDisk};
 
 const SEGMENT_BYTES: u64 = 10_000;
 
-/// With entries that were cut off.
+/// Returns a source log that includes truncated entries, and its shippable segments.
 fn source() -> (Log<SimDisk>, EntryRange, Vec<SealedSegment>) {
     let (_, mut log) = fresh(SEGMENT_BYTES);
     fill(&mut log, 1, 30, 900);
@@ -30,7 +30,7 @@ fn staging(disk: &SimDisk) -> Staging<SimDisk> {
     Staging::new(disk.clone(), dir(), GROUP)
 }
 
-/// Says how many chunks it took.
+/// Ships one segment and returns the number of chunks that were needed.
 fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
     let (mut at, mut chunks) = (0, 0);
     while at < segment.bytes {
@@ -43,7 +43,7 @@ fn ship(log: &Log<SimDisk>, segment: SealedSegment, disk: &SimDisk) -> usize {
 }
 
 #[test]
-fn shipped_segments_are_the_log_after_a_power_cut() {
+fn installed_segments_survive_a_power_cut() {
     let ((log, range, segments), disk) = (source(), empty());
     for segment in segments.iter().rev() {
         assert!(staging(&disk).install(range, &manifest(&segments), Position::ZERO).is_err());
@@ -64,7 +64,7 @@ fn shipped_segments_are_the_log_after_a_power_cut() {
 }
 
 #[test]
-fn a_shipment_goes_on_where_a_killed_process_left_it() {
+fn shipment_resumes_after_a_kill() {
     let ((log, _, segments), disk) = (source(), empty());
     assert_eq!(ship(&log, segments[0], &disk), 10);
     staging(&disk)
@@ -77,7 +77,7 @@ fn a_shipment_goes_on_where_a_killed_process_left_it() {
     for name in raftline_storage::Disk::list(&disk, &dir()).unwrap() {
         disk.damage(&dir().join(name), 500, b"rot").unwrap();
     }
-    assert_eq!(ship(&log, segments[0], &disk), 10, "what has gone bad since comes again");
+    assert_eq!(ship(&log, segments[0], &disk), 10, "a corrupt staged file is shipped again");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The plain path, on both disks.
+//! Basic write, read and reopen tests on the simulated and the real disk.
 
 use crate::common::{GROUP, Writer, contents, dir, fresh, id, open, options, sync};
 use raftline_proto::ids::{Index, Offset, Position};

@@ -1,4 +1,4 @@
-//! Tickets and what they vouch for.
+//! Tests which entries sync tickets make durable, and trimming and retention, which depend on them.
 
 use crate::common::{
     Entry, GROUP, Writer, contents, dir, disk, fill, fresh, id, open, options, retain, segment_files, sync,
@@ -10,13 +10,13 @@ use raftline_proto::time::Timestamp;
 use raftline_storage::{Lazy, Log, LogOptions, Outlived, SimDisk, StateFile, SyncSet};
 use std::path::{Path, PathBuf};
 
-/// The last entry that a power cut cannot take.
+/// Returns the log as it would be after a power cut that only fsynced data survives.
 fn surely_there(disk: &SimDisk, floor: Position) -> Log<SimDisk> {
     open(&disk.durable(), 1 << 20, floor).unwrap()
 }
 
 #[test]
-fn a_late_completion_never_vouches_for_entries_that_took_the_place() {
+fn late_completion_does_not_cover_replacement_entries() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 5, 100);
     let late = log.begin_sync().unwrap();
@@ -38,7 +38,7 @@ fn a_late_completion_never_vouches_for_entries_that_took_the_place() {
 }
 
 #[test]
-fn a_late_completion_after_a_new_start_vouches_for_nothing() {
+fn late_completion_after_a_reset_covers_nothing() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 5, 100);
     let late = log.begin_sync().unwrap();
@@ -67,7 +67,7 @@ fn durable_entries_stay_durable_through_a_truncation_above_them() {
 }
 
 #[test]
-fn a_ticket_that_was_never_run_is_made_up_for() {
+fn next_ticket_covers_a_dropped_one() {
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 5, 100);
     drop(log.begin_sync());
@@ -81,7 +81,7 @@ fn a_ticket_that_was_never_run_is_made_up_for() {
 }
 
 #[test]
-fn several_tickets_may_be_under_way() {
+fn several_tickets_may_be_in_flight() {
     let (_, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 5, 100);
     let first = log.begin_sync().unwrap();
@@ -98,7 +98,7 @@ fn several_tickets_may_be_under_way() {
 }
 
 #[test]
-fn directories_are_synced_when_names_change_and_not_else() {
+fn directories_are_synced_only_when_names_change() {
     let (_, mut log) = fresh(4096);
     fill(&mut log, 1, 1, 100);
     let ticket = log.begin_sync().unwrap();
@@ -115,7 +115,7 @@ fn directories_are_synced_when_names_change_and_not_else() {
 }
 
 #[test]
-fn dead_segments_go_only_when_their_successor_is_durable() {
+fn dead_segments_are_removed_once_their_replacement_is_durable() {
     let (disk, mut log) = fresh(1000);
     fill(&mut log, 1, 20, 100);
     sync(&mut log);
@@ -129,7 +129,7 @@ fn dead_segments_go_only_when_their_successor_is_durable() {
 }
 
 #[test]
-fn a_log_begins_later_once_that_is_durable_and_never_past_what_is_committed() {
+fn trim_takes_effect_once_durable_and_keeps_uncommitted_entries() {
     let (disk, mut log) = fresh(1000);
     let entries = fill(&mut log, 1, 60, 100);
     sync(&mut log);
@@ -138,7 +138,7 @@ fn a_log_begins_later_once_that_is_durable_and_never_past_what_is_committed() {
     assert_eq!(log.first_left(log.next_offset(), Index(15)), Some(Index(13)));
     assert!(log.trim(log.next_offset(), Index(15)).unwrap());
     assert_eq!((log.start().0, contents(&log), log.take_let_go()), (id(0, 0), entries.clone(), None));
-    // Until then a power cut may undo it, but never by half.
+    // Until the fsync, a power cut may undo the trim, but never partly.
     for seed in 0..50 {
         let again = open(&disk.crash(seed), 1000, log.durable_position()).unwrap();
         let first = usize::try_from(again.start().0.index.0).unwrap();
@@ -166,7 +166,7 @@ fn a_log_begins_later_once_that_is_durable_and_never_past_what_is_committed() {
 }
 
 #[test]
-fn a_ticket_that_went_out_before_does_not_begin_a_log() {
+fn ticket_issued_before_a_trim_does_not_complete_it() {
     let (_, mut log) = fresh(1000);
     fill(&mut log, 1, 60, 100);
     let early = log.begin_sync().unwrap();
@@ -174,17 +174,17 @@ fn a_ticket_that_went_out_before_does_not_begin_a_log() {
     assert!(log.trim(log.next_offset(), Index(15)).unwrap());
     log.durable_through(early.through());
     assert_eq!(log.start().0, id(0, 0), "the header was written after that sync");
-    // Nor is one that was never run.
+    // Nor does a ticket that never ran.
     drop(log.begin_sync().unwrap());
     let late = log.begin_sync().unwrap();
-    assert_eq!(late.files().len(), 1, "that of the segment which is to be the first");
+    assert_eq!(late.files().len(), 1, "the file of the new first segment");
     late.run().unwrap();
     log.durable_through(late.through());
     assert_eq!((log.start().0, log.begin_sync().is_none()), (id(1, 12), true));
 }
 
 #[test]
-fn a_log_that_is_thrown_away_begins_where_it_was_told_to() {
+fn reset_overrides_a_pending_trim() {
     let (disk, mut log) = fresh(1000);
     fill(&mut log, 1, 60, 100);
     sync(&mut log);
@@ -212,9 +212,10 @@ fn retention_by_time_and_size() {
     assert!(log.bytes() >= half && log.bytes() < half + 1000);
 }
 
-/// Simulator seeds 32000590 and 701176: young records were said to go for their age, since old ones had come after them.
+/// Regression test for simulator seeds 32000590 and 701176: recent records were reported as expired by age, because
+/// older ones followed them.
 #[test]
-fn what_goes_for_its_size_is_not_said_to_go_for_its_age() {
+fn records_trimmed_for_size_are_not_reported_as_too_old() {
     let (_, mut log) = fresh(100);
     let mut writer = Writer::of(&log);
     for time in [10, 500, 20, 900] {
@@ -238,9 +239,10 @@ fn what_goes_for_its_size_is_not_said_to_go_for_its_age() {
     assert_eq!(log.outlived(older_than, half, up_to), by(3, TrimReason::Age));
 }
 
-/// Simulator seed 6826: the first segment, without a record, was too much, and kept those after it from going for their age.
+/// Regression test for simulator seed 6826: a first segment without records exceeded the size limit, and kept later
+/// ones from expiring by age.
 #[test]
-fn a_segment_without_records_keeps_none_of_the_others() {
+fn segment_without_records_does_not_block_retention() {
     let (_, mut log) = fresh(100);
     let mut writer = Writer::of(&log);
     writer.no_op(&mut log, 1);
@@ -258,10 +260,10 @@ fn a_segment_without_records_keeps_none_of_the_others() {
 }
 
 #[test]
-fn a_segment_covers_no_more_time_than_it_may() {
+fn segment_is_sealed_when_it_exceeds_segment_ms() {
     let hour = 3_600_000;
     let options = LogOptions { segment_bytes: 1 << 20, segment_ms: hour };
-    // Jumps back seal nothing, nor does an hour itself; entries without a time are not looked at.
+    // Neither a decreasing timestamp nor exactly one hour seals a segment. Entries without a timestamp are ignored.
     let times = [0, hour, 5, hour + 1, hour, 0, 2 * hour + 1, 2 * hour + 2, 2 * hour, 9 * hour, i64::MAX];
     let sealed_before = [3, 7, 9, 10];
     for staged in 1..=times.len() {
@@ -269,7 +271,7 @@ fn a_segment_covers_no_more_time_than_it_may() {
         log.configure(options);
         let mut writer = Writer::of(&log);
         let mut entries = vec![writer.no_op(&mut log, 1)];
-        // Written one by one, or many in one call, as a follower takes them that was away.
+        // Write the entries one by one, or many per call as a lagging follower does.
         for group in times.chunks(staged) {
             for time in group {
                 entries.push(writer.batch(&mut log, 1, Codec::None, &[*time]));
@@ -278,7 +280,7 @@ fn a_segment_covers_no_more_time_than_it_may() {
         }
         assert_eq!(log.segment_count(), 1 + sealed_before.len(), "{staged} at once");
         sync(&mut log);
-        // What is told of times is in the log: a restart goes on alike.
+        // The timestamps are in the log, so a restart behaves the same.
         log = Log::open(disk.clone(), &dir(), GROUP, options, log.durable_position()).unwrap();
         assert_eq!(log.segment_count(), 1 + sealed_before.len());
         let last = u64::try_from(times.len()).unwrap() + 1;
@@ -289,14 +291,14 @@ fn a_segment_covers_no_more_time_than_it_may() {
 }
 
 #[test]
-fn a_cut_takes_the_first_time_with_it() {
+fn truncation_resets_the_segments_first_timestamp() {
     let (_, mut log) = fresh(1 << 20);
     log.configure(LogOptions { segment_bytes: 1 << 20, segment_ms: 10 });
     let mut writer = Writer::of(&log);
     writer.no_op(&mut log, 1);
     writer.batch(&mut log, 1, Codec::None, &[100]);
     log.write().unwrap();
-    // The cut itself opens a segment, whose first time is not known yet.
+    // The truncation opens a segment that has no first timestamp yet.
     log.truncate(Index(2)).unwrap();
     let segments = log.segment_count();
     let mut writer = Writer::of(&log);
@@ -308,7 +310,7 @@ fn a_cut_takes_the_first_time_with_it() {
 }
 
 #[test]
-fn a_quiet_log_ends_up_empty() {
+fn retention_empties_an_idle_log() {
     use crate::common::time_of;
     let (disk, mut log) = fresh(1 << 20);
     fill(&mut log, 1, 20, 100);
@@ -321,7 +323,7 @@ fn a_quiet_log_ends_up_empty() {
     let outlived = log.outlived(Some(later), None, Index(21));
     assert_eq!(outlived, Some(Outlived { below: end.1, reason: TrimReason::Age }));
     assert!(!log.trim(end.1, Index(21)).unwrap(), "nothing takes its place yet");
-    // The command that says so does, and begins a segment.
+    // The `TrimTo` command starts a new segment, which allows the old one to be removed.
     let command = Writer::of(&log).trim_all(&mut log, 1);
     log.write().unwrap();
     assert_eq!(log.segment_count(), 2);
@@ -339,7 +341,7 @@ fn a_quiet_log_ends_up_empty() {
 }
 
 #[test]
-fn a_snapshot_of_the_producers_stands_before_the_records_of_its_segment() {
+fn producer_snapshot_precedes_all_records_of_its_segment() {
     let (_, mut log) = fresh(1 << 20);
     let mut writer = Writer::of(&log);
     for _ in 0..2 {
@@ -357,7 +359,7 @@ fn a_snapshot_of_the_producers_stands_before_the_records_of_its_segment() {
     writer.snapshot(&mut log, 1);
     log.write().unwrap();
     assert_eq!(log.segment_count(), 3, "in another");
-    // What a leader sends is stored alike.
+    // Entries received from a leader are stored the same way.
     let (_, mut copy) = fresh(1 << 20);
     let entries = contents(&log);
     let headers: Vec<_> = entries.iter().map(|(header, _)| *header).collect();
@@ -369,7 +371,7 @@ fn a_snapshot_of_the_producers_stands_before_the_records_of_its_segment() {
 }
 
 #[test]
-fn what_a_snapshot_holds_back_goes_with_the_next_one_and_then_all_is_quiet() {
+fn segment_kept_for_a_snapshot_is_trimmed_after_the_next_snapshot() {
     let (_, mut log) = fresh(1 << 20);
     let mut writer = Writer::of(&log);
     writer.snapshot(&mut log, 1);
@@ -379,7 +381,7 @@ fn what_a_snapshot_holds_back_goes_with_the_next_one_and_then_all_is_quiet() {
     log.write().unwrap();
     sync(&mut log);
     let all = log.next_offset();
-    // The snapshot is at 1, and its segment is the last.
+    // The snapshot is entry 1, and its segment is the last.
     assert_eq!(log.first_left(all, Index(12)), None);
     writer.snapshot(&mut log, 1);
     writer.no_op(&mut log, 1);
@@ -391,7 +393,7 @@ fn what_a_snapshot_holds_back_goes_with_the_next_one_and_then_all_is_quiet() {
     assert!(log.trim(all, Index(12)).unwrap());
     sync(&mut log);
     assert_eq!(log.start(), (id(1, 11), all));
-    // A log of a snapshot and no record waits for nothing. Nor do segments that hold no record.
+    // A log with a snapshot and no records has nothing to trim. Neither do segments without records.
     assert_eq!(log.first_left(all, Index(14)), None);
     log.truncate(Index(13)).unwrap();
     Writer::of(&log).no_op(&mut log, 2);
@@ -441,7 +443,7 @@ fn one_round_syncs_many_logs_and_each_directory_once() {
         state.done(ticket);
         let after = disk.counters();
         assert_eq!(after.file_syncs - before.file_syncs, 21);
-        // First 20 directories of their own, and the two above, which they share.
+        // The first round fsyncs the 20 log directories and their two shared parents.
         let dirs = if parts == 1 { 22 } else { 0 };
         assert_eq!(after.dir_syncs - before.dir_syncs, dirs);
         for (log, ticket) in logs.iter_mut().zip(&tickets) {

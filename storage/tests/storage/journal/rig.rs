@@ -1,4 +1,4 @@
-//! A few logs behind one journal, driven as a shard drives them.
+//! A test rig of several logs that share one journal, driven as a shard would drive them.
 
 use crate::common::{Entry, contents, disk, options, random};
 use bytes::Bytes;
@@ -18,7 +18,7 @@ use std::time::Duration;
 pub const LOGS: usize = 4;
 pub const OWNER: Incarnation = Incarnation(7);
 pub const LIMITS: LapLimits = LapLimits { bytes: 8192, age: Duration::from_secs(10), files: 100 };
-/// Where the first half begins in the file, and how much of a record is not entries.
+/// The file offset of the first half. The next constant is the size of a record's header.
 pub const RECORDS_AT: u64 = 8192;
 pub const RECORD_HEAD_BYTES: u64 = 56;
 
@@ -43,14 +43,14 @@ pub struct Rig {
     pub journal: SharedJournal<SimDisk>,
     pub logs: Vec<Log<SimDisk>>,
     pub now: Monotonic,
-    /// What was vouched for, log by log.
+    /// The entries confirmed as durable, per log.
     pub durable: Vec<Vec<Entry>>,
     pub floors: Vec<Position>,
     limits: LapLimits,
     segment_bytes: u64,
 }
 
-/// A round that has not been run.
+/// A sync round that has not run yet.
 pub struct Round {
     pub set: SyncSet<SimDisk>,
     pub tickets: Vec<(usize, SyncTicket<SimDisk>)>,
@@ -58,12 +58,12 @@ pub struct Round {
 }
 
 impl Rig {
-    /// Each log has an entry in its own file, and there is no journal yet.
+    /// Creates a rig in which each log has one fsynced entry, and the journal does not exist yet.
     pub fn without_journal(segment_bytes: u64) -> Self {
         Self::of(LOGS, LIMITS, segment_bytes)
     }
 
-    /// The same of so many logs.
+    /// Like `without_journal`, with `count` logs and the given limits.
     pub fn of(count: usize, limits: LapLimits, segment_bytes: u64) -> Self {
         let disk = disk();
         disk.create_dir_all(shard()).unwrap();
@@ -74,7 +74,7 @@ impl Rig {
         rig
     }
 
-    /// The same with an empty journal.
+    /// Like `without_journal`, but also creates an empty journal.
     pub fn new(segment_bytes: u64) -> Self {
         let mut rig = Self::without_journal(segment_bytes);
         rig.work().unwrap();
@@ -96,7 +96,7 @@ impl Rig {
         Ok(Self { disk, journal, logs, now: Monotonic::ZERO, durable, floors, limits, segment_bytes })
     }
 
-    /// The next process, on this disk, has all that was vouched for.
+    /// Restarts on `disk`, and asserts that all confirmed entries survived.
     pub fn restart(&self, disk: SimDisk) -> Self {
         let next = Self::start(disk, self.limits, self.segment_bytes, self.floors.clone()).unwrap();
         for (before, after) in self.durable.iter().zip(&next.durable) {
@@ -105,7 +105,7 @@ impl Rig {
         next
     }
 
-    /// Replays the journal on this disk, and says which logs are damaged then.
+    /// Replays the journal on `disk`, and returns the result and the logs that are then corrupt.
     pub fn damaged(&self, disk: &SimDisk) -> (Replayed, Vec<usize>) {
         let replayed = journal::replay(disk, data(), shard(), OWNER).unwrap();
         let inspect = |log| Log::inspect(disk.durable(), &dir(log), GroupId(log as u64), self.floors[log]);
@@ -139,7 +139,7 @@ impl Rig {
         Round { set, tickets, journaled }
     }
 
-    /// Says how many logs the journal carried.
+    /// Runs and confirms a round. Returns the number of logs that the journal covered.
     pub fn end_round(&mut self, Round { set, tickets, journaled }: Round) -> io::Result<usize> {
         set.run()?;
         for (nth, ticket) in tickets {
@@ -157,7 +157,7 @@ impl Rig {
         self.end_round(round).unwrap()
     }
 
-    /// Does what the journal wants done.
+    /// Runs all pending journal jobs.
     pub fn work(&mut self) -> io::Result<()> {
         self.journal.tick(self.now);
         while let Some(job) = self.journal.next_job() {
