@@ -15,7 +15,7 @@ function live(view, query, signal, render) {
 }
 
 export function overview(signal) {
-  const [sentence, history] = [element("p", { class: "sentence", role: "status" }, "Asking the brokers…"), []];
+  const [sentence, history] = [element("p", { class: "sentence", role: "status" }, "Loading the cluster state…"), []];
   const card = (label, value, more) => element("div", { class: "card" }, label, element("b", {}, value), more);
 
   function throughput(label, total) {
@@ -28,7 +28,7 @@ export function overview(signal) {
       viewBox: `0 0 ${SPARKLINE_POINTS} 40`,
       preserveAspectRatio: "none",
       role: "img",
-      "aria-label": `At most ${bytes(most)} a second`,
+      "aria-label": `Peak: ${bytes(most)} per second`,
     };
     return card(label, `${bytes(rates.at(-1))}/s`, element("svg", frame, element("polyline", { points })));
   }
@@ -65,7 +65,7 @@ export function overview(signal) {
       element("h2", {}, "Brokers"),
       table(
         "Brokers",
-        ["Broker", "State", "Address", "Version", "Leads", "Replicas", "Disk free", "Stopping it, and no other"],
+        ["Broker", "State", "Address", "Version", "Leaderships", "Replicas", "Disk free", "Safe to stop (one at a time)"],
         brokers,
       ),
     ];
@@ -116,7 +116,7 @@ export function topic(signal, name, part = "partitions") {
   const tabs = [...parts].map(([key, [text]]) =>
     element("a", { href: address("topics", name, key), "aria-current": key === part && "page" }, text),
   );
-  return [element("nav", { "aria-label": "Of this topic" }, tabs), parts.get(part)?.[1](signal, name)];
+  return [element("nav", { "aria-label": "Topic pages" }, tabs), parts.get(part)?.[1](signal, name)];
 }
 
 function partitions(signal, name) {
@@ -125,7 +125,7 @@ function partitions(signal, name) {
     outcome.textContent = "";
     showTrouble("");
     const { leader, preferred } = await (await change("PUT", "leader", { query: { name, partition } })).json();
-    const hint = leader === preferred ? "" : ` Broker ${preferred} is preferred, and may take over again.`;
+    const hint = leader === preferred ? "" : ` Broker ${preferred} is the preferred leader, and may take over again.`;
     outcome.textContent = `Partition ${partition} was handed over to broker ${leader}.${hint}`;
   }
   function cells({ partition, leader, term, start, end, replicas }, told) {
@@ -171,7 +171,7 @@ function replica({ node, up, in_sync, witness, log }, led) {
 
 function configs(rows) {
   const cells = (it) => [element("b", {}, it.name), it.value, it.source ?? "not set", it.documentation];
-  return table("Configs", ["Name", "Value", "Source", "Meaning"], rows.map(cells));
+  return table("Configs", ["Name", "Value", "Source", "Description"], rows.map(cells));
 }
 
 function topicConfigs(signal, name) {
@@ -190,7 +190,7 @@ function topicConfigs(signal, name) {
       ),
       field("Value", element("input", { name: "value" })),
       element("button", {}, "Set"),
-      element("button", { name: "reset", value: "yes" }, "Back to default"),
+      element("button", { name: "reset", value: "yes" }, "Reset to default"),
     );
   return live("topic-configs", { name }, signal, (told) => [told.may_alter && editor(told.rows), configs(told.rows)]);
 }
@@ -234,7 +234,7 @@ export function group(signal, name) {
     view: "group",
     query: { name },
     signal,
-    headings: ["Topic", "Partition", "Committed", "End", "Lag", "Member"],
+    headings: ["Topic", "Partition", "Committed offset", "End offset", "Lag", "Member"],
     cells: (it) => [
       link(it.topic, "topics", it.topic),
       it.partition,
@@ -259,7 +259,7 @@ export function subjects(signal) {
     view: "subjects",
     signal,
     filter: "Name contains",
-    headings: ["Subject", "Language", "Latest version", "Its id"],
+    headings: ["Subject", "Type", "Latest version", "Schema id"],
     cells: (it) => [link(it.name, "schemas", it.name), it.language, it.version, it.id],
   });
 }
@@ -284,7 +284,7 @@ export function users(signal) {
     view: "users",
     signal,
     filter: "Name contains",
-    headings: ["User", "Has a password for"],
+    headings: ["User", "Mechanisms"],
     cells: (it) => [it.name, it.mechanisms.join(", ")],
   });
 }
@@ -296,7 +296,7 @@ export function acls(signal) {
     view: "acls",
     signal,
     filter: "Principal or resource contains",
-    headings: ["Principal", "Permission", "Operation", "Resource", "Name", "Pattern", "From"],
+    headings: ["Principal", "Permission", "Operation", "Resource", "Name", "Pattern", "Hosts"],
     cells: (it) => [it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.hosts],
     also: (told) => update(remark, !told.enforced && "ACLs are not enforced until the brokers run with --acls enforce."),
   });

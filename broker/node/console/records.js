@@ -50,12 +50,12 @@ export function audit(signal) {
   }
   attempt(async () => {
     const isThere = (await get("topics", { filter: "__audit" }, signal)).rows.some((it) => it.name === "__audit");
-    const headings = ["Time", "Who", "From", "Action", "Resource", "Outcome", "Details"];
+    const headings = ["Time", "Principal", "Address", "Action", "Resource", "Outcome", "Details"];
     update(
       place,
       isThere
         ? browser(signal, "__audit", [], headings, cells)
-        : element("p", {}, "There is no audit log that you may see. Brokers with --audit write it to the topic __audit."),
+        : element("p", {}, "The audit log does not exist, or you lack permission. Brokers with --audit write it to __audit."),
     );
   });
   return place;
