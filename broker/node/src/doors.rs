@@ -1,7 +1,8 @@
-//! What clients speak.
+//! The broker's APIs, and the listeners that serve them.
 //!
-//! In reading order: [`incoming`] (the listener), [`securing`] (TLS), [`visitor`] (who has come), [`wrong_door`] (who came to the wrong one), [`frames`] (brokers among the clients), [`grpc`] (the native API),
-//! [`kafka`], [`http`], [`brokers`] (what other brokers have this one do).
+//! In reading order: [`incoming`] (accepting connections), [`securing`] (TLS), [`visitor`] (the client's identity),
+//! [`wrong_door`] (clients that speak another listener's protocol), [`frames`] (peer connections on the gRPC port),
+//! [`grpc`] (the native API), [`kafka`], [`http`], [`brokers`] (requests that other brokers forward).
 
 pub(crate) mod brokers;
 pub(crate) mod frames;

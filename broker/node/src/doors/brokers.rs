@@ -1,4 +1,5 @@
-//! What other brokers have this one do for clients that they have let in: the answering side of the service `Forwarding`.
+//! The server side of the `Forwarding` service: requests that other brokers send on behalf of clients they have already
+//! authorised.
 
 use crate::limits::ENDS_MAX;
 use crate::peer::{coordinate, forwarding, group_requests};
@@ -23,12 +24,12 @@ use std::sync::Arc;
 use tokio_stream::Iter;
 use tonic::{Request, Response, Status};
 
-/// The service: a handle on the broker that tonic may clone for every connection.
+/// The `Forwarding` service. tonic clones it for every connection.
 #[derive(Clone)]
 pub(crate) struct ForwardingService(pub(crate) Arc<Broker>);
 
 impl ForwardingService {
-    /// Refuses brokers of other clusters.
+    /// Rejects requests from brokers of another cluster.
     fn check(&self, cluster_name: &str) -> Result<(), Status> {
         self.0.identity.check_cluster(cluster_name).map_err(Status::failed_precondition)
     }
@@ -47,11 +48,13 @@ impl Forwarding for ForwardingService {
         let asked = group_requests::asked(request, |principal, address| {
             self.0.admission.topic_filter(principal, address)
         })
-        .ok_or_else(|| Status::invalid_argument("a request that this version does not know"))?;
+        .ok_or_else(|| {
+            Status::invalid_argument("this broker's version does not support the forwarded group request")
+        })?;
         let partition = asked.group().and_then(|group| self.0.groups.partition_of(group));
         let answer = match partition {
             Some(_) => self.0.groups.ask(asked).await,
-            // Not heard of here yet: nothing was done.
+            // This broker does not know of the offsets topic yet, so the request had no effect.
             None => Err(GroupError::NotCoordinator),
         };
         let coordinator = match answer {
@@ -59,7 +62,9 @@ impl Forwarding for ForwardingService {
             _ => None,
         };
         let reply = group_requests::reply(answer, coordinator);
-        reply.map(Response::new).ok_or_else(|| Status::internal("an answer to something else"))
+        reply.map(Response::new).ok_or_else(|| {
+            Status::internal("internal error: the group coordinator's response does not match the request")
+        })
     }
 
     async fn list_consumer_groups(
@@ -89,11 +94,11 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<AppendAuditReply>, Status> {
         let AppendAuditRequest { cluster_name, batch } = request.into_inner();
         self.check(&cluster_name)?;
-        self.0
-            .audit_writer
-            .append_audit(batch)
-            .await
-            .ok_or_else(|| Status::unavailable("the audit topic is not led here"))?;
+        self.0.audit_writer.append_audit(batch).await.ok_or_else(|| {
+            Status::unavailable(
+                "the audit batch was not committed: this broker may no longer lead the audit topic",
+            )
+        })?;
         Ok(Response::new(AppendAuditReply {}))
     }
 
@@ -109,7 +114,10 @@ impl Forwarding for ForwardingService {
         let ReadEndsRequest { cluster_name, groups } = request.into_inner();
         self.check(&cluster_name)?;
         if groups.len() > ENDS_MAX {
-            return Err(Status::invalid_argument(format!("{} partitions: up to {ENDS_MAX}", groups.len())));
+            return Err(Status::invalid_argument(format!(
+                "the request names {} partitions, but the limit is {ENDS_MAX}",
+                groups.len()
+            )));
         }
         let ends = self.0.replicas.ends_here(groups.into_iter().map(GroupId)).await;
         let ends = ends.into_iter().map(|(group, end)| End { group: group.0, high_watermark: end.0 });
@@ -122,12 +130,9 @@ impl Forwarding for ForwardingService {
     ) -> Result<Response<ReadTermsReply>, Status> {
         let ReadTermsRequest { cluster_name, applied } = request.into_inner();
         self.check(&cluster_name)?;
-        let told = self
-            .0
-            .replicas
-            .terms_here(Index(applied))
-            .await
-            .ok_or_else(|| Status::unavailable("it lacks those metadata"))?;
+        let told = self.0.replicas.terms_here(Index(applied)).await.ok_or_else(|| {
+            Status::unavailable("this broker has not applied the requested metadata index yet")
+        })?;
         let ids = |nodes: &[NodeId]| nodes.iter().map(|node| node.0).collect();
         Ok(Response::new(ReadTermsReply {
             led: told
@@ -156,10 +161,10 @@ impl Forwarding for ForwardingService {
         let DescribeMembersRequest { cluster_name, node } = request.into_inner();
         self.check(&cluster_name)?;
         let image = self.0.view.image();
-        // A broker that joined before any founder has registered would refuse the founders as strangers.
+        // A broker that joined before any founder had registered would reject the founders as unknown peers.
         if image.cluster.is_none() || image.brokers.is_empty() {
             return Err(Status::unavailable(
-                "the cluster has not formed yet: a majority of its brokers has to be up once",
+                "the cluster has not formed yet: start a majority of its founding brokers first",
             ));
         }
         if image.feature_level < MOVES_LEVEL {
@@ -179,12 +184,16 @@ impl Forwarding for ForwardingService {
         let admit = self.0.cluster.execute(CoordinatorCommand::AdmitBroker { node }, None);
         let joined = match audit::recorded(change, admit, changes::decided).await {
             Ok(CoordinatorReply::Admitted(joined)) => joined,
-            Ok(_) => return Err(Status::internal("an answer to something else")),
+            Ok(_) => {
+                return Err(Status::internal(
+                    "internal error: the controller's response does not match the request",
+                ));
+            }
             Err(refused) => return Err(Status::unavailable(refused.text)),
         };
         let mut changes = self.0.view.changes();
         while joined.is_some_and(|joined| self.0.view.image().applied < joined.applied) {
-            changes.changed().await.map_err(|_| Status::unavailable("the broker stops"))?;
+            changes.changed().await.map_err(|_| Status::unavailable("the broker is stopping"))?;
         }
         let image = self.0.view.image();
         let founders = self.0.identity.members().iter().map(|node| node.0).collect();

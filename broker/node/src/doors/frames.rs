@@ -1,4 +1,5 @@
-//! Brokers send their frames to the port of the native API. Here they are told from those who speak gRPC, and pass the gate.
+//! Separates peer connections from gRPC connections. Brokers send their Raft frames to the gRPC API's port, and those
+//! connections pass the gate here.
 
 use super::incoming::{Connection, Incoming};
 use super::securing::{SecuredConnection, secure};
@@ -13,12 +14,13 @@ use std::task::{Context, Poll};
 use tokio::task::JoinSet;
 use tokio_stream::Stream;
 
-/// The connections that are for gRPC. Those of frames are served meanwhile, until this is dropped.
+/// A stream of the accepted connections that speak gRPC. Peer frame connections are served in background tasks, which
+/// end when this stream is dropped.
 pub(crate) struct ForGrpc {
     incoming: Incoming,
     broker: Arc<Broker>,
     peers: PeerService,
-    /// Bounded by the listener's places.
+    /// One task per connection, so the listener's connection limit bounds this set.
     sorting: JoinSet<Option<SecuredConnection>>,
 }
 
@@ -45,7 +47,8 @@ impl Stream for ForGrpc {
     }
 }
 
-/// Gives the connection back if it is for gRPC.
+/// Secures a connection and returns it if it speaks gRPC. Serves a peer's frame connection until it ends, and then
+/// returns `None`.
 async fn sort(connection: Connection, broker: Arc<Broker>, peers: PeerService) -> Option<SecuredConnection> {
     let connection = secure(&broker, GRPC.into(), broker.security.config.grpc, connection).await?;
     if connection.visitor.peer_protocol != Some(PeerProtocol::Frames) {
@@ -53,7 +56,7 @@ async fn sort(connection: Connection, broker: Arc<Broker>, peers: PeerService) -
     }
     let (caller, proof) = (connection.visitor.as_broker(), connection.visitor.peer);
     if proof == PeerProof::Missing {
-        // Its hello is read all the same, so that it is refused by name.
+        // The peer's hello is still read, so that it receives an error that names the cause.
         broker.admission.turn_away(&caller, PeerProof::MISSING);
     }
     let address = caller.address;
@@ -62,7 +65,7 @@ async fn sort(connection: Connection, broker: Arc<Broker>, peers: PeerService) -
         broker.admission.ask_gate(&request).is_ok()
     };
     if let Err(error) = peers.serve_frames(connection, (address, proof), is_allowed).await {
-        tracing::debug!(?address, %error, "a connection of frames has ended");
+        tracing::debug!(?address, %error, "a peer frame connection ended");
     }
     None
 }

@@ -1,8 +1,9 @@
-//! The native API (`api.proto`): what clients and tools ask, turned into events, and the shards' answers into replies.
+//! The gRPC API (`api.proto`), also called the native API. It translates requests into service calls, and their results
+//! into replies.
 //!
-//! In reading order: this file (the service and what its methods share), `gated` (what every request passes), `login`, `rights`,
-//! `errors`, `produce`, `fetch` with `fetch_body`,
-//! `metadata`, `admin` (what the coordinator decides), `groups` (consumer groups), `schemas`, `access`, `status`, `health`.
+//! In reading order: this file (the service and shared helpers), `gated` (the checks before every request), `login`,
+//! `rights`, `errors`, `produce`, `fetch` with `fetch_body`, `metadata`, `admin` (controller commands), `groups`
+//! (consumer groups), `schemas`, `access`, `status`, `health`.
 
 mod access;
 mod admin;
@@ -43,17 +44,16 @@ use std::sync::Arc;
 use tokio_stream::Stream;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The topic of this name.
 fn find_topic(broker: &Broker, name: &str) -> Result<Arc<TopicImage>, pb::Error> {
     broker.cluster.find(name).map_err(|why| errors::no_topic(name, why))
 }
 
-/// The group of a partition, if it has a replica here.
+/// Returns the Raft group of a partition, or an error if this broker has no replica of it.
 fn find_group(broker: &Broker, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
     find_topic(broker, place.topic).and_then(|topic| hosted_group(broker, &topic, place))
 }
 
-/// The same, of a topic that was found.
+/// Like `find_group`, for a topic that was already looked up.
 fn hosted_group(broker: &Broker, topic: &TopicImage, place: PartitionName<'_>) -> Result<GroupId, pb::Error> {
     broker.partitions.find(topic, place.partition).map(|record| record.group).map_err(|why| match why {
         NotHere::Unknown => errors::unknown_partition(place, topic.partitions.len()),
@@ -61,8 +61,8 @@ fn hosted_group(broker: &Broker, topic: &TopicImage, place: PartitionName<'_>) -
     })
 }
 
-/// The service: a handle on the broker that tonic may clone for every connection.
-/// It works only behind `Gated`, which gives each request its context, and replies with records their body.
+/// The gRPC `Broker` service. tonic clones it for every connection.
+/// It must be wrapped in `Gated`, which attaches a context to each request and a body to each fetch reply.
 #[derive(Clone)]
 pub struct BrokerService(pub Arc<Broker>);
 
@@ -87,7 +87,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::ProduceRequest>,
     ) -> Result<Response<pb::TraceProduceReply>, Status> {
         let context = context(&request)?;
-        // Counted as one request of a stream is.
+        // The request is admitted and counted like one request of a produce stream.
         let traced = produce::trace(Arc::clone(&self.0), context, request.into_inner()).await;
         Ok(Response::new(traced.unwrap_or_else(Refusable::refused)))
     }
@@ -130,7 +130,8 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::MetadataRequest>,
     ) -> Result<Response<pb::MetadataReply>, Status> {
         let (broker, context) = (Arc::clone(&self.0), gated::context(&request)?);
-        // It may make several topics, and none is left out since the client does not wait for the answer.
+        // The request may auto-create several topics. It runs in its own task, so that all are created even if the
+        // client stops waiting.
         let asked = async move {
             broker
                 .admission
@@ -138,8 +139,11 @@ impl pb::broker_server::Broker for BrokerService {
                 .await
         };
         let told = tokio::spawn(asked).await;
-        let mut response = Response::new(told.map_err(|_| Status::internal("the answer was lost"))??);
-        // Who asks for no valid name only wants the brokers.
+        let mut response =
+            Response::new(told.map_err(|_| {
+                Status::internal("internal error: the metadata task ended without a response")
+            })??);
+        // A client asks for an invalid topic name to get only the broker list. That does not count as an error.
         let is_refused = |topic: &pb::TopicInfo| {
             topic.error.is_some() && raftline_shard::coordinator::names::check_topic_name(&topic.name).is_ok()
         };
@@ -315,7 +319,7 @@ impl pb::broker_server::Broker for BrokerService {
         request: Request<pb::ListConsumerGroupsRequest>,
     ) -> Result<Response<pb::ListConsumerGroupsReply>, Status> {
         let context = context(&request)?;
-        // An older broker gathers them itself.
+        // A broker of an older version collects the lists of all brokers itself.
         let here_only = self.passed_on(&request);
         Ok(respond(groups::list(&self.0, &context, request.into_inner(), here_only).await))
     }
@@ -484,27 +488,29 @@ impl pb::broker_server::Broker for BrokerService {
 }
 
 impl BrokerService {
-    /// The context of a request whose sender has the rights to all that it names.
+    /// Checks that the client has permission for every resource that the request names, and returns the request's
+    /// context.
     fn allowed(&self, request: &Request<impl NeedsRights>) -> Result<Arc<RequestContext>, Status> {
         let context = context(request)?;
         request.get_ref().demand(&self.0, &context).map_err(errors::denial_status)?;
         Ok(context)
     }
 
-    /// Whether an older broker passed the request on. Nobody is believed that once there can be none any more.
+    /// Returns true if a broker of an older version forwarded the request. The header is ignored once the feature level
+    /// rules out such brokers.
     fn passed_on<T>(&self, request: &Request<T>) -> bool {
         let may_be_older = self.0.view.image().feature_level < FORWARDING_LEVEL;
         may_be_older && request.metadata().contains_key(PASSED_ON)
     }
 
-    /// Where the client comes from whose request an older broker passed on.
+    /// Returns the original client's host, for a request that a broker of an older version forwarded.
     fn client_host<T>(&self, request: &Request<T>) -> Option<String> {
         let told = request.metadata().get(CLIENT_HOST).filter(|_| self.passed_on(request))?;
         told.to_str().ok().map(str::to_owned)
     }
 }
 
-/// The reply, or one that says why there is none.
+/// Wraps a result in a response. An error becomes a reply with its `error` field set.
 fn or_refused<R: Refusable>(decided: Result<R, pb::Error>) -> Response<R> {
     respond(decided.unwrap_or_else(R::refused))
 }

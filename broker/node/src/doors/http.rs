@@ -1,7 +1,8 @@
-//! The HTTP door: the schema registry, as Confluent's clients ask it, health, metrics, and the console.
+//! The HTTP API: a Confluent-compatible schema registry, health checks, metrics and the web console.
 //!
-//! In reading order: this file (connections, and what every request passes), `answers` (JSON and errors), `schemas` (the registry's paths),
-//! `paths` (those that mean the same as others), `health`, `metrics`, `console`, `origins` (pages of other sites), `patience` (with clients that take nothing).
+//! In reading order: this file (connections and request admission), `answers` (JSON and errors), `schemas` (the
+//! registry's routes), `paths` (path aliases), `health`, `metrics`, `console`, `origins` (cross-site checks),
+//! `patience` (the write timeout).
 
 mod answers;
 mod console;
@@ -43,7 +44,7 @@ use tokio::time::timeout;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 
-/// Serves the listener's connections until it is to close, and then finishes what is under way.
+/// Serves the listener's connections until `closes` is cancelled, and then finishes the requests in progress.
 pub(crate) async fn serve(
     mut incoming: Incoming,
     broker: Arc<Broker>,
@@ -58,7 +59,7 @@ pub(crate) async fn serve(
             Some(_) = connections.join_next() => continue,
             () = closes.cancelled() => break,
         };
-        // What goes wrong with one connection is its own.
+        // A failed connection does not affect the listener.
         let Some(Ok(connection)) = accepted else { continue };
         connections.spawn(connected(
             Arc::clone(&broker),
@@ -68,13 +69,13 @@ pub(crate) async fn serve(
             closes.clone(),
         ));
     }
-    // Whoever comes now is refused, and does not wait unheard.
+    // Close the socket, so that new clients are refused instead of waiting in the backlog.
     drop(incoming);
     if !connections.is_empty() {
         tracing::info!(connections = connections.len(), "finishing HTTP requests in progress");
     }
     let all = async { while connections.join_next().await.is_some() {} };
-    // No request has longer. Who does not take its answer is cut off.
+    // No request may take longer than this. A client that does not read its response by then is disconnected.
     drop(timeout(limits::HTTP_REQUEST_TIMEOUT, all).await);
 }
 
@@ -93,12 +94,12 @@ async fn connected(
         return;
     };
     let caller = tokio::select! {
-        // What was sent before the door closed is read.
+        // Prefer reading: a request that was sent before the listener closed is still served.
         biased;
         said = timeout(limits::HTTP_HEADER_TIMEOUT, connection.caller()) => said,
         () = closes.cancelled() => return,
     };
-    // Else it said nothing, or went.
+    // The client sent nothing in time, or disconnected.
     let Ok(Ok(caller)) = caller else { return };
     if let Some(why) = signposts.at_http(caller)
         && (caller != Caller::Tls || broker.security.config.http.tls == TlsMode::Off)
@@ -146,20 +147,20 @@ fn router(broker: &Arc<Broker>) -> Router {
     router.method_not_allowed_fallback(answers::no_such_method).fallback(answers::no_such_path)
 }
 
-/// What is served where. There is no way to serve anything that does not pass the gate.
+/// Builds the router. Every route that it adds passes admission; there is no way to add one that does not.
 struct Paths {
     broker: Arc<Broker>,
     router: Router<Arc<Broker>>,
-    /// Of what is added from here on.
+    /// The audience of the routes that are added next.
     audience: Audience,
 }
 
 #[derive(Clone)]
 enum Audience {
     Programs,
-    /// They are answered in the one of the registry's media types that they want.
+    /// Schema registry clients, whose responses use the registry media type that they accept.
     RegistryClients,
-    /// They may show a cookie, which counts nowhere else.
+    /// Browsers, which may authenticate with a session cookie. No other routes accept that cookie.
     Browsers(Arc<console::Console>),
 }
 
@@ -178,7 +179,8 @@ impl Audience {
 }
 
 impl Paths {
-    /// Serves these methods of a path. What they are called and what work they make is what the gate is told.
+    /// Adds a route for `methods` of `path`. Admission receives the route's API name, kind of work and required
+    /// permission.
     fn serve(
         mut self,
         path: &str,
@@ -192,7 +194,7 @@ impl Paths {
     }
 }
 
-/// What a path asks for, before anything of a request is looked at.
+/// The fixed properties of a route that admission needs.
 #[derive(Clone)]
 struct Endpoint {
     broker: Arc<Broker>,
@@ -202,7 +204,8 @@ struct Endpoint {
     audience: Audience,
 }
 
-/// All that every request passes, in one layer: each layer copies all those below it for each request.
+/// The middleware for every route. It is a single layer because, on each request, every layer clones all the layers
+/// below it.
 async fn admit(State(asked): State<Endpoint>, request: Request, next: Next) -> Response {
     let is_for_browsers = matches!(asked.audience, Audience::Browsers(_));
     let mut response = answer(asked, request, next).await;
@@ -308,7 +311,7 @@ fn not_logged_in(visitor: &Visitor, error: LoginError) -> Response {
         LoginError::Unavailable => {
             HttpRefusal::new(StatusCode::SERVICE_UNAVAILABLE, 503, error.to_string()).into_response()
         }
-        // Nobody is asked for a password that would come in plain text, and be of no use.
+        // Sends no password challenge: the password would travel in plain text and be rejected anyway.
         LoginError::Refused(why) if visitor.refusal.is_some() => {
             HttpRefusal::new(StatusCode::FORBIDDEN, 40301, why).into_response()
         }
@@ -320,7 +323,7 @@ fn not_logged_in(visitor: &Visitor, error: LoginError) -> Response {
     }
 }
 
-/// Empty if there is none, or it is no text.
+/// Returns a header's value, or an empty string if the header is missing or is not text.
 fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! The listener's connections: bounded, counted, and refused in words where there is no room.
+//! Accepts a listener's TCP connections, and enforces the connection limit.
 
 use crate::doors::securing::{Probation, needs_proof};
 use crate::doors::wrong_door::{Caller, HTTP2_PREFACE, Signposts};
@@ -16,40 +16,40 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Sleep;
 use tokio_stream::Stream;
 
-/// Accepts connections for as long as it is asked to. Never ends and never fails: what goes wrong with one
-/// connection, or for lack of descriptors, is waited out.
+/// A stream of accepted connections that never ends and never fails. It skips a connection that fails, and pauses when
+/// file descriptors run out.
 #[derive(Debug)]
 pub struct Incoming {
     listener: TcpListener,
     places: Arc<ConnectionSlots>,
     /// Whether new connections have yet to authenticate.
     starts_pending: bool,
-    /// After a failure that comes back at once if one tries at once.
+    /// A delay after an accept error that would recur on an immediate retry.
     pause: Option<Pin<Box<Sleep>>>,
-    /// No connection could be accepted when that was tried last.
+    /// True if the last accept failed for lack of resources.
     starved: bool,
-    /// Connections refused since one was last taken.
+    /// The number of connections refused since one was last accepted.
     refused: u64,
-    /// Where gRPC alone is spoken: for those that speak something else.
+    /// Set on a listener that serves only gRPC, to explain the mistake when a client speaks another protocol.
     grpc_only: Option<Arc<Signposts>>,
 }
 
 impl Incoming {
-    /// Connections of this listener, as many at a time as there are places, which other listeners may share.
+    /// Wraps a listener. Each connection occupies one of the slots in `places`, which other listeners may share.
     #[must_use]
     pub(crate) fn new(listener: TcpListener, places: Arc<ConnectionSlots>, policy: ListenerSecurity) -> Self {
         let starts_pending = needs_proof(policy);
         Self { listener, places, starts_pending, pause: None, starved: false, refused: 0, grpc_only: None }
     }
 
-    /// Ends connections that do not begin as gRPC's do, and tells the operator who came.
+    /// Closes connections that do not start with the HTTP/2 preface, and logs which protocol they spoke.
     #[must_use]
     pub fn for_grpc_only(self, signposts: Arc<Signposts>) -> Self {
         Self { grpc_only: Some(signposts), ..self }
     }
 
-    /// A connection beyond the bound is closed at once: whoever dials it sees that, instead of waiting unheard. The next one
-    /// may get the place of one that is idle.
+    /// Assigns a slot to a connection. A connection over the limit is closed at once, so that the client notices
+    /// instead of waiting. The next connection may get the slot of an idle one.
     fn admit(&mut self, stream: TcpStream) -> Option<Connection> {
         let place = if self.starts_pending { self.places.take_pending() } else { self.places.take() };
         let Some(place) = place else {
@@ -61,7 +61,7 @@ impl Incoming {
             return None;
         };
         self.refused = 0;
-        // Replies are written whole; holding back their last packet would only add latency.
+        // Replies are written whole, so delaying their last packet would only add latency.
         if let Err(error) = stream.set_nodelay(true) {
             tracing::debug!(%error, "TCP_NODELAY could not be set");
         }
@@ -91,7 +91,7 @@ impl Stream for Incoming {
                 Err(error) if is_of_one_connection(&error) => {}
                 Err(error) => {
                     self.places.note_short();
-                    // Once, not ten times a second for as long as it lasts.
+                    // Log once, not ten times a second while the shortage lasts.
                     if !std::mem::replace(&mut self.starved, true) {
                         tracing::warn!(%error, "no connection can be accepted for now: raise the descriptor limit (ulimit -n)");
                     }
@@ -102,7 +102,7 @@ impl Stream for Incoming {
     }
 }
 
-/// Whether the error tells of the connection that was to be accepted, and not of this process.
+/// Returns true if an accept error concerns only the incoming connection, and not this process.
 fn is_of_one_connection(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -114,31 +114,31 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     )
 }
 
-/// A connection that holds its place until it is closed.
+/// A TCP connection that holds its slot until it is closed.
 pub struct Connection {
     stream: TcpStream,
     place: ConnectionSlot,
-    /// What is still to be seen of how a gRPC connection begins.
+    /// The check of the HTTP/2 preface, until all of the preface has arrived.
     preface: Option<Preface>,
     pub(super) probation: Option<Probation>,
 }
 
-/// The beginning of a gRPC connection, as it arrives.
+/// Checks the HTTP/2 preface of a gRPC connection as it arrives.
 #[derive(Debug)]
 struct Preface {
     signposts: Arc<Signposts>,
-    /// How many of its bytes have arrived.
+    /// The number of preface bytes received so far.
     seen: usize,
 }
 
 impl Preface {
-    /// Looks at what has arrived; whether the preface is complete.
+    /// Checks newly arrived bytes. Returns true once the preface is complete.
     fn check(&mut self, arrived: &[u8], stream: &TcpStream) -> io::Result<bool> {
         let rest = &HTTP2_PREFACE[self.seen..];
         let (expected, found) =
             (&rest[..rest.len().min(arrived.len())], &arrived[..rest.len().min(arrived.len())]);
         if expected != found {
-            // Nothing else begins with the preface's first bytes, so that those at hand tell who it is.
+            // No other known protocol starts like the preface, so only the first bytes can identify the client.
             let caller = if self.seen == 0 { Caller::of(arrived) } else { Caller::Unknown };
             let why = self.signposts.at_grpc(caller);
             self.signposts.warn_at_grpc(stream.peer_addr().ok(), &why);
@@ -150,30 +150,31 @@ impl Preface {
 }
 
 impl Connection {
-    /// Where it comes from.
+    /// Returns the client's address.
     pub(crate) fn peer(&self) -> Option<SocketAddr> {
         self.stream.peer_addr().ok()
     }
 
-    /// Who it is, going by the first bytes, which are still to be read.
+    /// Identifies the client's protocol from its first bytes, without consuming them.
     ///
     /// # Errors
-    /// It is closed, or has to make room for another one.
+    /// Fails if the connection is closed, or is evicted in favour of another one.
     pub(crate) async fn caller(&mut self) -> io::Result<Caller> {
         self.peek(Caller::of).await
     }
 
-    /// Whether it is TLS, or another broker that sends frames, going by the first byte. Then it need not begin as gRPC does.
+    /// Returns true if the first byte is `byte`, which identifies TLS or a peer's frames. A match disables the check of
+    /// the HTTP/2 preface.
     ///
     /// # Errors
-    /// As [`Connection::caller`].
+    /// The same as [`Connection::caller`].
     pub(crate) async fn begins_with(&mut self, byte: u8) -> io::Result<bool> {
         let begins_so = self.peek(|first| first[0] == byte).await?;
         self.preface.take_if(|_| begins_so);
         Ok(begins_so)
     }
 
-    /// Is ready when more may be read. Moves the connection to an established slot once it has authenticated.
+    /// Returns `Ready` when more may be read. Moves the connection to an established slot once it has authenticated.
     fn poll_probation(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.probation.is_none() {
             return Poll::Ready(Ok(()));
@@ -217,7 +218,7 @@ impl AsyncRead for Connection {
         let before = into.filled().len();
         match Pin::new(&mut self.stream).poll_read(context, into) {
             Poll::Ready(read) => read?,
-            // As if the client had closed it.
+            // An evicted connection reads as if the client had closed it.
             Poll::Pending if self.place.is_given_up(context) => return Poll::Ready(Ok(())),
             Poll::Pending => return Poll::Pending,
         }
@@ -269,7 +270,7 @@ impl AsyncWrite for Connection {
     }
 }
 
-/// One line for this many refusals.
+/// One warning is logged per this many refused connections.
 const LOG_EVERY: u64 = 100;
 
 #[cfg(test)]
@@ -279,7 +280,7 @@ mod tests {
     use tokio_stream::StreamExt;
 
     #[tokio::test]
-    async fn a_connection_too_many_is_closed_and_a_place_is_given_back() {
+    async fn connection_over_the_limit_is_closed_and_a_freed_slot_is_reused() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let mut incoming = Incoming::new(listener, Arc::new(ConnectionSlots::new(1)), <_>::default());
@@ -289,7 +290,7 @@ mod tests {
         let mut byte = [0];
         let closed = tokio::select! {
             closed = second.read(&mut byte) => closed,
-            _ = incoming.next() => panic!("no place was free"),
+            _ = incoming.next() => panic!("a connection was accepted although no slot was free"),
         };
         assert!(matches!(closed, Ok(0) | Err(_)), "{closed:?}");
         drop(taken);

@@ -1,12 +1,13 @@
-//! The Kafka listener: the same partitions as the native API, for clients that speak Kafka's protocol.
+//! The Kafka API. It serves the same partitions as the gRPC API to clients that speak Kafka's protocol.
 //!
-//! In reading order: this file (the listener), `connection` (frames in, answers out, in order), `dispatch` (the table of what is
-//! served, and by whom), `call` (what handlers are given, and give back), `listener` (and know), `errors`, `metadata`, `topic_pages`, `produce`, `sessions`, `fetch`,
-//! `offsets`, `deletion`, `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumers`, `commits`,
-//! `acls`, `users`, `quotas`. Before any of these a connection passes `sasl`, and a request `rights`.
+//! In reading order: this file (the listeners), `connection` (reading requests and writing responses in order),
+//! `dispatch` (the table of APIs and handlers), `call` (a handler's input and output), `listener` (the state that
+//! handlers share), `errors`, `metadata`, `topic_pages`, `produce`, `sessions`, `fetch`, `offsets`, `deletion`,
+//! `topics`, `reassignments`, `elections`, `configs`, `log_dirs`, `groups`, `consumers`, `commits`, `acls`, `users`,
+//! `quotas`. Before any handler runs, a connection passes `sasl` and a request passes `rights`.
 //!
-//! Bytes are validated once, at the listener, and never re-encoded: a batch goes from the frame to the log, and from the
-//! log's map to the socket.
+//! Batches are validated once, on arrival, and never re-encoded. A batch is written from the request frame to the log,
+//! and from the log's memory map to the socket.
 
 mod acls;
 mod broker_configs;
@@ -56,22 +57,21 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 use tokio_util::sync::CancellationToken;
 
-/// A bound listener.
+/// A Kafka listener whose socket is bound.
 pub(crate) struct Listener {
-    /// What it is called.
+    /// The listener's name, such as `PLAINTEXT`.
     pub(crate) name: String,
-    /// Where clients come in.
     pub(crate) socket: TcpListener,
-    /// Where they are told to do so.
+    /// The address that metadata responses give to clients.
     pub(crate) advertised: String,
     pub(crate) security: ListenerSecurity,
 }
 
-/// Serves Kafka clients until the process stops; then connections end once their answers are out. Returns before that if a
-/// listener ends by itself.
+/// Serves Kafka clients until `stop` is cancelled, then lets connections finish writing their responses. Returns early
+/// if a listener ends unexpectedly.
 ///
 /// # Panics
-/// If what takes a listener's connections did.
+/// Panics if a listener's accept task panicked.
 pub(crate) async fn serve(
     (listeners, places): (Vec<Listener>, Arc<ConnectionSlots>),
     broker: Arc<Broker>,
@@ -111,17 +111,17 @@ pub(crate) async fn serve(
             std::panic::resume_unwind(panic);
         }
         if !stop.is_cancelled() {
-            // Nobody asked for it: the broker is not whole without this listener.
+            // A listener ended although no stop was requested. The broker must not run without it.
             return;
         }
     }
     stop.cancelled().await;
 }
 
-/// Takes the connections of one listener.
+/// Accepts and serves the connections of one listener.
 async fn admit(listener: Arc<ListenerState>, mut incoming: Incoming) {
     tokio::select! {
-        // They wait at the socket meanwhile.
+        // Until the metadata is current, clients wait in the socket's backlog.
         () = listener.broker.view.current() => {}
         () = listener.stop.cancelled() => return,
     }
@@ -137,6 +137,7 @@ async fn admit(listener: Arc<ListenerState>, mut incoming: Incoming) {
         };
         connections.spawn(connection::serve(Arc::clone(&listener), connection));
     }
-    // Without a stop the broker is not whole any more, and ends: then nobody is waited for.
+    // Without a requested stop, the listener has failed and the broker is about to exit, so do not wait for
+    // connections.
     while listener.stop.is_cancelled() && connections.join_next().await.is_some() {}
 }

@@ -34,7 +34,7 @@ impl ReadAhead {
         Arc::new(Self { budget, state: Mutex::default() })
     }
 
-    /// Is ready when the socket may be read.
+    /// Returns `Ready` when the socket may be read.
     pub(super) fn poll_room(&self, context: &Context<'_>) -> Poll<()> {
         let mut state = self.state.lock();
         while state.busy_bodies > 0 && state.steps.len() < state.bytes / READ_AHEAD_STEP_BYTES {

@@ -1,4 +1,5 @@
-//! What stands between a listener's socket and its protocol: limits on connections, TLS, and bounds on whoever has proved nothing yet.
+//! The steps between accepting a socket and speaking its protocol: connection limits, TLS, and limits on clients that
+//! have not authenticated yet.
 
 use super::incoming::Connection;
 use super::read_ahead::ReadAhead;
@@ -22,7 +23,7 @@ use tokio::time::{Timeout, timeout};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 use tonic::transport::server::Connected;
 
-/// A connection after TLS, if it has that.
+/// A connection whose TLS handshake, if any, is complete.
 pub(crate) struct SecuredConnection {
     pub(crate) visitor: Arc<Visitor>,
     stream: Box<dyn Duplex>,
@@ -38,7 +39,7 @@ pub(crate) struct ConnectionInfo {
     pub(super) read_ahead: Option<Arc<ReadAhead>>,
 }
 
-/// Until a visitor is trusted only so much is read from its socket, and only for so long.
+/// The limits on an unauthenticated connection: a deadline, and a number of bytes that may be read.
 pub(super) struct Probation {
     trusted: Pin<Box<Timeout<WaitForCancellationFutureOwned>>>,
     pub(super) bytes_left: usize,
@@ -46,13 +47,15 @@ pub(super) struct Probation {
 }
 
 impl Probation {
-    /// Ready when more may be read; over once the visitor is trusted.
+    /// Returns `Ready` when more may be read, and an error at the deadline. Ends the probation once the client has
+    /// authenticated.
     pub(super) fn poll(probation: &mut Option<Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(Self { trusted, bytes_left, .. }) = probation else { return Poll::Ready(Ok(())) };
         match trusted.as_mut().poll(context) {
             Poll::Pending if *bytes_left > 0 => {}
             trusted => {
-                ready!(trusted).map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "no login in time"))?;
+                ready!(trusted)
+                    .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the client's login timed out"))?;
                 *probation = None;
             }
         }
@@ -60,7 +63,8 @@ impl Probation {
     }
 }
 
-/// `None` if the connection is to be closed; the operator has been told why, if that is worth telling.
+/// Applies the connection limits and performs the TLS handshake. Returns `None` if the connection must be closed; any
+/// reason that matters to the operator has been logged.
 pub(crate) async fn secure(
     broker: &Broker,
     listener: Arc<str>,
@@ -70,7 +74,7 @@ pub(crate) async fn secure(
     Reception::begin(broker, listener, policy, &mut connection).await?.finish(connection).await
 }
 
-/// The two halves of [`secure`], for a door that looks at the first bytes between them.
+/// [`secure`] in two steps, for a listener that inspects the first bytes in between.
 pub(super) struct Reception<'a> {
     broker: &'a Broker,
     visitor: Visitor,
@@ -78,7 +82,7 @@ pub(super) struct Reception<'a> {
 }
 
 impl<'a> Reception<'a> {
-    /// Reads nothing.
+    /// Applies the limits that can be checked without reading from the connection.
     pub(super) async fn begin(
         broker: &'a Broker,
         listener: Arc<str>,
@@ -91,7 +95,7 @@ impl<'a> Reception<'a> {
         if needs_proof(policy) || is_counted_late {
             reception.put_on_probation(connection).ok()?;
         }
-        // Where brokers come too, the first bytes say whether the limits of clients hold.
+        // On the listener that peers also use, the first bytes determine whether the limits for clients apply.
         if !reception.has_peers() {
             reception.count().await.ok()?;
         }
@@ -169,8 +173,12 @@ impl<'a> Reception<'a> {
 
     async fn shake_hands(&mut self, connection: Connection) -> io::Result<Box<dyn Duplex>> {
         let unserved = |what| io::Error::new(io::ErrorKind::InvalidData, what);
-        let certificates =
-            self.broker.security.certificates.as_ref().ok_or_else(|| unserved("there is no tls-cert"))?;
+        let certificates = self
+            .broker
+            .security
+            .certificates
+            .as_ref()
+            .ok_or_else(|| unserved("this broker has no tls-cert"))?;
         let begun = LazyConfigAcceptor::new(Acceptor::default(), read_ahead(connection)).await?;
         let (policy, listener) = (self.visitor.policy, Arc::clone(&self.visitor.client.listener));
         let named = begun.client_hello().alpn().and_then(|mut names| names.find_map(PeerProtocol::named));
@@ -178,9 +186,11 @@ impl<'a> Reception<'a> {
         let config = match self.visitor.peer_protocol {
             Some(protocol) => certificates
                 .for_peer(protocol)
-                .ok_or_else(|| unserved("a broker wants it, and peer-tls is plaintext here"))?,
+                .ok_or_else(|| unserved("a broker requested TLS, but peer-tls is plaintext here"))?,
             None if policy.tls == TlsMode::Off => {
-                return Err(unserved("a client wants it, and grpc has no scheme such as tls://"));
+                return Err(unserved(
+                    "a client requested TLS, but the grpc address has no scheme such as tls://",
+                ));
             }
             None => {
                 self.count().await?;
@@ -197,7 +207,8 @@ impl<'a> Reception<'a> {
         Ok(Box::new(stream))
     }
 
-    /// A node is believed only in a handshake of brokers, which goes by their own authorities.
+    /// Takes the identity from a verified certificate. A node identity is accepted only in a peer handshake, which uses
+    /// the peers' own certificate authorities.
     fn believe(&mut self, holder: &Holder) {
         if self.visitor.peer_protocol.is_some() {
             self.visitor.peer =
@@ -219,7 +230,7 @@ fn wanted(policy: ListenerSecurity, listener: &str) -> ClientCertificate {
     match policy.tls {
         TlsMode::Mutual if !policy.is_optional => ClientCertificate::Required,
         TlsMode::Mutual => ClientCertificate::Asked,
-        // There is only one of each, so it takes a certificate in the place of a login.
+        // A broker has only one gRPC and one HTTP listener, so these accept a certificate instead of a login.
         _ if policy.sasl && [GRPC, HTTP].contains(&listener) => ClientCertificate::Asked,
         _ => ClientCertificate::NotAsked,
     }
@@ -255,7 +266,8 @@ impl AsyncRead for SecuredConnection {
             read_ahead.received(into.filled().len() - before);
         }
         match read {
-            // Few clients take leave in TLS. Every protocol here has sizes, and notices by itself what is cut short.
+            // Few clients send TLS `close_notify`. Every protocol here is length-prefixed and detects truncation
+            // itself.
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Poll::Ready(Ok(())),
             read => Poll::Ready(read),
         }
@@ -292,5 +304,5 @@ impl AsyncWrite for SecuredConnection {
     }
 }
 
-/// The first byte of TLS. As the size of a Kafka request it would be 352 MiB or more.
+/// The first byte of a TLS handshake. As the start of a Kafka request size, it would mean 352 MiB or more.
 const TLS_HANDSHAKE: u8 = 0x16;

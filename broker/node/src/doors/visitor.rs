@@ -1,4 +1,5 @@
-//! Who is at the other end of a connection, and for gRPC and HTTP who sends a request by it: a proxy may carry those of many users.
+//! The identity of a connection's client. For gRPC and HTTP, each request is also identified separately, because a
+//! proxy can carry the requests of many users.
 
 use crate::peer::PeerProof;
 use crate::security::{AclMode, ListenerSecurity, PeerProtocol, SecurityConfig, TlsMode};
@@ -12,19 +13,19 @@ use raftline_security::sasl::Evidence;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) struct Visitor {
-    /// How the context of each request begins: listener, address, and the principal of a certificate.
+    /// The base context of each request: the listener, the address, and the certificate's principal.
     pub(super) client: RequestContext,
     pub(super) policy: ListenerSecurity,
     pub(super) has_tls: bool,
-    /// Why no client may use the connection, whatever it sends.
+    /// The reason, if any, why no client request is allowed on this connection.
     pub(super) refusal: Option<&'static str>,
-    /// There if it says that it is a broker.
+    /// Set if the other side claims to be a broker.
     pub(super) peer_protocol: Option<PeerProtocol>,
     pub(super) peer: PeerProof,
-    /// Cancelled once it has proved what the listener demands.
+    /// Cancelled once the client has authenticated as the listener requires.
     pub(super) trusted: CancellationToken,
     is_certified: bool,
-    /// The header `Authorization` of the last request, if that was taken.
+    /// The last accepted `Authorization` header, and the login that it produced.
     last: Mutex<Option<(Secret, Login)>>,
 }
 
@@ -44,7 +45,7 @@ impl Visitor {
         }
     }
 
-    /// It has shown a client's certificate, which is that of this user.
+    /// Records the user that a client certificate maps to. Rejects the connection if that is not a valid user.
     pub(super) fn certify(&mut self, user: Option<String>) {
         match user.filter(|user| !user.is_empty() && !user.contains(char::is_control)) {
             Some(user) => (self.client.principal, self.is_certified) = (format!("User:{user}").into(), true),
@@ -52,13 +53,13 @@ impl Visitor {
         }
     }
 
-    /// Says what follows, once the handshake is over or there is none.
+    /// Decides whether the connection is rejected or trusted. Called after the TLS handshake, or at once without TLS.
     pub(super) fn settle(&mut self, config: &SecurityConfig) {
         if self.peer == PeerProof::Missing && config.takes_uncertified_peers() {
             self.peer = PeerProof::NotNeeded;
         }
         let is_trusted = if self.peer_protocol.is_some() {
-            self.refusal = Some("this connection is one between brokers");
+            self.refusal = Some("this connection is reserved for brokers");
             self.peer != PeerProof::Missing
         } else if self.policy.needs_tls() && !self.has_tls {
             self.refusal = Some("this listener needs TLS");
@@ -71,14 +72,15 @@ impl Visitor {
         }
     }
 
-    /// With `sasl+mtls` a certificate is needed beside a login, and does not stand for one.
+    /// Returns true if the client must log in. With `sasl+mtls`, a certificate is required in addition to a login and
+    /// does not replace it.
     pub(super) fn needs_login(&self) -> bool {
         self.policy.sasl
             && !self.policy.is_optional
             && !(self.is_certified && self.policy.tls == TlsMode::Server)
     }
 
-    /// As [`Visitor::client`], for what brokers ask each other.
+    /// Returns the base context for requests between brokers, like [`Visitor::client`] for clients.
     pub(super) fn as_broker(&self) -> RequestContext {
         let stranger = RequestContext::of_stranger(BROKERS.into(), self.client.address);
         match self.peer {
@@ -87,7 +89,7 @@ impl Visitor {
         }
     }
 
-    /// Puts the principal into a request of gRPC or HTTP, by its header `Authorization` or by the connection.
+    /// Sets the principal of a gRPC or HTTP request, from its `Authorization` header or else from the connection.
     pub(super) async fn identify(
         &self,
         broker: &Broker,
@@ -111,13 +113,13 @@ impl Visitor {
             let login = self.log_in(broker, request, header).await?;
             (request.principal, request.expires) = (login.principal, login.expires);
         } else if broker.security.config.acls != AclMode::Off && right != Right::Public {
-            // Not by ACLs that were changed while this broker was away.
+            // Wait, so that the request is not checked against ACLs that changed while this broker was down.
             broker.view.current().await;
         }
         Ok(())
     }
 
-    /// By the header of the last request that had one.
+    /// Returns the login of the last request that had an `Authorization` header.
     pub(super) fn last_login(&self) -> Option<Login> {
         self.last.lock().as_ref().map(|(_, login)| login.clone())
     }
@@ -129,7 +131,8 @@ impl Visitor {
         header: &[u8],
     ) -> Result<Login, LoginError> {
         {
-            // Forgotten at any other header: to compare with it is no way round the pause between guesses.
+            // Any other header clears the cached one. Otherwise, comparing with it would bypass the delay between
+            // password guesses.
             let mut last = self.last.lock();
             last.take_if(|(known, login)| !known.is(header) || !broker.admission.still_holds(login));
             if let Some((_, login)) = &*last {

@@ -1,4 +1,5 @@
-//! Clients that came to the wrong port: they are told so where their protocol can say it, and the operator in any case.
+//! Detects clients that connect to another protocol's port. The mistake is always logged, and is reported to the client
+//! if its protocol allows that.
 
 use crate::clock::Clock;
 use crate::limits;
@@ -6,49 +7,49 @@ use crate::log_limit::LogLimit;
 use raftline_proto::WRONG_DOOR;
 use std::net::SocketAddr;
 
-/// Which door is where, for whoever took the wrong one.
+/// The addresses of a broker's listeners, used to explain a connection to the wrong one.
 #[derive(Debug)]
 pub struct Signposts {
     clock: Clock,
-    /// Where gRPC is spoken, as clients should dial it.
+    /// The advertised gRPC address.
     grpc: String,
-    /// Where Kafka's protocol is: `NAME host:port` of each listener; empty if it is spoken nowhere.
+    /// The Kafka listeners, each as `host:port (NAME)`. Empty if there are none.
     kafka: String,
-    /// Where HTTP is; `None`: nowhere.
+    /// The HTTP address, if there is an HTTP listener.
     http: Option<String>,
-    /// For lines that clients cause at the gRPC port.
+    /// Rate limit for warnings about the gRPC port.
     grpc_lines: LogLimit,
-    /// The same at the Kafka ports,
+    /// Rate limit for warnings about the Kafka ports.
     kafka_lines: LogLimit,
-    /// and at that of HTTP.
+    /// Rate limit for warnings about the HTTP port.
     http_lines: LogLimit,
 }
 
-/// Who came, going by the first bytes.
+/// A client's protocol, as detected from its first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// It opens HTTP/2: `raftline`, or another client of the native API.
+    /// The HTTP/2 preface: `raftline`, or another gRPC client.
     Grpc,
-    /// It sends the size of a Kafka request.
+    /// The size prefix of a Kafka request.
     Kafka,
-    /// It wants TLS.
+    /// A TLS handshake.
     Tls,
-    /// It speaks HTTP/1: a browser, curl.
+    /// An HTTP/1 request, for example from a browser or curl.
     Http,
-    /// None of these.
+    /// Any other protocol.
     Unknown,
 }
 
-/// How an HTTP/2 connection begins, and so a gRPC one.
+/// The first bytes of every HTTP/2 connection, including gRPC.
 pub const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 impl Caller {
-    /// Who begins so. Four bytes are enough, and fewer may be.
+    /// Detects the protocol from a connection's first bytes. Four bytes are always enough.
     #[must_use]
     pub fn of(first: &[u8]) -> Self {
         match first {
             [b'P', b'R', b'I', ..] => Self::Grpc,
-            // No request of Kafka's is over 16 MiB when a client opens a connection.
+            // A Kafka client's first request is always smaller than 16 MiB.
             [0, ..] => Self::Kafka,
             [0x16, 0x03, ..] => Self::Tls,
             [b'G', b'E', b'T', ..] | [b'P', b'O', b'S', ..] | [b'H', b'E', b'A', ..] => Self::Http,
@@ -58,7 +59,7 @@ impl Caller {
 }
 
 impl Signposts {
-    /// The doors of a broker.
+    /// Records the addresses of a broker's listeners.
     #[must_use]
     pub fn new(clock: Clock, grpc: String, kafka: &[(String, String)], http: Option<String>) -> Self {
         let kafka: Vec<String> = kafka.iter().map(|(name, address)| format!("{address} ({name})")).collect();
@@ -67,7 +68,7 @@ impl Signposts {
         Self { clock, grpc, kafka, http, grpc_lines: lines(), kafka_lines: lines(), http_lines: lines() }
     }
 
-    /// What is wrong with calling the gRPC port so.
+    /// Explains why `caller` cannot use the gRPC port.
     #[must_use]
     pub fn at_grpc(&self, caller: Caller) -> String {
         let Self { grpc, kafka, .. } = self;
@@ -75,10 +76,13 @@ impl Signposts {
             Caller::Kafka if kafka.is_empty() => format!(
                 "a Kafka client connected to the gRPC port {grpc}, but there is no Kafka listener: start the broker with --kafka"
             ),
-            Caller::Kafka => format!("a Kafka client connected to the gRPC port {grpc}: Kafka's is {kafka}"),
+            Caller::Kafka => {
+                format!("a Kafka client connected to the gRPC port {grpc}: use the Kafka port {kafka}")
+            }
             Caller::Tls => {
                 format!(
-                    "a client wants TLS at the gRPC port {grpc}: it has none (see --grpc and --peer-tls), use plain text"
+                    "a client requested TLS at the gRPC port {grpc}, which has no TLS: connect in plain text, or \
+                     see --grpc and --peer-tls"
                 )
             }
             Caller::Http => {
@@ -91,14 +95,15 @@ impl Signposts {
         }
     }
 
-    /// What is wrong with calling a Kafka port so; `None` if nobody can tell.
+    /// Explains why `caller` cannot use a Kafka port. Returns `None` for Kafka or an unknown protocol.
     #[must_use]
     pub fn at_kafka(&self, caller: Caller) -> Option<String> {
         let Self { grpc, kafka, .. } = self;
         match caller {
-            Caller::Grpc => Some(format!("{WRONG_DOOR} {kafka}: gRPC's is {grpc}")),
+            Caller::Grpc => Some(format!("{WRONG_DOOR} {kafka}: use the gRPC port {grpc}")),
             Caller::Tls => Some(format!(
-                "a client wants TLS at Kafka's port {kafka}: that listener has none, use PLAINTEXT or give it a scheme such as tls://"
+                "a client requested TLS at Kafka's port {kafka}, which has no TLS: use PLAINTEXT, or give the \
+                 listener a scheme such as tls://"
             )),
             Caller::Http => Some(format!(
                 "a client speaks HTTP at Kafka's port {kafka}, which serves only the Kafka protocol: {}",
@@ -108,48 +113,49 @@ impl Signposts {
         }
     }
 
-    /// What is wrong with calling the HTTP port so; `None` if nothing is.
+    /// Explains why `caller` cannot use the HTTP port. Returns `None` for HTTP or an unknown protocol.
     #[must_use]
     pub fn at_http(&self, caller: Caller) -> Option<String> {
         let Self { grpc, kafka, .. } = self;
         let http = self.http.as_deref().unwrap_or_default();
         match caller {
             Caller::Grpc => {
-                Some(format!("a gRPC client connected to the HTTP port {http}: gRPC's is {grpc}"))
+                Some(format!("a gRPC client connected to the HTTP port {http}: use the gRPC port {grpc}"))
             }
             Caller::Kafka if kafka.is_empty() => Some(format!(
                 "a Kafka client connected to the HTTP port {http}, but there is no Kafka listener: start the broker with --kafka"
             )),
             Caller::Kafka => {
-                Some(format!("a Kafka client connected to the HTTP port {http}: Kafka's is {kafka}"))
+                Some(format!("a Kafka client connected to the HTTP port {http}: use the Kafka port {kafka}"))
             }
             Caller::Tls => Some(format!(
-                "a client wants TLS at the HTTP port {http}: it has none, use http:// or give it a scheme such as tls://"
+                "a client requested TLS at the HTTP port {http}, which has no TLS: use http://, or give the \
+                 listener a scheme such as tls://"
             )),
-            // Whoever speaks something else is told in HTTP.
+            // The HTTP server answers an unknown protocol with an HTTP error.
             Caller::Http | Caller::Unknown => None,
         }
     }
 
-    /// Where HTTP is, as the end of a sentence.
+    /// Returns the end of a message that points to the HTTP listener.
     fn http(&self) -> String {
         match &self.http {
-            Some(http) => format!("HTTP's is {http}"),
+            Some(http) => format!("use the HTTP port {http}"),
             None => "there is no HTTP listener: start the broker with --http".to_owned(),
         }
     }
 
-    /// Tells the operator who came to the gRPC port, but not of each of many.
+    /// Logs a rate-limited warning about a client at the gRPC port.
     pub fn warn_at_grpc(&self, from: Option<SocketAddr>, why: &str) {
         self.warn(&self.grpc_lines, from, why);
     }
 
-    /// The same of a Kafka port.
+    /// Logs a rate-limited warning about a client at a Kafka port.
     pub fn warn_at_kafka(&self, from: Option<SocketAddr>, why: &str) {
         self.warn(&self.kafka_lines, from, why);
     }
 
-    /// The same of the HTTP port.
+    /// Logs a rate-limited warning about a client at the HTTP port.
     pub fn warn_at_http(&self, from: Option<SocketAddr>, why: &str) {
         self.warn(&self.http_lines, from, why);
     }
@@ -162,8 +168,8 @@ impl Signposts {
     }
 }
 
-/// The last words to a gRPC client at another protocol's port, in its own: settings, and that the connection goes away
-/// because of this.
+/// Builds the reply to a gRPC client at another protocol's port: an HTTP/2 SETTINGS frame, then a GOAWAY frame that
+/// carries `why`.
 #[must_use]
 pub fn go_away(why: &str) -> Vec<u8> {
     const SETTINGS: u8 = 4;
@@ -172,14 +178,14 @@ pub fn go_away(why: &str) -> Vec<u8> {
     let why = why.as_bytes();
     let mut bytes = frame_header(0, SETTINGS);
     bytes.extend(frame_header(8 + why.len(), GO_AWAY));
-    // No stream was looked at.
+    // The last stream id: no stream was processed.
     bytes.extend(0_u32.to_be_bytes());
     bytes.extend(PROTOCOL_ERROR.to_be_bytes());
     bytes.extend(why);
     bytes
 }
 
-/// RFC 9113, 4.1: a size of three bytes, a kind, no flags, no stream.
+/// Encodes a frame header (RFC 9113, 4.1): a three-byte length and the type, with no flags and stream 0.
 fn frame_header(size: usize, kind: u8) -> Vec<u8> {
     let [_, size @ ..] = u32::try_from(size).unwrap_or(0).to_be_bytes();
     [&size[..], &[kind, 0], &[0; 4]].concat()
@@ -190,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_are_known_by_their_first_bytes() {
+    fn protocol_is_detected_from_the_first_bytes() {
         assert_eq!(Caller::of(HTTP2_PREFACE), Caller::Grpc);
         assert_eq!(Caller::of(&[0, 0, 0, 38, 0, 18]), Caller::Kafka);
         assert_eq!(Caller::of(&[0x16, 0x03, 0x01, 0x02]), Caller::Tls);
@@ -199,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn all_ports_are_named() {
+    fn explanations_name_the_wrong_port_and_the_right_one() {
         let kafka = [("PLAINTEXT".to_owned(), "b:9092".to_owned())];
         let http = Some("c:9292".to_owned());
         let posts = Signposts::new(Clock::start(), "a:9192".to_owned(), &kafka, http);

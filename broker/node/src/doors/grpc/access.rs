@@ -1,4 +1,4 @@
-//! Users, ACLs and quotas: listed, changed and tried out.
+//! Listing and changing users, ACLs and quotas, and testing an ACL decision.
 
 use super::{Broker, errors};
 use crate::security::AclMode;
@@ -47,7 +47,7 @@ pub(super) async fn set_user(
     });
     let changes = changes.collect();
     if !request.credentials.is_empty() {
-        return Err(invalid("the mechanisms are SCRAM-SHA-256 and SCRAM-SHA-512"));
+        return Err(invalid("unknown mechanism: use SCRAM-SHA-256 or SCRAM-SHA-512"));
     }
     change(broker, context, changes).await
 }
@@ -88,11 +88,11 @@ pub(super) async fn test_acl(
     let operation = Operation::from_code(request.operation).filter(|operation| *operation != Operation::All);
     let (operation, resource_type) = operation
         .zip(ResourceType::from_code(request.resource_type))
-        .ok_or_else(|| invalid("name one operation, and one type of resource"))?;
+        .ok_or_else(|| invalid("the request must name one operation and one resource type"))?;
     let address = (!request.host.is_empty())
         .then(|| request.host.parse())
         .transpose()
-        .map_err(|_| invalid("the host is an IP address"))?;
+        .map_err(|_| invalid("the host must be an IP address"))?;
     let access = broker.cluster.confirmed_access(context).await.map_err(errors::rejection)?;
     let ground = broker.admission.ground(
         &access.acls,

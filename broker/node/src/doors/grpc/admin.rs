@@ -1,4 +1,4 @@
-//! What the coordinator decides, in the words of the native API.
+//! Administrative requests, translated into controller commands.
 
 use super::{Broker, errors};
 use raftline_proto::api;
@@ -201,7 +201,7 @@ pub(super) async fn init_producer(broker: &Broker) -> InitProducerReply {
     }
 }
 
-/// Where the answer is that it was done, or an error.
+/// Executes a command whose reply carries only success or an error.
 async fn execute(
     broker: &Broker,
     command: Result<CoordinatorCommand, Error>,
@@ -218,7 +218,7 @@ fn assignment(replicas: Vec<Replicas>) -> Vec<Vec<NodeId>> {
     replicas.into_iter().map(|replicas| replicas.nodes.into_iter().map(NodeId).collect()).collect()
 }
 
-/// A topic's id as metadata tells it.
+/// Parses a topic id in the hexadecimal form that metadata replies use.
 fn topic_id(id: &str) -> Result<TopicId, Error> {
     let parsed = u128::from_str_radix(id, 16);
     parsed.map(TopicId).map_err(|_| {
@@ -227,7 +227,7 @@ fn topic_id(id: &str) -> Result<TopicId, Error> {
     })
 }
 
-/// A broker's incarnation as metadata tells it.
+/// Parses a broker's incarnation (its disk id) in the hexadecimal form that metadata replies use.
 fn disk(name: &str) -> Result<Incarnation, Error> {
     u64::from_str_radix(name, 16).map(Incarnation).map_err(|_| {
         let text = format!("`{}` is not a disk id: expected 16 hexadecimal digits", errors::shown(name));

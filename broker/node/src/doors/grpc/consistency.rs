@@ -1,11 +1,12 @@
-//! The consistency that a request asks for, and the one that its answer has.
+//! Read consistency: the level that a request asks for, and the level that its reply provides.
 
 use super::Broker;
 use raftline_proto::api::Consistency;
 use raftline_proto::ids::GroupId;
 use raftline_shard::types::{Assurance, FetchError};
 
-/// Waits until this broker's replica of the group may be read as `asked`, a [`Consistency`]. One that is unknown here gets the strongest.
+/// Waits until the local replica can be read at the level `asked`, a [`Consistency`], and returns the level reached. An
+/// unknown level is treated as linearizable.
 pub(super) async fn reach(broker: &Broker, group: GroupId, asked: i32) -> Result<Consistency, FetchError> {
     let assurance = match Consistency::try_from(asked) {
         Ok(asked @ (Consistency::Default | Consistency::Local)) => return Ok(asked),

@@ -1,4 +1,4 @@
-//! DeleteRecords: the oldest records of a partition go, on every replica.
+//! DeleteRecords: deletes the oldest records of a partition on every replica.
 
 use super::errors::{self, PartitionName};
 use super::{Broker, find_topic, hosted_group};
@@ -31,7 +31,9 @@ fn refusal(place: PartitionName<'_>, why: &DeleteError) -> Error {
         DeleteError::NotLeader { leader, .. } => errors::not_leader(place, leader),
         DeleteError::OffsetOutOfRange { asked, high_watermark } => errors::error(
             ErrorCode::OffsetOutOfRange,
-            format!("{place} ends at offset {high_watermark}, before {asked}: name one up to its end"),
+            format!(
+                "{place} ends at offset {high_watermark}, before {asked}: choose an offset up to its end"
+            ),
         ),
         DeleteError::CompactedOnly => errors::error(
             ErrorCode::InvalidRequest,

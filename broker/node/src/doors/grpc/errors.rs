@@ -1,5 +1,5 @@
-//! From the shards' typed refusals to what a client gets: a code for programs, and for people a sentence that names
-//! what was asked, what was found and what to do next.
+//! Converts the broker's typed errors into gRPC errors: a code for programs, and a message that gives the outcome, the
+//! cause and the next step.
 
 use crate::services::admission::logins::LoginError;
 use crate::services::admission::rights::Denial;
@@ -11,7 +11,7 @@ use raftline_proto::ids::NodeId;
 use raftline_shard::types::{CoordinatorError, FetchError, ProduceError, Shown};
 use std::fmt;
 
-/// A partition, as the request names it.
+/// A topic name and partition index from a request. Displays as `topic/partition`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PartitionName<'a> {
     pub(crate) topic: &'a str,
@@ -24,18 +24,18 @@ impl fmt::Display for PartitionName<'_> {
     }
 }
 
-/// A name as a client sent it, fit for a message.
+/// Escapes and shortens a name from a client, for use in a message.
 pub(crate) fn shown(name: &str) -> String {
     Shown(name).to_string()
 }
 
-/// A reply that may say that there is none.
+/// A reply message that has an `error` field.
 pub(super) trait Refusable {
     fn refused(error: Error) -> Self;
     fn is_refusal(&self) -> bool;
 }
 
-/// Marks a response whose status is OK, and whose reply has an error.
+/// Marks a response whose gRPC status is OK but whose reply contains an error.
 #[derive(Clone)]
 pub(super) struct HasError;
 
@@ -77,12 +77,13 @@ pub(super) fn login_status(found: LoginError) -> tonic::Status {
     }
 }
 
-/// Ends a stream. Nothing was done for the request, and a client tries again, with a new login.
+/// Returns the error that ends a stream whose login has expired. The request had no effect, and clients retry after a
+/// new login.
 pub(super) fn login_expired() -> Error {
     error(ErrorCode::Busy, "the authentication of this stream has expired: open a new stream")
 }
 
-/// An error without further fields.
+/// Builds an error that has only a code and a message.
 pub(crate) fn error(code: ErrorCode, message: impl Into<String>) -> Error {
     Error { code: code.into(), message: message.into(), ..Error::default() }
 }
@@ -128,7 +129,9 @@ pub(crate) fn unknown_partition(place: PartitionName<'_>, partitions: usize) -> 
 
 pub(crate) fn not_leader(what: impl fmt::Display, leader: Option<NodeId>) -> Error {
     let message = match leader {
-        Some(leader) => format!("{what} is led by node {leader}, not by this one: ask there"),
+        Some(leader) => {
+            format!("{what} is led by node {leader}, not by this one: send the request to the leader")
+        }
         None => format!("{what} has no leader that this node knows of: try again in a moment"),
     };
     let leader_node = leader.map(|node| node.0);
@@ -142,11 +145,11 @@ pub(crate) fn busy() -> Error {
 pub(crate) fn stopping() -> Error {
     error(
         ErrorCode::Stopping,
-        "the broker is stopping; nothing was done: ask for metadata and try the new leader",
+        "the broker is stopping and did not process the request: refresh the metadata and try the new leader",
     )
 }
 
-/// To a client that may not do what a request in a stream asks for.
+/// Returns the error for a request that the gate denied.
 pub(crate) fn denied(context: &RequestContext) -> Error {
     error(ErrorCode::NotAuthorized, format!("{} is not authorized for {}", context.principal, context.api))
 }
@@ -170,8 +173,8 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::NotLeader { leader, .. } => not_leader(place, *leader),
         ProduceError::LeadershipLost { leader } => {
             let message = format!(
-                "this node lost the leadership of {place} before a majority answered; whether the batch is there is \
-                 unknown: an idempotent producer may send it again"
+                "this node lost the leadership of {place} before a majority answered, so the batch may or may not \
+                 have been written: an idempotent producer can send it again"
             );
             let leader_node = leader.map(|node| node.0);
             Error { leader_node, ..error(ErrorCode::LeadershipLost, message) }
@@ -179,8 +182,8 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::TimedOut => error(
             ErrorCode::TimedOut,
             format!(
-                "no majority of {place}'s replicas answered in time; whether the batch is there is unknown: an \
-                 idempotent producer may send it again"
+                "no majority of {place}'s replicas answered in time, so the batch may or may not have been \
+                 written: an idempotent producer can send it again"
             ),
         ),
         ProduceError::Busy => busy(),
@@ -202,14 +205,15 @@ pub(crate) fn produce(place: PartitionName<'_>, found: &ProduceError) -> Error {
         ProduceError::OutOfOrderSequence { expected, found } => error(
             ErrorCode::OutOfOrderSequence,
             format!(
-                "{place} expected sequence {expected} of this producer and got {found}: a batch before it is missing, \
-                 or it is older than the last five"
+                "{place} expected sequence {expected} of this producer and got {found}: an earlier batch is \
+                 missing, or this batch is older than the producer's last five"
             ),
         ),
         ProduceError::ProducerFenced { current, found } => error(
             ErrorCode::ProducerFenced,
             format!(
-                "{place} knows epoch {current} of this producer, the batch has {found}: a later instance took over"
+                "the producer is fenced: {place} has seen its epoch {current}, but the batch has epoch {found}. A \
+                 newer instance of the producer took over"
             ),
         ),
         ProduceError::Stopping => stopping(),
@@ -259,7 +263,7 @@ pub(super) fn rejection(found: Refused) -> Error {
         Reason::InvalidPartitions => ErrorCode::InvalidPartitions,
         Reason::InvalidReplication => ErrorCode::InvalidReplication,
         Reason::InvalidConfig => ErrorCode::InvalidConfig,
-        // The native API changes no schemas.
+        // The gRPC API reports schema errors through `schemas.rs`, so they need no code of their own here.
         Reason::InvalidRequest
         | Reason::SchemasChanged
         | Reason::SchemaReferenced
@@ -283,7 +287,7 @@ mod tests {
     const PLACE: PartitionName<'_> = PartitionName { topic: "orders", partition: 3 };
 
     #[test]
-    fn clients_learn_the_leader_and_the_ends() {
+    fn errors_carry_the_leader_and_the_valid_offset_range() {
         let found = produce(PLACE, &ProduceError::NotLeader { leader: Some(NodeId(2)), term: Term(5) });
         assert_eq!((found.code(), found.leader_node), (ErrorCode::NotLeader, Some(2)));
         assert!(found.message.contains("orders/3 is led by node 2"), "{}", found.message);
@@ -298,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_names_are_shown_harmlessly() {
+    fn client_supplied_names_are_escaped_and_shortened() {
         let found = unknown_topic("\u{1b}[31m/../\n");
         assert!(!found.message.contains('\u{1b}') && !found.message.contains('\n'), "{}", found.message);
         let found = unknown_topic(&"x".repeat(100_000));
@@ -306,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn every_refusal_says_what_to_do_next() {
+    fn error_messages_give_a_next_step() {
         let texts = [
             coordinator(CoordinatorError::InvalidPartitions { asked: 0, min: 1, max: 10 }).message,
             coordinator(CoordinatorError::InvalidReplication { asked: 5, brokers: 3 }).message,

@@ -22,7 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-/// One fetch, its offset resolved.
+/// A fetch request whose start position has been resolved to an offset.
 #[derive(Clone, Copy, Debug)]
 struct ResolvedFetch {
     group: GroupId,
@@ -39,7 +39,7 @@ impl ResolvedFetch {
     }
 }
 
-/// Answers once.
+/// Serves a unary fetch.
 pub(super) async fn fetch(broker: &Broker, context: &RequestContext, request: FetchRequest) -> ReplyPieces {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     match resolve(broker, place, &request).await {
@@ -56,8 +56,8 @@ pub(super) async fn fetch(broker: &Broker, context: &RequestContext, request: Fe
     }
 }
 
-/// Answers until the client goes away or an error comes. The first answer comes at once, be it empty: it tells the
-/// offset that the request resolved to.
+/// Streams replies until the client disconnects or an error occurs. The first reply is sent at once, even if it is
+/// empty, and reports the offset that the request resolved to.
 pub(super) async fn subscribe(
     broker: Arc<Broker>,
     mut context: Arc<RequestContext>,
@@ -65,7 +65,7 @@ pub(super) async fn subscribe(
     replies: mpsc::Sender<ReplyPieces>,
 ) {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
-    // The first answer is let in before anything is looked up for it, each that follows once there is one.
+    // The first reply is admitted before any lookup. Each later reply is admitted once it has records.
     let mut first = match admit(&broker, &mut context, place).await {
         Ok(first) => Some(first),
         Err(error) => return drop(replies.send(failed(&broker, &context, error)).await),
@@ -75,7 +75,7 @@ pub(super) async fn subscribe(
         Ok(resolved) => ResolvedFetch { wait: Duration::ZERO, ..resolved },
         Err(error) => return drop(replies.send(failed(&broker, &context, error)).await),
     };
-    // The channel holds one reply: a slow client stops the reading here.
+    // The channel holds one reply, so a slow client pauses the reads here.
     while let Ok(room) = replies.reserve().await {
         let shared = resolved.within(share.bytes().min(broker.admission.fetch_bytes_max(&context)));
         let found = tokio::select! {
@@ -86,7 +86,8 @@ pub(super) async fn subscribe(
             Ok(batches) => batches,
             Err(error) => {
                 broker.admission.count_error(&context);
-                // An offset may be out of range because it is one of an earlier topic.
+                // The group id lets the client detect that an out-of-range offset belongs to a deleted topic of the
+                // same name.
                 let fields =
                     FetchReply { error: Some(error), raft_group: resolved.group.0, ..FetchReply::default() };
                 return room.send(ReplyPieces::new(&fields, Vec::new()));
@@ -120,7 +121,8 @@ pub(super) async fn subscribe(
     }
 }
 
-/// One answer of a subscription: the login may have expired since the last, or the right be gone.
+/// Admits one reply of a subscription. The login may have expired, or the permission been revoked, since the previous
+/// reply.
 async fn admit(
     broker: &Broker,
     context: &mut Arc<RequestContext>,
@@ -136,7 +138,7 @@ async fn admit(
     broker.admission.admit_in_time(context).await.map_err(|Denied| errors::denied(context))
 }
 
-/// Holds records back until the client's quota allows them.
+/// Charges the records to the client's fetch quota, and waits out any throttle.
 async fn pay(broker: &Broker, context: &RequestContext, found: &FetchedBatches) {
     let bytes = found.batches.iter().map(|batch| batch.len()).sum();
     if bytes > 0 {
@@ -144,7 +146,7 @@ async fn pay(broker: &Broker, context: &RequestContext, found: &FetchedBatches) 
     }
 }
 
-/// Answers an offset query.
+/// Serves a `ListOffset` request.
 pub(super) async fn list_offset(broker: &Broker, request: ListOffsetRequest) -> ListOffsetReply {
     let place = PartitionName { topic: &request.topic, partition: request.partition };
     let found = async {
@@ -210,7 +212,7 @@ async fn read(
     };
     let found = tokio::select! {
         found = broker.partitions.fetch(fetch) => found,
-        // Else a long poll would hold up the stop.
+        // Otherwise a long poll would delay the shutdown.
         () = broker.stop.cancelled() => return Err(errors::stopping()),
     };
     found.map_err(|found| errors::fetch(place, &found))
@@ -229,17 +231,20 @@ async fn offset(
     };
     match found {
         Ok(FoundOffset::End(offset) | FoundOffset::Record(offset, _)) => Ok(offset),
-        // Every record is older: what comes next will be the first that is not.
+        // Every record is older than the timestamp, so the next record to be written is the first that can match.
         Ok(FoundOffset::None { next }) => Ok(next),
         Err(found) => Err(errors::fetch(place, &found)),
     }
 }
 
-/// The offset after the last batch; `None` if there is none.
+/// Returns the offset after the last batch, or `None` if there are no batches.
 fn next_offset(place: PartitionName<'_>, batches: &FetchedBatches) -> Result<Option<Offset>, Error> {
     let Some(last) = batches.batches.last() else { return Ok(None) };
     let header = BatchHeader::decode(last).map_err(|found| {
-        errors::error(ErrorCode::StorageError, format!("{place} holds a batch that does not decode: {found}"))
+        errors::error(
+            ErrorCode::StorageError,
+            format!("{place} contains a batch that cannot be decoded: {found}"),
+        )
     })?;
     Ok(Some(header.next_offset()))
 }

@@ -1,7 +1,8 @@
-//! Replies with records, encoded only as fast as the socket takes them.
+//! The response body for fetch replies, which is encoded only as fast as the socket accepts it.
 //!
-//! tonic copies a whole reply into a buffer that its stream keeps for good, and hyper queues 400 KiB more for each stream. With a stream for
-//! each partition that is more memory than a broker has. Here a stream has one chunk on its way, and large batches are not copied at all.
+//! tonic copies a whole reply into a buffer that the stream never frees, and hyper queues another 400 KiB per stream.
+//! With one stream per partition, that would exhaust the broker's memory. This body has one chunk in flight per stream,
+//! and does not copy large batches.
 
 use crate::limits::{REPLY_CHUNK_BYTES, REPLY_SLICE_BYTES_MIN};
 use bytes::Bytes;
@@ -19,17 +20,17 @@ use tonic::body::Body;
 use tonic::codegen::http;
 use tonic::{Response, Status};
 
-/// The bytes of one [`FetchReply`] as a gRPC message, in pieces.
+/// One [`FetchReply`], encoded as a gRPC message and split into pieces.
 #[derive(Default)]
 pub(super) struct ReplyPieces(VecDeque<Bytes>);
 
 impl ReplyPieces {
-    /// `batches` take the place of the field of that name.
+    /// Encodes `fields`, with `batches` as the contents of its `batches` field.
     pub(super) fn new(fields: &FetchReply, batches: Vec<Bytes>) -> Self {
         let bytes = batches.iter().map(Bytes::len).sum::<usize>();
         let mut head = vec![0; PREFIX_BYTES];
         head.extend(fields.encode_to_vec());
-        // Protobuf takes fields in any order.
+        // Protobuf allows fields in any order.
         head.push(BATCHES_KEY);
         prost::encode_length_delimiter(bytes, &mut head).expect("a vector grows");
         let length = u32::try_from(head.len() - PREFIX_BYTES + bytes).expect("a fetch is some MiB at most");
@@ -37,7 +38,8 @@ impl ReplyPieces {
         Self([head.into()].into_iter().chain(batches).collect())
     }
 
-    /// A large piece as it is, or a copy of small ones: each chunk costs a write.
+    /// Returns the next large piece uncopied, or several small pieces copied into one chunk, because each chunk costs a
+    /// write.
     fn next_chunk(&mut self) -> Option<Bytes> {
         if self.0.front()?.len() >= REPLY_SLICE_BYTES_MIN {
             return self.0.pop_front();
@@ -55,7 +57,7 @@ impl ReplyPieces {
     }
 }
 
-/// Gives a response of [`FetchBody::respond`] its body. Others stay as they are.
+/// Installs the body that [`FetchBody::respond`] attached to a response. Other responses are returned unchanged.
 pub(super) fn with_own_body(mut response: http::Response<Body>) -> http::Response<Body> {
     if let Some(OwnBody(body)) = response.extensions_mut().remove() {
         *response.body_mut() = std::mem::take(&mut body.lock());
@@ -63,30 +65,32 @@ pub(super) fn with_own_body(mut response: http::Response<Body>) -> http::Respons
     response
 }
 
-/// Shared only because an extension has to be `Clone` and `Sync`.
+/// The response extension that carries a fetch body. It uses `Arc<Mutex<_>>` only because extensions must be `Clone`
+/// and `Sync`.
 #[derive(Clone)]
 struct OwnBody(Arc<Mutex<Body>>);
 
-/// Ends when its sender is dropped.
+/// An HTTP body that streams fetch replies. It ends when its sender is dropped.
 pub(super) struct FetchBody {
-    /// `None` after the trailers.
+    /// `None` once the trailers have been sent.
     replies: Option<mpsc::Receiver<ReplyPieces>>,
     reply: ReplyPieces,
-    /// Closes when the transport lets go of the last chunk.
+    /// Closes when the transport drops the previous chunk.
     written: Option<oneshot::Receiver<()>>,
-    /// [`pages_lost`] before anything was read for it.
+    /// The value of [`pages_lost`] before any records were read for this body.
     lost_before: u64,
 }
 
 impl FetchBody {
-    /// One reply may wait behind the one that is being written.
+    /// Creates a body and its sender. One reply can be queued behind the reply that is being written.
     pub(super) fn channel() -> (mpsc::Sender<ReplyPieces>, Self) {
         let (sender, replies) = mpsc::channel(1);
         let reply = ReplyPieces::default();
         (sender, Self { replies: Some(replies), reply, written: None, lost_before: pages_lost() })
     }
 
-    /// What a method returns to have this sent. The generated service insists on a message or a stream, `unsent`.
+    /// Builds the response that makes a method send this body. `unsent` is the message or stream that the generated
+    /// service requires; it is discarded.
     pub(super) fn respond<T>(self, unsent: T) -> Response<T> {
         let mut response = Response::new(unsent);
         response.extensions_mut().insert(OwnBody(Arc::new(Mutex::new(Body::new(self)))));
@@ -108,7 +112,7 @@ impl hyper::body::Body for FetchBody {
         }
         loop {
             if let Some(bytes) = self.reply.next_chunk() {
-                // After the copy, which may itself have met such a page and got zeros.
+                // Checked after the copy, because the copy itself may have read zeros from a lost page.
                 if pages_lost() != self.lost_before {
                     let why = "a log page became unreadable while the response was queued: try again";
                     return Poll::Ready(Some(Err(Status::unavailable(why))));
@@ -120,7 +124,7 @@ impl hyper::body::Body for FetchBody {
                     _unwritten,
                 })))));
             }
-            // An idle stream keeps no list as long as its last reply.
+            // Frees the previous reply's list, so that an idle stream does not keep its capacity.
             self.reply = ReplyPieces::default();
             let Some(replies) = &mut self.replies else { return Poll::Ready(None) };
             let Some(reply) = ready!(replies.poll_recv(context)) else { break };
@@ -143,10 +147,10 @@ impl AsRef<[u8]> for ReplyChunk {
     }
 }
 
-/// Before each gRPC message: a zero for "not compressed", and its length.
+/// The prefix of each gRPC message: a zero byte for "not compressed", then the length.
 const PREFIX_BYTES: usize = 5;
 
-/// Field 1, which has a length.
+/// The Protobuf key of `batches`: field 1, length-delimited.
 const BATCHES_KEY: u8 = 1 << 3 | 2;
 
 const _: () = assert!(REPLY_SLICE_BYTES_MIN <= REPLY_CHUNK_BYTES);
@@ -162,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_sent_once_a_page_was_lost() {
+    fn body_fails_once_a_mapped_page_was_lost() {
         let (sender, mut body) = FetchBody::channel();
         sender.try_send(ReplyPieces::new(&FetchReply::default(), vec![vec![0; 70].into()])).unwrap();
         body.lost_before = body.lost_before.wrapping_sub(1);
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stream_has_one_small_copy_on_its_way() {
+    fn stream_has_one_chunk_in_flight_and_copies_are_small() {
         let (large, fields) = (REPLY_SLICE_BYTES_MIN, FetchReply { from_offset: 7, ..FetchReply::default() });
         for sizes in [&[][..], &[70], &[3000; 200], &[1 << 20, 70, large - 1, large, large - 1, large - 1]] {
             let batches: Vec<Bytes> =

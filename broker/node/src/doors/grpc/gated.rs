@@ -1,5 +1,5 @@
-//! What stands before every method of the native API, and of the services that brokers have for each other: the gate, and the
-//! words in which it refuses.
+//! The middleware in front of every gRPC method, for clients and for peers: authentication, admission, declared
+//! permissions and the memory budget.
 
 use super::errors;
 use super::fetch_body::with_own_body;
@@ -27,23 +27,23 @@ use tonic::codegen::{Service, http};
 use tonic::server::NamedService;
 use tonic::{Request, Status};
 
-/// A service behind the gate.
+/// A gRPC service wrapped in the admission checks.
 #[derive(Clone)]
 pub(crate) struct Gated<S> {
     service: S,
     broker: Arc<Broker>,
     methods: &'static [(&'static str, Work, Right)],
-    /// Who the visitor is to this service.
+    /// Builds the base request context from the connection's identity, as a client or as a broker.
     caller: fn(&Visitor) -> RequestContext,
 }
 
 impl<S> Gated<S> {
-    /// Puts a service of the native API behind the gate.
+    /// Wraps a service that clients call.
     pub(crate) fn for_clients(service: S, broker: Arc<Broker>) -> Self {
         Self { service, broker, methods: &METHODS, caller: |visitor| visitor.client.clone() }
     }
 
-    /// Puts one that other brokers call behind it.
+    /// Wraps a service that other brokers call.
     pub(crate) fn for_brokers(service: S, broker: Arc<Broker>) -> Self {
         Self { service, broker, methods: &METHODS_OF_BROKERS, caller: Visitor::as_broker }
     }
@@ -58,7 +58,8 @@ impl<S> Gated<S> {
             client_id: header(CLIENT_ID_HEADER).or_else(|| header("user-agent")).unwrap_or_default().into(),
             api,
             work,
-            // The transport ends the request when the time is over: an answer that says why has to be out before.
+            // The transport cancels the request at the client's timeout, so an error that explains the delay must be
+            // sent earlier.
             deadline: patience.map(|patience| self.broker.clock.after(patience.mul_f64(0.9))),
             ..(self.caller)(&connection.visitor)
         };
@@ -86,17 +87,19 @@ where
 
     fn call(&mut self, mut request: http::Request<Body>) -> Self::Future {
         let Some((ConnectionInfo { visitor, read_ahead }, context, right)) = self.context(&request) else {
-            let unknown = Status::unimplemented("this broker has no such method");
+            let unknown = Status::unimplemented("this broker does not implement the method");
             return Box::pin(std::future::ready(Ok(unknown.into_http())));
         };
         if !is_grpc(&request) {
             self.broker.admission.count_stranger(&context);
-            let mut refusal =
-                Status::invalid_argument("send it with content-type: application/grpc").into_http();
+            let mut refusal = Status::invalid_argument(
+                "unsupported content type: send the request with content-type: application/grpc",
+            )
+            .into_http();
             *refusal.status_mut() = http::StatusCode::UNSUPPORTED_MEDIA_TYPE;
             return Box::pin(std::future::ready(Ok(refusal)));
         }
-        // The one that was found ready; the clone has to be asked again.
+        // Use the service that `poll_ready` found ready. The clone must be polled again.
         let clone = self.service.clone();
         let mut service = std::mem::replace(&mut self.service, clone);
         let broker = Arc::clone(&self.broker);
@@ -158,7 +161,8 @@ async fn budget_body(
     Ok(memory)
 }
 
-/// tonic takes any media type, and any site can have a browser send some of the others, with its certificate.
+/// Checks the content type, which tonic does not. Any website can make a browser send some other content types together
+/// with its client certificate.
 fn is_grpc(request: &http::Request<Body>) -> bool {
     request
         .headers()
@@ -166,7 +170,7 @@ fn is_grpc(request: &http::Request<Body>) -> bool {
         .is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// By its headers alone: nothing of the body is decoded for who is refused here.
+/// Authenticates and admits a request using only its headers, so that a rejected client's body is never decoded.
 async fn admit(
     broker: &Broker,
     visitor: &Visitor,
@@ -192,13 +196,13 @@ async fn admit(
     Ok((context, admitted))
 }
 
-/// The context of a request that was let in.
+/// Returns the context that `Gated` attached to an admitted request.
 pub(super) fn context<T>(request: &Request<T>) -> Result<Arc<RequestContext>, Status> {
     let context = request.extensions().get::<Arc<RequestContext>>();
-    context.cloned().ok_or_else(|| Status::internal("the request has not passed the gate"))
+    context.cloned().ok_or_else(|| Status::internal("internal error: the request bypassed admission"))
 }
 
-/// How long the client waits, by gRPC's header: up to 8 digits and a unit.
+/// Parses a `grpc-timeout` header: up to 8 digits and a unit.
 fn patience(value: &str) -> Option<Duration> {
     let unit = value.chars().last()?;
     let count: u32 = value[..value.len() - unit.len_utf8()].parse().ok()?;
@@ -214,13 +218,16 @@ fn patience(value: &str) -> Option<Duration> {
     Some(unit * count)
 }
 
-/// These are let in to begin. What goes by them then: of the native API each request, or each answer, is let in by itself.
+/// Streaming methods. Opening one passes only the gate; each produce request or subscription reply is then admitted
+/// separately.
 const STREAMS: [&str; 5] = ["Authenticate", "Produce", "TraceProduce", "Subscribe", "Watch"];
 
-/// The methods of the services that limit their messages to the size of a login. Of all others only Produce has a request stream.
+/// The methods whose services limit messages to the size of a login. Of all other methods, only Produce has a request
+/// stream.
 const SMALL_MESSAGES: [&str; 4] = ["Authenticate", "Check", "Watch", "ServerReflectionInfo"];
 
-/// The methods of `api.proto` and of gRPC's health and reflection services, what work they make, and what they need.
+/// The methods of `api.proto` and of gRPC's health and reflection services, each with its kind of work and required
+/// permission.
 const METHODS: [(&str, Work, Right); 53] = [
     ("Produce", Work::Produce, ByName),
     ("TraceProduce", Work::Produce, ByName),
@@ -238,7 +245,7 @@ const METHODS: [(&str, Work, Right); 53] = [
     ("DescribeTopic", Work::Describe, ByName),
     ("NodeStatus", Work::Describe, OnCluster(Describe)),
     ("ReadMetrics", Work::Describe, OnCluster(Describe)),
-    // The log names users, addresses and every topic.
+    // Needs `Alter` because the log reveals users, addresses and every topic name.
     ("ReadDiagnostics", Work::Describe, OnCluster(Alter)),
     ("Transfer", Work::Alter, OnCluster(Alter)),
     ("TrustClock", Work::Alter, OnCluster(Alter)),
@@ -278,7 +285,8 @@ const METHODS: [(&str, Work, Right); 53] = [
     ("ServerReflectionInfo", Work::Describe, OnCluster(Describe)),
 ];
 
-/// The methods of `peer.proto`. No ACL gives or takes them: they are for brokers, who may name anything.
+/// The methods of `peer.proto`. ACLs do not apply to them: only brokers can call them, and brokers may access any
+/// resource.
 const METHODS_OF_BROKERS: [(&str, Work, Right); 10] = [
     ("Coordinate", Work::Alter, ByName),
     ("AskConsumerGroup", Work::Groups, ByName),
@@ -297,8 +305,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_method_that_is_described_is_let_in_by_its_name() {
-        // As gRPC's own descriptions have them.
+    fn method_tables_match_the_proto_files() {
+        // These come from gRPC's standard services, not from our `.proto` files.
         let standard = ["Check", "Watch", "ServerReflectionInfo"];
         let api = include_str!("../../../../../proto/proto/api.proto");
         let peer = include_str!("../../../../../proto/proto/peer.proto");
@@ -320,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn the_time_that_a_client_waits_is_read_in_every_unit() {
+    fn grpc_timeout_is_parsed_in_every_unit() {
         let found = ["2H", "3M", "99999999S", "15m", "7u", "1n"].map(patience);
         let seconds = [7200, 180, 99_999_999].map(Duration::from_secs);
         let short = [Duration::from_millis(15), Duration::from_micros(7), Duration::from_nanos(1)];

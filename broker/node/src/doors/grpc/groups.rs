@@ -1,6 +1,6 @@
-//! Consumer groups. Any broker answers, whichever coordinates the group.
+//! Consumer group requests. Any broker serves them, and forwards them to the group's coordinator if needed.
 //!
-//! In reading order: `requests` (what is asked, and the answers), `listing` (all groups of all brokers), `refusals`.
+//! In reading order: `requests` (requests about one group), `listing` (the groups of all brokers), `refusals` (errors).
 
 mod listing;
 mod refusals;

@@ -1,4 +1,5 @@
-//! gRPC's own health service (`grpc.health.v1`): `SERVING` while clients may be sent here, as `/health/ready` of the HTTP door.
+//! The standard gRPC health service (`grpc.health.v1`). It reports `SERVING` while the broker is ready for clients,
+//! like the HTTP API's `/health/ready`.
 
 use super::ReplyStream;
 use crate::services::broker::Broker;
@@ -13,11 +14,11 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_server::Health;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
 
-/// The service: a handle on the broker that tonic may clone for every connection.
+/// The gRPC health service. tonic clones it for every connection.
 #[derive(Clone)]
 pub struct HealthService(pub Arc<Broker>);
 
-/// Whoever watches hears of a change so soon.
+/// How often a `Watch` stream checks for a status change.
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
@@ -30,7 +31,7 @@ impl Health for HealthService {
     ) -> Result<Response<HealthCheckResponse>, Status> {
         let service = request.into_inner().service;
         if !is_known(&service) {
-            let text = format!("no service `{service}` here: leave it empty, or ask for `{SERVICE_NAME}`");
+            let text = format!("unknown service `{service}`: leave the name empty, or use `{SERVICE_NAME}`");
             return Err(Status::not_found(text));
         }
         Ok(Response::new(told(status(&self.0))))
@@ -46,7 +47,7 @@ impl Health for HealthService {
         tokio::spawn(async move {
             let mut last = None;
             loop {
-                // The protocol wants this one as an answer, not as an error.
+                // The protocol requires `Watch` to report an unknown service as a status, not as an error.
                 let now = if is_known { status(&broker) } else { ServingStatus::ServiceUnknown };
                 if last != Some(now) && sender.send(Ok(told(now))).await.is_err() {
                     return;
@@ -63,7 +64,7 @@ impl Health for HealthService {
     }
 }
 
-/// The whole server, or the native API.
+/// Returns true for the empty name, which means the whole server, and for the gRPC API's service name.
 fn is_known(service: &str) -> bool {
     service.is_empty() || service == SERVICE_NAME
 }

@@ -1,4 +1,4 @@
-//! The service `Authentication`: an exchange of SCRAM, for a ticket.
+//! The `Authentication` service: a SCRAM exchange that issues a login ticket.
 
 use super::errors::login_status;
 use super::gated::context;
@@ -27,7 +27,9 @@ impl Authentication for LoginService {
     ) -> Result<Response<Self::AuthenticateStream>, Status> {
         let (broker, context) = (Arc::clone(&self.0), context(&request)?);
         if !broker.security.config.grpc.sasl {
-            return Err(Status::unauthenticated("this listener has no SASL: connect without a user"));
+            return Err(Status::unauthenticated(
+                "SASL is not enabled on this listener: connect without a user",
+            ));
         }
         let (sender, replies) = mpsc::channel(2);
         tokio::spawn(async move {
@@ -44,14 +46,14 @@ impl Authentication for LoginService {
     }
 }
 
-/// Sends the challenge, and gives the last reply.
+/// Runs the SCRAM exchange: sends the challenge, and returns the final reply.
 async fn exchange(
     broker: &Broker,
     context: &RequestContext,
     mut requests: Streaming<AuthenticateRequest>,
     replies: &mpsc::Sender<Result<AuthenticateReply, Status>>,
 ) -> Result<AuthenticateReply, Status> {
-    let early = || Status::unauthenticated("an exchange of SCRAM has two messages");
+    let early = || Status::unauthenticated("the SCRAM exchange is incomplete: it needs two client messages");
     let first = requests.message().await?.ok_or_else(early)?;
     let offered = first
         .mechanism
@@ -60,7 +62,9 @@ async fn exchange(
         .ok()
         .filter(|it| broker.security.config.mechanisms.contains(it));
     let mut exchange = SaslExchange::Begun(offered.ok_or_else(|| {
-        Status::unauthenticated("that is no mechanism of SCRAM among this broker's sasl-mechanisms")
+        Status::unauthenticated(
+            "the requested mechanism is not one of the SCRAM mechanisms in this broker's sasl-mechanisms",
+        )
     })?);
     let (challenge, _) =
         broker.admission.sasl_step(context, &mut exchange, &first.message).await.map_err(login_status)?;

@@ -1,4 +1,4 @@
-//! Metadata: the image as this broker has it, and who leads as far as it knows.
+//! Metadata and DescribeTopic, served from this broker's metadata image and the leaders that it knows of.
 
 use super::consistency::reach;
 use super::{Broker, errors, find_topic};
@@ -18,7 +18,7 @@ use raftline_shard::coordinator::names::check_topic_name;
 use raftline_shard::image::TopicImage;
 use tonic::Status;
 
-/// Answers; topics that are asked for and do not exist are made first, where that is allowed and wanted.
+/// Serves a Metadata request. Missing topics are created first, if the client asks for that and is allowed to.
 pub(super) async fn metadata(
     broker: &Broker,
     context: &RequestContext,
@@ -97,7 +97,7 @@ Status::unavailable("a majority could not confirm that this broker's metadata is
     })
 }
 
-/// Every config of a topic, with its default and what it means.
+/// Describes a topic and each of its configs, with the default value and documentation.
 pub(super) fn describe_topic(
     broker: &Broker,
     context: &RequestContext,
@@ -127,7 +127,7 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
     let partitions = topic.partitions.iter().zip(0..).map(|(record, partition)| {
         let known = broker.view.leader(record.group);
         let leader = known.and_then(|group| group.leader);
-        // Operators are told whom this broker can vouch for.
+        // Operators see a replica as in sync only if this broker has evidence, so a leader that seems down is ignored.
         let heard = leader.filter(|node| *node == own || alive.contains(node));
         let in_sync = replicas(&broker.view, (own, &alive), record, heard).in_sync;
         PartitionInfo {
@@ -157,7 +157,8 @@ fn topic_info(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> 
     }
 }
 
-/// Without the right to describe configs only the one that every producer goes by.
+/// Returns a filter for the configs that the client may see. Without `DescribeConfigs`, that is only
+/// `max.message.bytes`, which every producer needs.
 fn shown_configs(broker: &Broker, context: &RequestContext, topic: &TopicImage) -> impl Fn(&str) -> bool {
     let shows_all = broker.admission.may(context, Operation::DescribeConfigs, Resource::topic(&topic.name));
     move |name| shows_all || name == "max.message.bytes"

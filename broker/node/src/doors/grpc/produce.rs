@@ -1,4 +1,5 @@
-//! The produce stream. Requests are validated and submitted in order, and answered as the shards decide them.
+//! The produce stream. Requests are validated and submitted in order, and replies are sent in the order in which the
+//! shards complete them.
 
 use super::errors::{self, PartitionName};
 use super::message_reader::MessageReader;
@@ -28,14 +29,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio_stream::{Stream, StreamExt};
 use tonic::Status;
 
-/// Serves one stream; the replies come out of what is returned.
+/// Spawns the task that reads one produce stream, and returns the stream of replies.
 pub(super) fn serve(broker: Arc<Broker>, context: Arc<RequestContext>, requests: MessageReader) -> Replies {
     let (reader, replies) = halves(broker, context);
     tokio::spawn(calling_once(reader.run(requests)));
     replies
 }
 
-/// A stream of one request, which is traced whatever is sampled.
+/// Serves one produce request and traces it, regardless of the sampling rate.
 pub(super) async fn trace(
     broker: Arc<Broker>,
     context: Arc<RequestContext>,
@@ -86,26 +87,26 @@ fn halves(broker: Arc<Broker>, context: Arc<RequestContext>) -> (ProduceReader, 
     (reader, Replies { decided: decided_here, refused: refused_here, flight })
 }
 
-/// What is known of a request until its answer.
+/// The state of a request that awaits its reply.
 struct InFlight {
     correlation_id: u64,
     topic: String,
     partition: u32,
-    /// How long it was held up by quotas.
+    /// Time for which quotas delayed the request.
     throttled: Duration,
-    /// Given back with the answer: the stream's own place.
+    /// Released when the reply is sent.
     held: Held,
 }
 
-/// What a request has from its beginning to its answer: a place in the stream, and its way through the gate.
+/// The resources that a request holds until its reply: an in-flight permit of the stream, and its admission.
 type Held = (OwnedSemaphorePermit, Admitted);
 
 type InFlightRequests = Arc<Mutex<HashMap<u64, InFlight>>>;
 
-/// The reading half of a stream.
+/// The half of a produce stream that reads and submits requests.
 struct ProduceReader {
     broker: Arc<Broker>,
-    /// That of the stream is that of each request in it.
+    /// The stream's context, shared by all of its requests.
     context: Arc<RequestContext>,
     decided: mpsc::UnboundedSender<(u64, OutReply)>,
     refused: mpsc::Sender<Result<ProduceReply, Status>>,
@@ -113,13 +114,15 @@ struct ProduceReader {
     places: Arc<Semaphore>,
     flow: ProduceFlow,
     next_tag: u64,
-    /// For the next request.
+    /// The trace to attach to the next request.
     trace: Option<Arc<Trace>>,
 }
 
 impl ProduceReader {
-    /// Reads until the client has no more to say, or is gone. Gone must end it wherever it waits: what is in flight
-    /// gives its places back only with the last hand on `flight`, and it may be these that it waits for.
+    /// Reads requests until the client ends its stream or disconnects.
+    ///
+    /// A disconnect must interrupt every wait. In-flight requests release their permits only when the last reference to
+    /// `flight` is dropped, and the reader may be waiting for exactly those permits.
     async fn run(mut self, requests: MessageReader) {
         let replies = self.refused.clone();
         tokio::select! {
@@ -135,8 +138,8 @@ impl ProduceReader {
         }
     }
 
-    /// Not reading on while too much is in flight is the back-pressure: the stream's flow control carries it to the
-    /// client.
+    /// Reads and submits requests. Stops reading while too many are in flight, so that HTTP/2 flow control applies
+    /// backpressure to the client.
     async fn read(&mut self, mut requests: MessageReader) {
         let stop = self.broker.stop.clone();
         loop {
@@ -154,7 +157,7 @@ impl ProduceReader {
                 Ok(Some((request, memory))) => self.answer(request, place, memory).await,
                 Ok(None) => return,
                 Err(status) => {
-                    // Not of the schema, or over the bound: the stream cannot go on. A lost connection ends here too.
+                    // A malformed or oversized message ends the stream, and so does a lost connection.
                     drop(self.refused.send(Err(status)).await);
                     return;
                 }
@@ -162,7 +165,7 @@ impl ProduceReader {
         }
     }
 
-    /// Submits a request to its shard, or sends its refusal.
+    /// Submits a request to its shard, or sends an error reply.
     async fn answer(
         &mut self,
         request: ProduceRequest,
@@ -171,7 +174,7 @@ impl ProduceReader {
     ) {
         let correlation_id = request.correlation_id;
         let taken = self.take(request, place).await;
-        // The batch is now freed or counted by the produce budget. Sending a refusal can block on the client.
+        // The batch is now freed or counted by the produce budget. Sending an error reply can block on the client.
         drop(memory);
         if let Err(error) = taken {
             self.refuse(correlation_id, error).await;
@@ -204,7 +207,7 @@ impl ProduceReader {
             .await
     }
 
-    /// Waits while refusals pile up that the client does not read.
+    /// Sends an error reply. Waits if the client has too many unread error replies.
     async fn refuse(&self, correlation_id: u64, error: api::Error) {
         self.broker.admission.count_error(&self.context);
         drop(
@@ -266,12 +269,13 @@ fn durability(wanted: i32) -> Result<Durability, api::Error> {
         Ok(api::Durability::None) => Ok(Durability::None),
         Err(_) => Err(errors::error(
             ErrorCode::InvalidRequest,
-            format!("there is no durability {wanted}: 0 is quorum, 1 memory, 2 leader, 3 none"),
+            format!("unknown durability {wanted}: use 0 (quorum), 1 (memory), 2 (leader) or 3 (none)"),
         )),
     }
 }
 
-/// The answering half of a stream. Ends when the client has ended its half and everything is answered.
+/// The half of a produce stream that yields replies. It ends once the client has closed its side and every request is
+/// answered.
 pub(super) struct Replies {
     decided: mpsc::UnboundedReceiver<(u64, OutReply)>,
     refused: mpsc::Receiver<Result<ProduceReply, Status>>,
@@ -328,7 +332,7 @@ mod tests {
     use crate::services::testing::broker;
 
     #[test]
-    fn who_says_nothing_waits_for_a_majority() {
+    fn default_durability_is_quorum() {
         let unsaid = api::ProduceRequest::default().durability;
         assert_eq!(durability(unsaid), Ok(Durability::Quorum));
         assert_eq!(durability(api::Durability::Leader.into()), Ok(Durability::Leader));
@@ -344,14 +348,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_client_that_is_gone_gives_back_what_its_stream_waits_for() {
+    async fn disconnect_releases_the_permits_that_the_reader_waits_for() {
         let directory = tempfile::tempdir().unwrap();
         let broker = broker(directory.path());
         let mut context = Arc::new(context());
         let admitted = broker.admission.admit(&mut context, broker.clock.monotonic()).unwrap();
         let (decided, decided_here) = mpsc::unbounded_channel();
         let (refused, refused_here) = mpsc::channel(limits::PRODUCE_IN_FLIGHT_MAX);
-        // One request has the stream's only place, and is never answered.
+        // One request holds the stream's only permit, and is never answered.
         let places = Arc::new(Semaphore::new(1));
         let in_flight = InFlight {
             throttled: Duration::ZERO,
@@ -375,15 +379,15 @@ mod tests {
         };
         let replies = Replies { decided: decided_here, refused: refused_here, flight };
         let mut reading = stepped(reader.run(requests));
-        assert!(reading.poll().is_pending(), "it waits for a place");
+        assert!(reading.poll().is_pending(), "the reader waits for a permit");
         assert_eq!(places.available_permits(), 0);
         drop(replies);
-        assert!(reading.poll().is_ready(), "it waits for what only its own end gives back");
+        assert!(reading.poll().is_ready(), "the reader still waits after the client disconnected");
         drop(reading);
         assert_eq!(places.available_permits(), 1);
     }
 
-    /// A future that is looked at step by step.
+    /// A future that the test polls manually.
     struct Stepped<F>(Pin<Box<F>>);
 
     fn stepped<F: Future<Output = ()>>(future: F) -> Stepped<F> {

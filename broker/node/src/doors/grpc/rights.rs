@@ -1,5 +1,8 @@
-//! The rights that requests need by what they name: those of Kafka's API for the same. What needs a right on the cluster stands in
-//! the table of `gated`. A request is refused as a whole, but for Metadata, Produce and Subscribe, which ask as they go.
+//! The permissions that each request needs on the resources it names. They match those of the equivalent Kafka request.
+//! Cluster permissions are in the method table in `gated`.
+//!
+//! A request is denied as a whole. The exceptions are Metadata, Produce and Subscribe, which check each topic, request
+//! or reply separately.
 
 use super::Broker;
 use crate::services::admission::rights::Denial;
@@ -15,7 +18,8 @@ pub(super) trait NeedsRights {
     fn demand(&self, broker: &Broker, context: &RequestContext) -> Result<(), Denial>;
 }
 
-/// A row for each request: operations, each with the resources that it is needed on.
+/// Implements `NeedsRights` from one row per request. A row lists operations, each followed by the resources that it is
+/// needed on.
 macro_rules! needs {
     ($($type:ident($request:ident): $($operation:ident $resources:expr),+;)+) => {
         $(impl NeedsRights for pb::$type {
@@ -46,7 +50,7 @@ needs! {
     DeleteConsumerGroupRequest(it): Delete [Resource::group(&it.group)];
     RegisterSchemaRequest(it): Write [of_subject(&it.subject)], Describe references(it.schema.as_ref());
     CheckSchemaRequest(it): Describe [of_subject(&it.subject)], Describe references(it.schema.as_ref());
-    // By its id it is judged once it is found.
+    // A lookup by id is authorised after the schema has been found.
     GetSchemaRequest(it): Describe (it.id == 0).then(|| of_subject(&it.subject));
     DeleteSchemaRequest(it): Delete [of_subject(&it.subject)];
     DescribeSubjectRequest(it): DescribeConfigs [of_subject(&it.subject)];

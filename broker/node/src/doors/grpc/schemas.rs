@@ -1,4 +1,4 @@
-//! Schemas, in the words of the native API.
+//! Schema registry requests over gRPC.
 
 use super::{Broker, errors};
 use crate::services::request::RequestContext;
@@ -36,7 +36,7 @@ fn schema_error(found: SchemaRefusal) -> Error {
         | SchemaRefusal::Referenced(_) => ErrorCode::SchemaRefused,
     };
     let text = match &found {
-        // The words of Confluent's registry name what its own paths take.
+        // The default texts are those of Confluent's registry, and mention its HTTP query parameters.
         SchemaRefusal::SubjectDeleted(subject) => {
             format!(
                 "all versions of `{}` are already soft-deleted: delete them permanently",
@@ -167,7 +167,7 @@ pub(super) async fn alter_subject(
 ) -> Result<pb::AdminReply, Error> {
     let (schemas, scope) = (&broker.schemas, normal_name(&request.subject));
     let invalid = |what, name: &str, known| {
-        let text = format!("there is no {what} `{}`: choose one of {known}", errors::shown(name));
+        let text = format!("unknown {what} `{}`: choose one of {known}", errors::shown(name));
         errors::error(ErrorCode::InvalidRequest, text)
     };
     let compatibility = match request.compatibility.as_str() {

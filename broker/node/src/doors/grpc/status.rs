@@ -1,4 +1,4 @@
-//! This broker's replicas in detail, and handing a leadership over.
+//! NodeStatus, which describes this broker and its replicas, and leadership transfers.
 
 use super::errors::{self, PartitionName};
 use super::{Broker, find_group};
@@ -19,7 +19,7 @@ use raftline_shard::types;
 use raftline_shard::types::ReplicaDescription;
 use std::collections::BTreeMap;
 
-/// Describes this broker and its replicas: of the groups asked for, or of all.
+/// Describes this broker and its replicas of the requested groups, or of all groups if none are named.
 pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> NodeStatusReply {
     let image = broker.view.image();
     let own = broker.identity.node();
@@ -35,7 +35,7 @@ pub(super) async fn node_status(broker: &Broker, request: NodeStatusRequest) -> 
         .filter_map(|(group, report)| Some(replica(broker, *group, names.get(group)?, report)))
         .collect();
     let not_safe_to_stop = match request.without_safe_to_stop {
-        true => vec!["that was not asked".to_owned()],
+        true => vec!["the request skipped the safe-to-stop check".to_owned()],
         false => broker.health.not_safe_to_stop().await,
     };
     let alive = broker.view.alive();
@@ -105,7 +105,7 @@ fn alarm(names: &BTreeMap<GroupId, (String, u32)>, group: GroupId, text: String)
     AlarmStatus { group: group.0, topic, partition, text }
 }
 
-/// Topic and partition of every group with a replica on `own`; the coordinator's are empty.
+/// Maps every group with a replica on `own` to its topic and partition. The metadata group has an empty topic name.
 fn names(image: &MetadataImage, own: NodeId) -> BTreeMap<GroupId, (String, u32)> {
     let mut names = BTreeMap::from([(GroupId::COORDINATOR, (String::new(), 0))]);
     for topic in image.topics.iter() {
@@ -148,7 +148,7 @@ fn replica(
     status
 }
 
-/// It is not closed, and says nothing of itself.
+/// Returns the status of a replica that is not closed but provided no details.
 fn untold(group: GroupId, role: &str) -> ReplicaStatus {
     ReplicaStatus { group: group.0, role: role.to_owned(), ..ReplicaStatus::default() }
 }
@@ -191,7 +191,7 @@ fn describe(description: ReplicaDescription) -> ReplicaStatus {
     }
 }
 
-/// Begins to hand the partition's leadership over. Any broker with a replica answers.
+/// Starts transferring a partition's leadership. Any broker with a replica of the partition can serve this.
 pub(super) async fn transfer(broker: &Broker, request: TransferRequest) -> AdminReply {
     AdminReply { error: try_transfer(broker, request).await.err() }
 }
@@ -210,8 +210,8 @@ async fn try_transfer(broker: &Broker, request: TransferRequest) -> Result<(), E
         NotHandedOver::Closed(why) => {
             let why = why.map_or_else(String::new, |why| format!(" ({why})"));
             invalid(format!(
-                "the replica of {place} on node {wanted} is closed, so it cannot lead{why}: `raftline cluster health` \
-                 names it"
+                "the replica of {place} on node {wanted} is closed, so it cannot lead{why}: see `raftline cluster \
+                 health`"
             ))
         }
         NotHandedOver::Leads(node) => invalid(format!("node {node} leads {place} already")),

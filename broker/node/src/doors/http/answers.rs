@@ -1,4 +1,4 @@
-//! JSON, in and out, and refusals as Confluent's registry writes them: a number for programs, a sentence for people.
+//! JSON request and response bodies, and errors in the format of Confluent's registry: a numeric code and a message.
 
 use crate::limits;
 use crate::services::admission::rights::Denial;
@@ -15,18 +15,19 @@ use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize};
 use std::borrow::Cow;
 
-/// An answer in the registry's own kind of JSON.
+/// A JSON response with the schema registry's media type.
 pub(super) struct Answer<T>(pub(super) T);
 
-/// Most schemas fit, so that an answer is not moved while it grows.
+/// Initial capacity of a response buffer. Most schemas fit in it without a reallocation.
 const ANSWER_BYTES_HINT: usize = 8 << 10;
 
 const MEDIA_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
-/// What requests may be sent as and answers be wanted as, the best one first.
+/// The supported media types of requests and responses, in order of preference.
 const MEDIA_TYPES: [&str; 3] = [MEDIA_TYPE, "application/vnd.schemaregistry+json", "application/json"];
 
-/// Has the registry answer in the type that its client wants. Who takes none of them is refused.
+/// Runs the request and sets the response's media type from the `Accept` header. Returns 406 if the client accepts none
+/// of the supported types.
 pub(super) async fn as_wanted(request: Request, next: Next) -> Response {
     let said = request.headers().get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let ranges: Vec<String> = said.flat_map(|value| value.split(',')).map(str::to_ascii_lowercase).collect();
@@ -38,7 +39,8 @@ pub(super) async fn as_wanted(request: Request, next: Next) -> Response {
         })
     };
     let Some(kind) = MEDIA_TYPES.into_iter().find(|kind| ranges.is_empty() || wants(kind)) else {
-        let text = format!("HTTP 406 Not Acceptable: there is {}", MEDIA_TYPES.join(", "));
+        let text =
+            format!("HTTP 406 Not Acceptable: the supported media types are {}", MEDIA_TYPES.join(", "));
         return HttpRefusal::new(StatusCode::NOT_ACCEPTABLE, 406, text).into_response();
     };
     let mut response = next.run(request).await;
@@ -56,7 +58,7 @@ impl<T: Serialize> IntoResponse for Answer<T> {
     }
 }
 
-/// A list that is written as fast as its reader takes it: of all together there is never more than a part in memory.
+/// Streams a JSON array one item at a time, as fast as the client reads, so that the whole array is never in memory.
 pub(super) fn written_one_by_one<T: Serialize>(all: impl Iterator<Item = T> + Send + 'static) -> Response {
     let mut between = "[";
     let item = move |item: T| {
@@ -70,7 +72,7 @@ pub(super) fn written_one_by_one<T: Serialize>(all: impl Iterator<Item = T> + Se
     ([(header::CONTENT_TYPE, MEDIA_TYPE)], Body::from_stream(tokio_stream::iter(parts))).into_response()
 }
 
-/// `true` or `false` in a path's query, in any case: Python's clients write `True`.
+/// Parses a boolean query parameter case-insensitively, because Python clients send `True`.
 pub(super) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error> {
     let text = <Cow<'de, str>>::deserialize(from)?;
     match () {
@@ -81,7 +83,7 @@ pub(super) fn flag<'de, D: Deserializer<'de>>(from: D) -> Result<bool, D::Error>
     }
 }
 
-/// A request that is not done.
+/// An HTTP error response, with the registry's numeric error code.
 #[derive(Debug)]
 pub(super) struct HttpRefusal {
     status: StatusCode,
@@ -94,12 +96,12 @@ impl HttpRefusal {
         Self { status, code, message: message.into() }
     }
 
-    /// What was asked makes no sense.
+    /// Builds a 400 error, for a request that cannot be parsed.
     pub(super) fn malformed(message: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, 400, message)
     }
 
-    /// It makes sense, and cannot be done so.
+    /// Builds a 422 error, for a well-formed request that cannot be carried out.
     pub(super) fn unprocessable(code: u32, message: impl Into<String>) -> Self {
         Self::new(StatusCode::UNPROCESSABLE_ENTITY, code, message)
     }
@@ -151,7 +153,7 @@ impl From<SchemaRefusal> for HttpRefusal {
     }
 }
 
-/// What stands behind the question mark of an address.
+/// Extracts the query string, and reports errors in the registry's format.
 pub(super) struct Params<T>(pub(super) T);
 
 impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
@@ -163,7 +165,7 @@ impl<S: Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     }
 }
 
-/// What an address names.
+/// Extracts the path parameters, and reports errors in the registry's format.
 pub(super) struct Place<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Place<T> {
@@ -175,7 +177,7 @@ impl<S: Send + Sync, T: DeserializeOwned + Send> FromRequestParts<S> for Place<T
     }
 }
 
-/// The text of a schema alone.
+/// A response that contains only a schema's text.
 pub(super) struct SchemaText(pub(super) String);
 
 impl IntoResponse for SchemaText {
@@ -184,7 +186,7 @@ impl IntoResponse for SchemaText {
     }
 }
 
-/// An object in JSON.
+/// Extracts a request body that must be a JSON object.
 pub(super) struct JsonBody<T>(pub(super) T);
 
 impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
@@ -211,14 +213,10 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for JsonBody<T> {
             _ => HttpRefusal::malformed(error.body_text()),
         })?;
         if bytes.trim_ascii_start().first().is_some_and(|first| *first != b'{') {
-            return Err(HttpRefusal::malformed(
-                "the body is not the JSON that is expected: it must be an object",
-            ));
+            return Err(HttpRefusal::malformed("invalid JSON body: it must be an object"));
         }
         let read = serde_json::from_slice(&bytes);
-        read.map(Self).map_err(|error| {
-            HttpRefusal::malformed(format!("the body is not the JSON that is expected: {error}"))
-        })
+        read.map(Self).map_err(|error| HttpRefusal::malformed(format!("invalid JSON body: {error}")))
     }
 }
 

@@ -1,7 +1,8 @@
-//! The console: a page for people at `/console`, and the JSON that it shows (docs/console.md). Its files are in `broker/node/console`.
+//! The web console at `/console`, and the JSON API behind it (docs/console.md). Its static files are in
+//! `broker/node/console`.
 //!
-//! In reading order: this file (paths, and who looks), `sessions` (cookies), `live` (views as streams),
-//! `views`, `groups`, `records`, `changes`.
+//! In reading order: this file (routes, and the viewer's identity), `sessions` (cookies), `live` (views as event
+//! streams), `views`, `groups`, `records`, `changes`.
 
 mod changes;
 mod groups;
@@ -40,23 +41,23 @@ use std::sync::{Arc, OnceLock, Weak};
 
 #[derive(Default)]
 pub(super) struct Console {
-    /// Oldest first.
+    /// Login sessions, oldest first.
     sessions: Mutex<VecDeque<Arc<BrowserSession>>>,
-    /// The principal of each page that is kept up to date, for as long as it is.
+    /// The principal of each open event stream. An entry expires when its stream ends.
     streams: Mutex<Vec<Weak<Arc<str>>>>,
-    /// One batch is unpacked at a time: it may grow a thousand times.
+    /// Allows one decompression at a time, because a batch can expand a thousandfold.
     unpacking: Arc<tokio::sync::Mutex<()>>,
-    /// That view, which stays as it is while the broker runs.
+    /// The cached broker configs view, which does not change while the broker runs.
     broker_configs: OnceLock<String>,
-    /// By the groups of a page of partitions.
+    /// Recent replica states, keyed by the Raft groups on one page of partitions.
     replicas: RecentAnswers<Vec<u64>, ToldLogs>,
     groups: RecentAnswers<(), AllGroups>,
 }
 
-/// By broker, an item for each group that was asked for.
+/// Each broker's response: one replica state per requested group, or an error.
 type ToldLogs = BTreeMap<NodeId, Result<Vec<Option<ToldLog>>, String>>;
 
-/// A request that was let in.
+/// An admitted console request and the identity of its user.
 #[derive(Clone)]
 pub(super) struct Viewer {
     pub(super) broker: Arc<Broker>,
@@ -64,44 +65,44 @@ pub(super) struct Viewer {
     pub(super) console: Arc<Console>,
     pub(super) visitor: Arc<Visitor>,
     pub(super) right: Right,
-    /// By its cookie,
+    /// The session, if the request authenticated with a cookie.
     pub(super) session: Option<Arc<BrowserSession>>,
-    /// or by its header `Authorization`.
+    /// The login, if the request authenticated with an `Authorization` header.
     pub(super) login: Option<Login>,
 }
 
-/// What is asked of any view; each reads what concerns it.
+/// The query parameters of all views. Each view reads the ones that apply to it.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct ViewQuery {
-    /// Of the topic, group or subject.
+    /// The name of the topic, group or subject.
     name: String,
-    /// What names, or the keys of records, have to contain.
+    /// A substring that names, or record keys, must contain.
     filter: String,
-    /// The first row of a list, from 0.
+    /// Zero-based index of the first row to return.
     first: usize,
     partition: Option<usize>,
-    /// `start`, `end`, `offset` or `time`; else the latest records.
+    /// Where to start reading: `start`, `end`, `offset` or `time`. The default is the latest records.
     from: String,
-    /// The offset, the time, the version of a subject or the id of a schema.
+    /// An offset, a timestamp, a subject's version or a schema id, depending on the view.
     number: Option<u64>,
-    /// Where records go on, as an answer has told it.
+    /// The position at which to continue reading records, from an earlier response.
     cursor: String,
 }
 
-/// In JSON, on one line.
+/// A rendered view: one line of JSON, or an error.
 type Viewed = Result<String, HttpRefusal>;
 
-/// A view whose rows are written straight to text.
+/// A list view whose rows are serialised directly to text.
 #[derive(Serialize)]
 struct ListView<Row> {
     rows: Vec<Row>,
-    /// An object with its other fields.
+    /// A JSON object with the view's other fields.
     #[serde(flatten)]
     rest: Value,
 }
 
-/// May move the query on, for the next time.
+/// A function that renders a view. It may advance the query's cursor for the next refresh.
 type ConsoleView =
     for<'a> fn(&'a Viewer, &'a mut ViewQuery) -> Pin<Box<dyn Future<Output = Viewed> + Send + 'a>>;
 
@@ -176,7 +177,7 @@ async fn file(uri: Uri) -> Response {
         ($($path:literal => $name:literal, $media_type:literal;)+) => {
             match uri.path() {
                 $($path => ([(header::CONTENT_TYPE, $media_type)], include_str!(concat!("../../../console/", $name))).into_response(),)+
-                _ => not_found("the console has no such file: it begins at /console").into_response(),
+                _ => not_found("the console has no such file: open /console").into_response(),
             }
         };
     }
@@ -193,7 +194,8 @@ async fn file(uri: Uri) -> Response {
     }
 }
 
-/// For every answer, refusals too. Names and records are strangers' words: with Trusted Types no text can become markup.
+/// Adds security headers to every console response, including errors. Names and records are untrusted input, and
+/// Trusted Types prevents any text from becoming markup.
 pub(super) fn harden(headers: &mut HeaderMap) {
     const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
                           form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
@@ -206,14 +208,14 @@ pub(super) fn harden(headers: &mut HeaderMap) {
     ] {
         headers.insert(name, HeaderValue::from_static(value));
     }
-    // For Basic a browser would ask by itself, and remember the password beyond a logout.
+    // With a Basic challenge, the browser would show its own login dialog and remember the password after logout.
     if let Some(challenge) = headers.get_mut(header::WWW_AUTHENTICATE) {
         *challenge = HeaderValue::from_static(r#"Bearer realm="raftline""#);
     }
 }
 
 impl Viewer {
-    /// Judged before it is looked up: a refusal does not tell whether there is one.
+    /// Looks up a topic. The permission is checked first, so that a denial does not reveal whether the topic exists.
     fn topic(&self, operation: Operation, name: &str) -> Result<Arc<TopicImage>, HttpRefusal> {
         self.broker.admission.demand(&self.context, operation, Resource::topic(name))?;
         self.broker.cluster.topic(name).ok_or_else(|| not_found(format!("there is no topic `{name:.255}`")))
@@ -225,7 +227,7 @@ impl Viewer {
 }
 
 impl ViewQuery {
-    /// How many there are, and those that are asked for.
+    /// Returns the total number of rows, and the rows of the requested page.
     fn window<T>(&self, all: impl IntoIterator<Item = T>) -> (usize, Vec<T>) {
         let (mut total, mut rows) = (0, Vec::new());
         for row in all {

@@ -1,4 +1,4 @@
-//! Health, for whoever starts and stops the process: 200, or 503 and the reasons.
+//! Health endpoints for supervisors and orchestrators. They return 200, or 503 with the reasons.
 
 use super::Paths;
 use crate::services::admission::rights::Right;
@@ -37,7 +37,8 @@ pub(super) fn paths(paths: Paths) -> Paths {
 
 type HealthClient = Extension<Arc<RequestContext>>;
 
-/// A probe without a login is told yes or no, and not why.
+/// Builds a health response. A client that is not logged in, or may not describe the cluster, gets the status without
+/// the reasons.
 fn told(broker: &Broker, client: &RequestContext, reasons: Vec<String>) -> impl IntoResponse + use<> {
     #[derive(Serialize)]
     struct HealthBody {

@@ -1,4 +1,4 @@
-//! `/metrics`: in OpenMetrics for who asks for that, else in Prometheus' own text format.
+//! `/metrics`, in OpenMetrics format if the client accepts it, and otherwise in the Prometheus text format.
 
 use super::Paths;
 use crate::services::admission::rights::Right;

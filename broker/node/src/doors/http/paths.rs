@@ -1,13 +1,13 @@
-//! Addresses that mean the same as others, in the words of those that are served.
+//! Rewrites path aliases to the paths that the router serves.
 //!
-//! - A last slash is nothing: `/subjects/` is `/subjects`.
-//! - A client may have a context in the address that it was given (`http://HOST:PORT/contexts/.shop`), and asks for everything below it:
+//! - A trailing slash is ignored: `/subjects/` is `/subjects`.
+//! - A client's base URL may include a context (`http://HOST:PORT/contexts/.shop`), which then prefixes every path:
 //!   `/contexts/.shop/subjects/orders-value/versions` is `/subjects/:.shop:orders-value/versions`.
 
 use axum::http::Uri;
 use raftline_shard::image::schemas::DEFAULT_CONTEXT;
 
-/// Puts the address that is served in the place of another one for the same.
+/// Replaces an alias with the canonical path and query.
 pub(super) fn make_plain(uri: &mut Uri) {
     let path = uri.path().trim_end_matches('/');
     let within = path.strip_prefix("/contexts/").and_then(|rest| rest.split_once('/'));
@@ -28,7 +28,7 @@ pub(super) fn make_plain(uri: &mut Uri) {
     }
 }
 
-/// The address that means the same without a context before it: names of subjects say theirs.
+/// Returns the equivalent path and query without the context prefix. The context moves into the subject names.
 fn in_context(context: &str, path: &str, query: &str) -> (String, String) {
     let context = context.replace("%3A", ":").replace("%3a", ":");
     let prefix = match context.trim_matches(':').trim_start_matches('.') {
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_context_before_a_path_is_said_by_its_subjects() {
+    fn context_prefix_moves_into_the_subject_name() {
         for (asked, served) in [
             ("/subjects", "/subjects"),
             ("/subjects/", "/subjects"),

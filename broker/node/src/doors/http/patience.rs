@@ -1,4 +1,5 @@
-//! Connections whose clients take nothing for long are closed: their answers would wait in memory.
+//! A write timeout for HTTP connections. It closes connections whose clients stop reading, because their responses
+//! would stay in memory.
 
 use std::io;
 use std::pin::Pin;
@@ -7,11 +8,11 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Sleep;
 
-/// A connection, and how long a write may wait.
+/// A connection whose writes fail after they have been blocked for `at_most`.
 pub(super) struct Patient<C> {
     connection: C,
     at_most: Duration,
-    /// Set while a write waits.
+    /// The timer that runs while a write is blocked.
     waits: Option<Pin<Box<Sleep>>>,
 }
 
@@ -81,7 +82,7 @@ mod tests {
     use tokio::io::AsyncWriteExt;
 
     #[tokio::test]
-    async fn who_takes_nothing_is_left() {
+    async fn write_times_out_when_the_client_does_not_read() {
         let (ours, _theirs) = tokio::io::duplex(10);
         let mut patient = Patient::new(ours, Duration::from_millis(10));
         patient.write_all(&[0; 10]).await.unwrap();

@@ -1,6 +1,6 @@
-//! The paths of the schema registry, as Confluent's has them (its API reference, version 1).
+//! The schema registry's routes, as in version 1 of Confluent's API reference.
 //!
-//! In reading order: this file (which path is what), `shapes` (what is sent and told), `subjects`, `ids`, `settings`.
+//! In reading order: this file (the routes), `shapes` (request and response types), `subjects`, `ids`, `settings`.
 
 mod ids;
 mod settings;
@@ -88,7 +88,7 @@ type BrokerState = State<Arc<Broker>>;
 type Context = Extension<Arc<RequestContext>>;
 type Told<T> = Result<Answer<T>, HttpRefusal>;
 
-/// A context as it is told: `.context`, and `.` for the default one.
+/// Formats a context name for a response: `.context`, or `.` for the default context.
 fn context_name(within: &str) -> String {
     if within.is_empty() { ".".to_owned() } else { within.trim_matches(':').to_owned() }
 }
@@ -108,7 +108,7 @@ async fn types() -> Answer<Vec<&'static str>> {
     Answer(Language::ALL.iter().rev().map(|language| language.name()).collect())
 }
 
-/// `latest`, `-1`, or a number from 1.
+/// Parses a version: `latest`, `-1`, or a number from 1.
 fn which_version(text: &str) -> Result<WhichVersion, HttpRefusal> {
     match text {
         "latest" | "-1" => Ok(WhichVersion::Latest),

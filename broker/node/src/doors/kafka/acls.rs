@@ -1,4 +1,5 @@
-//! DescribeAcls, CreateAcls and DeleteAcls (KIP-140). With `--acls off` each is answered with 54, as by Kafka's brokers without an authorizer.
+//! DescribeAcls, CreateAcls and DeleteAcls (KIP-140). With `--acls off`, each returns `SECURITY_DISABLED`, as on a
+//! Kafka broker without an authorizer.
 
 use super::call::Call;
 use super::errors::{self, Refusal, invalid, outcome};
@@ -22,7 +23,7 @@ use raftline_proto::access::{
 };
 use raftline_shard::image::access::Access;
 
-/// Answers DescribeAcls, pattern by pattern.
+/// Handles DescribeAcls. The ACLs are grouped by resource pattern.
 pub(super) async fn describe(
     listener: &ListenerState,
     call: &Call,
@@ -60,7 +61,7 @@ pub(super) async fn describe(
     answer.with_error_code(error).with_error_message(why)
 }
 
-/// Answers CreateAcls: a result for each that was to be made.
+/// Handles CreateAcls, with one result per requested ACL.
 pub(super) async fn create(
     listener: &ListenerState,
     call: &Call,
@@ -83,7 +84,7 @@ pub(super) async fn create(
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-/// Answers DeleteAcls: for each filter, what it matched before anything was deleted.
+/// Handles DeleteAcls. Each filter reports the ACLs that it matched before any were deleted.
 pub(super) async fn delete(
     listener: &ListenerState,
     call: &Call,
@@ -146,7 +147,7 @@ async fn current(listener: &ListenerState, call: &Call) -> Result<Access, Refusa
     listener.broker.cluster.confirmed_access(&call.context).await.map_err(errors::refused)
 }
 
-/// The parts of the filter are in the order of [`Acl::from_parts`].
+/// Returns the ACLs that match a filter, whose fields are in the order of [`Acl::from_parts`].
 fn matching(
     access: &Result<Access, Refusal>,
     codes: [i8; 4],
@@ -156,7 +157,7 @@ fn matching(
     if codes.iter().any(|code| *code < ANY) {
         return Err(invalid("a field of the filter is UNKNOWN: use ANY or a specific value"));
     }
-    // What no ACL can have matches none.
+    // A filter with a value that no ACL can have matches nothing.
     let Some(filter) = filter(codes, texts) else { return Ok(Vec::new()) };
     Ok(access.acls.iter().filter(|acl| filter.matches(acl)).cloned().collect())
 }

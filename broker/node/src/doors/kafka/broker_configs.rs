@@ -1,5 +1,5 @@
-//! What Kafka's tools and UIs are told of a broker's configs. A broker takes its own from its flags and its file; these are the
-//! ones that they look for.
+//! The read-only broker configs that DescribeConfigs reports. A broker is configured by its flags and its config file;
+//! this module presents those settings under the names that Kafka's tools and UIs look for.
 
 use super::configs::{BOOLEAN, INT, LIST, LONG, STRING, config_type};
 use super::listener::ListenerState;
@@ -9,23 +9,23 @@ use raftline_shard::coordinator::configs::{ConfigKey, effective};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What DescribeConfigs tells of a broker, under a name that Kafka has for it.
+/// One broker config, under its Kafka name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BrokerConfig {
     pub(super) name: &'static str,
     pub(super) value: String,
-    /// Kafka's number of its type.
+    /// Kafka's code for the value's type.
     pub(super) kind: i8,
-    /// For people.
+    /// The documentation that clients can request.
     pub(super) meaning: &'static str,
-    /// Whether it is built in: nobody can give another one.
+    /// True if the value is a built-in default that the operator did not set.
     pub(super) is_default: bool,
 }
 
-/// Name, value, type and meaning.
+/// A config's name, value, type code and documentation.
 type Given = (&'static str, String, i8, &'static str);
 
-/// All of them, by name.
+/// Returns all broker configs, sorted by name.
 pub(super) fn all(listener: &ListenerState) -> Vec<BrokerConfig> {
     let config = |is_default| {
         move |(name, value, kind, meaning)| BrokerConfig { name, value, kind, meaning, is_default }
@@ -36,7 +36,7 @@ pub(super) fn all(listener: &ListenerState) -> Vec<BrokerConfig> {
     all
 }
 
-/// Those that were given at its start, or may have been.
+/// Returns the configs that can be set at startup.
 fn given(listener: &ListenerState) -> Vec<Given> {
     let (broker, groups) = (&listener.broker, listener.groups.config());
     let node = broker.identity.node();
@@ -152,7 +152,7 @@ fn given(listener: &ListenerState) -> Vec<Given> {
     values
 }
 
-/// The configs that cannot be changed.
+/// Returns the configs that cannot be changed.
 fn built_in() -> impl Iterator<Item = Given> {
     let fixed = [
         (
@@ -169,7 +169,7 @@ fn built_in() -> impl Iterator<Item = Given> {
     fixed.into_iter().chain([("inter.broker.protocol.version", KAFKA_VERSION.to_owned(), STRING, meaning)])
 }
 
-/// The configs of a new topic that sets none, under the names of Kafka's broker configs.
+/// Returns the default configs of new topics, under the names of Kafka's broker configs.
 fn topic_defaults(listener: &ListenerState) -> Vec<BrokerConfig> {
     let of_topics = [
         ("compression.type", "compression.type"),

@@ -1,4 +1,4 @@
-//! What a handler is given beside the body of a request, and what it gives back.
+//! A Kafka request handler's input, apart from the request body, and its output.
 
 use super::gaps::OwnGaps;
 use super::sessions::ConnectionId;
@@ -16,35 +16,35 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 
-/// One request, without its body.
+/// The context of one request, without its body.
 #[derive(Clone, Debug)]
 pub(super) struct Call {
     pub(super) context: Arc<RequestContext>,
-    /// The client's number of the request, which the answer repeats.
+    /// The client's id for the request, which the response repeats.
     pub(super) correlation_id: i32,
-    /// When it came.
+    /// When the request arrived.
     pub(super) arrived: Monotonic,
     pub(super) trace: Option<Arc<Trace>>,
-    /// Which of this process's connections it came by.
+    /// The connection that the request arrived on.
     pub(super) connection: ConnectionId,
-    /// Of that connection.
+    /// The producer sequence gaps that this broker has caused on that connection.
     pub(super) gaps: Arc<Mutex<OwnGaps>>,
-    /// What a produce has taken until its last batch is decided.
+    /// The budgets that a produce holds until its last batch completes.
     pub(super) permits: Option<Permits>,
 }
 
 impl Call {
-    /// In which version the request is written, and the answer is to be.
+    /// Returns the API version of the request and its response.
     pub(super) fn version(&self) -> i16 {
         self.context.version
     }
 
-    /// As the answer tells it.
+    /// Returns the throttle time to report in the response.
     pub(super) fn throttle_ms(&self) -> i32 {
         i32::try_from(self.context.throttled.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Holds the client up for at least so long after this request.
+    /// Throttles the client for at least `time` after this request.
     pub(super) fn throttle(&mut self, time: std::time::Duration) {
         if time > self.context.throttled {
             Arc::make_mut(&mut self.context).throttled = time;
@@ -52,15 +52,15 @@ impl Call {
     }
 }
 
-/// What goes out: the pieces of one or no frame, sizes included.
+/// The pieces of one response frame, including its size prefix. Empty if there is no response.
 pub(super) type ResponseFrames = Vec<Bytes>;
 
-/// An answer that is decided later.
+/// A response that completes later.
 pub(super) type Later = Pin<Box<dyn Future<Output = Result<ResponseFrames, Close>> + Send>>;
 
-/// What a handler gives back.
+/// The return value of a handler.
 pub(super) trait Decision {
-    /// As it goes out.
+    /// Converts the value into the future of its encoded response.
     fn later(self, call: &Call, admission: &Admission) -> Result<Later, Close>;
 }
 
@@ -75,7 +75,7 @@ impl<A: messages::Response> Decision for A {
     }
 }
 
-/// An answer that its handler has written itself, and counted if it is an error.
+/// A response that its handler has already encoded, and counted if it is an error.
 pub(super) struct Written(pub(super) Later);
 
 impl Written {
@@ -90,18 +90,18 @@ impl Decision for Written {
     }
 }
 
-/// Why a connection has to end. The client sees it closed, which Kafka's clients take for "try another broker".
+/// The reason for closing a connection. Kafka clients respond to a closed connection by trying another broker.
 #[derive(Debug)]
 pub(super) enum Close {
-    /// The client ended it, or the network did.
+    /// The client disconnected, or the network failed.
     Gone(io::Error),
-    /// What it sent cannot be taken; the text says what.
+    /// The client sent something unacceptable, which the text describes.
     Refused(String),
-    /// It does not speak Kafka's protocol, and that much was said.
+    /// The client does not speak Kafka's protocol. This has already been logged.
     WrongDoor,
-    /// It has not proved who it is, and that is written down.
+    /// The client failed to authenticate. This has already been recorded.
     TurnedAway,
-    /// A produce without acknowledgement failed: this is how its client hears of it.
+    /// A produce with `acks=0` failed. Closing the connection is the only way to notify the client.
     Unacknowledged(String),
     /// The process is stopping.
     Stopping,

@@ -1,4 +1,4 @@
-//! Offsets that groups commit: OffsetCommit, OffsetFetch, OffsetDelete.
+//! Committed offsets of consumer groups: OffsetCommit, OffsetFetch and OffsetDelete.
 
 use super::call::Call;
 use super::errors::OK;
@@ -26,7 +26,7 @@ use raftline_machines::consumer_groups::types::{
 use raftline_proto::access::Operation;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Answers OffsetCommit, once the offsets are committed as any record.
+/// Handles OffsetCommit. Responds once the offsets are committed in the log, like any record.
 pub(super) async fn commit(
     listener: &ListenerState,
     call: &Call,
@@ -50,12 +50,12 @@ pub(super) async fn commit(
         offsets: offsets.collect(),
     };
     let answer = listener.groups.ask(GroupRequest::OffsetCommit(asked)).await;
-    // Until this broker has all metadata it cannot say that a partition is unknown.
+    // Until this broker has all the metadata, it cannot claim that a partition is unknown.
     let is_refused =
         answer.is_err() && !listener.broker.view.may_lack_topics(listener.broker.identity.node());
     let mut codes = codes(answer);
     let topics = request.topics.into_iter().map(|topic| {
-        // A refusal as a whole is about the partitions that there are.
+        // An error for the whole request applies only to the partitions that exist.
         let known = if is_refused { listener.broker.cluster.topic(&topic.name) } else { None };
         let known = known.map_or(0, |topic| topic.partitions.len());
         let partitions = topic.partitions.iter().map(|partition| {
@@ -78,7 +78,7 @@ pub(super) async fn commit(
     OffsetCommitResponse::default().with_topics(topics)
 }
 
-/// Answers OffsetDelete.
+/// Handles OffsetDelete.
 pub(super) async fn delete(
     listener: &ListenerState,
     call: &Call,
@@ -108,7 +108,7 @@ pub(super) async fn delete(
     OffsetDeleteResponse::default().with_topics(topics)
 }
 
-/// Those of the topics whose offsets the client may not touch.
+/// Returns the topics whose offsets the client may not change.
 fn denied<'a>(
     listener: &ListenerState,
     call: &Call,
@@ -121,10 +121,10 @@ fn place(topic: &TopicName, partition: i32) -> TopicPartition {
     TopicPartition { topic: topic.to_string(), partition }
 }
 
-/// A code for each partition of a request, in its order.
+/// The error code of each partition of a request, in request order.
 struct Codes {
     each: VecDeque<i16>,
-    /// Where the request was refused as a whole.
+    /// The code for every partition, if the whole request failed.
     all: i16,
 }
 
@@ -145,7 +145,7 @@ fn codes(answer: Result<GroupResponse, GroupError>) -> Codes {
     }
 }
 
-/// Answers OffsetFetch: of one group, or from version 8 on of several.
+/// Handles OffsetFetch, for one group or, from version 8, for several.
 pub(super) async fn fetch(
     listener: &ListenerState,
     call: &Call,
@@ -207,7 +207,7 @@ pub(super) async fn fetch(
             OffsetFetchResponseTopic::default().with_name(name).with_partitions(partitions.collect())
         })),
         Err(error) if version >= ERROR_FROM => response.with_error_code(error),
-        // Version 1 has a place for errors with each partition only.
+        // Version 1 has no top-level error code, so each partition carries the error.
         Err(error) => {
             let refused = topics.unwrap_or_default().into_iter().map(|(name, partitions)| {
                 let partitions = partitions.into_iter().map(|partition| {
@@ -231,7 +231,8 @@ fn places(topics: &[(TopicName, Vec<i32>)]) -> Vec<TopicPartition> {
     all.collect()
 }
 
-/// Each with its code. A topic that may not be described is refused where it is named, and else left out.
+/// Fetches a group's offsets, each with an error code. A topic that the client may not describe gets an error if the
+/// request names it, and is otherwise omitted.
 async fn found(
     listener: &ListenerState,
     call: &Call,
@@ -259,7 +260,7 @@ async fn found(
     }
 }
 
-/// Puts the partitions of a topic, which stand side by side, together.
+/// Groups consecutive partitions of the same topic.
 fn by_topic<T>(
     offsets: Vec<(FetchedOffset, i16)>,
     make: impl Fn(TopicName, Vec<(FetchedOffset, i16)>) -> T,

@@ -1,4 +1,4 @@
-//! Configs of topics and brokers: described and changed.
+//! DescribeConfigs, AlterConfigs and IncrementalAlterConfigs, for topics and brokers.
 
 use super::broker_configs::{self, BrokerConfig};
 use super::call::Call;
@@ -22,7 +22,7 @@ use raftline_shard::coordinator::broker_configs::BROKER_CONFIG_KEYS;
 use raftline_shard::coordinator::configs::{CONFIG_KEYS, ConfigKey, ConfigKind, ListChange, effective};
 use std::collections::BTreeMap;
 
-/// Answers DescribeConfigs.
+/// Handles DescribeConfigs.
 pub(super) async fn describe(
     listener: &ListenerState,
     call: &Call,
@@ -74,10 +74,13 @@ fn described(
         BROKER => {
             let own = metadata::node_id(listener.broker.identity.node());
             if !resource.resource_name.is_empty() && *resource.resource_name != own.to_string() {
-                let why = format!("ask broker {} itself: this is {own}", &*resource.resource_name);
+                let why = format!(
+                    "send the request to broker {} itself: this is broker {own}",
+                    &*resource.resource_name
+                );
                 return Err((ErrorCode::InvalidRequest, why));
             }
-            // A broker is configured by its own flags and file; these are the ones that Kafka's tools look for.
+            // Settings from the broker's flags and config file are read-only.
             let values = broker_configs::all(listener).into_iter().filter(|config| asked(config.name));
             let mut told: Vec<_> = values.map(|config| read_only(config, documentation)).collect();
             if !resource.resource_name.is_empty() {
@@ -111,7 +114,7 @@ fn describe_key(
         .with_config_type(config_type(key.kind))
         .with_documentation(documentation.then(|| text(key.documentation)));
     if synonyms {
-        // The values that it could have, the one in force first.
+        // The synonyms are in order of precedence, starting with the effective value.
         let synonym = |value: String, source| {
             DescribeConfigsSynonym::default()
                 .with_name(text(key.name))
@@ -135,7 +138,7 @@ fn read_only(config: BrokerConfig, documentation: bool) -> DescribeConfigsResour
         .with_documentation(documentation.then(|| text(config.meaning)))
 }
 
-/// Who set a topic's config.
+/// Returns Kafka's code for the source of a topic config's value.
 pub(super) fn source(key: &ConfigKey, configs: &BTreeMap<String, String>) -> i8 {
     if configs.contains_key(key.name) { FROM_TOPIC } else { FROM_DEFAULT }
 }
@@ -151,7 +154,7 @@ pub(super) const fn config_type(kind: ConfigKind) -> i8 {
     }
 }
 
-/// Answers AlterConfigs: what is not named goes back to its default.
+/// Handles AlterConfigs. Configs that the request omits are reset to their defaults.
 pub(super) async fn alter(
     listener: &ListenerState,
     call: &Call,
@@ -186,7 +189,7 @@ pub(super) async fn alter(
     AlterConfigsResponse::default().with_responses(responses)
 }
 
-/// Answers IncrementalAlterConfigs: what is not named stays.
+/// Handles IncrementalAlterConfigs. Configs that the request omits keep their values.
 pub(super) async fn alter_some(
     listener: &ListenerState,
     call: &Call,
@@ -206,7 +209,7 @@ pub(super) async fn alter_some(
                 (APPEND, _) => ConfigChange::List(ListChange::Append, words),
                 (SUBTRACT, _) => ConfigChange::List(ListChange::Subtract, words),
                 (operation, _) => {
-                    let why = format!("there is no operation {operation} on configs");
+                    let why = format!("unknown config operation {operation}");
                     return Err((ErrorCode::InvalidRequest, why));
                 }
             };
@@ -238,7 +241,7 @@ pub(super) async fn alter_some(
     IncrementalAlterConfigsResponse::default().with_responses(responses)
 }
 
-/// As Kafka's brokers do it: what does not exist is reset as it is.
+/// Returns false for an unknown topic config. As in Kafka, resetting such a config succeeds and has no effect.
 fn is_known(owner: ConfigOwner<'_>, name: &str) -> bool {
     matches!(owner, ConfigOwner::Broker(_)) || ConfigKey::find(name).is_some()
 }
@@ -255,22 +258,22 @@ fn owner(resource_type: i8, name: &str) -> Result<ConfigOwner<'_>, Refusal> {
     owner.map_err(|why| (ErrorCode::InvalidRequest, why.into()))
 }
 
-/// The configs of brokers are the cluster's.
+/// Returns the ACL resource that guards a config resource. Broker configs are guarded by the cluster resource.
 const fn guarded_as(resource_type: i8, name: &str) -> Resource<'_> {
     if resource_type == TOPIC { Resource::topic(name) } else { Resource::CLUSTER }
 }
 
-// Kinds of resources.
+// Resource types.
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 
-// Where a value comes from.
+// Config sources.
 const FROM_TOPIC: i8 = 1;
 const FROM_RUNNING_BROKER: i8 = 2;
 const FROM_BROKER: i8 = 4;
 const FROM_DEFAULT: i8 = 5;
 
-// Types of values.
+// Config value types.
 pub(super) const BOOLEAN: i8 = 1;
 pub(super) const STRING: i8 = 2;
 pub(super) const INT: i8 = 3;
@@ -278,7 +281,7 @@ pub(super) const LONG: i8 = 5;
 const DOUBLE: i8 = 6;
 pub(super) const LIST: i8 = 7;
 
-// What IncrementalAlterConfigs does to a value.
+// Operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;

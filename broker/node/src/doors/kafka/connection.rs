@@ -1,9 +1,9 @@
-//! One connection: frames in, answers out in the order of their requests.
+//! One Kafka connection: reads request frames, and writes the responses in request order.
 //!
-//! Kafka's brokers serve one request of a connection at a time, and clients rely on it. Here produces may overlap, for
-//! they are appended in their order and only wait side by side; any other request begins when those before it are
-//! decided. The table of APIs says which is which ([`Overlap`]). While one is decided nothing more is taken from the socket than a
-//! buffer full, which also shows whether the client is still there.
+//! Kafka brokers process one request per connection at a time, and clients rely on that. Here produce requests may
+//! overlap, because they are appended in order and only their waiting is concurrent. Any other request starts after all
+//! earlier ones have completed. The table of APIs gives each API's [`Overlap`]. While a request is being handled, at
+//! most one small buffer is read from the socket, which also detects a disconnect.
 
 use super::call::{Call, Close, Later, ResponseFrames};
 use super::dispatch::{Needs, Overlap};
@@ -103,31 +103,31 @@ pub(super) async fn serve(listener: Arc<ListenerState>, connection: Connection) 
     }
 }
 
-/// The reading half.
+/// The half of a connection that reads and dispatches requests.
 struct ConnectionReader {
     listener: Arc<ListenerState>,
     number: ConnectionId,
     address: Option<SocketAddr>,
-    /// What the client called itself last: always the same, as a rule.
+    /// The client id of the last request. It rarely changes, so it is reused.
     client_id: Arc<str>,
     session: SaslSession,
-    /// The quotas whose debts from before this connection have been waited for.
+    /// The quotas for which any throttle left over from earlier connections has been waited out.
     settled: Vec<QuotaKind>,
     reader: ReadHalf<SecuredConnection>,
     received: BytesMut,
     answers: mpsc::Sender<QueuedAnswer>,
-    /// A permit for each answer that is not decided yet.
+    /// One permit is taken for each response that has not completed yet.
     undecided: Arc<Semaphore>,
     flow: ProduceFlow,
-    /// For so long nothing is taken: the client is over a quota, and was told.
+    /// How long to pause reading, because the client exceeded a quota. The response reported this throttle time.
     muted: Duration,
     gaps: Arc<Mutex<OwnGaps>>,
 }
 
-/// An answer that waits for its turn to be written.
+/// A response that is queued for writing.
 struct QueuedAnswer {
     later: Later,
-    /// [`pages_lost`] before anything was read for it.
+    /// The value of [`pages_lost`] before any records were read for this response.
     lost_before: u64,
 }
 
@@ -147,7 +147,7 @@ impl ConnectionReader {
             let splitter = Splitter::new(self.session.bytes_max());
             let frame = tokio::select! {
                 frame = self.frame(splitter) => frame?,
-                // The writing half has ended: what is asked from here on would not be answered.
+                // The writer has ended, so further requests could not be answered.
                 () = answers.closed() => return Ok(()),
             };
             let Some((frame, permit)) = frame else { return Ok(()) };
@@ -155,7 +155,8 @@ impl ConnectionReader {
         }
     }
 
-    /// The next frame and the share of memory that it takes; `None` at the end.
+    /// Reads the next frame, and returns it with the memory reserved for it. Returns `None` when the client closes the
+    /// connection.
     async fn frame(&mut self, splitter: Splitter) -> Result<Option<(Bytes, Option<ReceiveMemory>)>, Close> {
         if let Some(frame) = self.split(splitter).await? {
             return Ok(Some((frame, None)));
@@ -165,13 +166,14 @@ impl ConnectionReader {
             let expected = announced(&self.received);
             let arrived = self.received.len();
             if permit.is_none() && expected > FRAME_RESERVE_BYTES_MIN && arrived >= FRAME_RESERVE_BYTES_MIN {
-                // Before more is read than a small buffer: large requests wait for each other, not for memory. Not
-                // earlier: who only announces one, and sends nothing, is to hold up nobody.
+                // Reserve before reading more than a small buffer, so that large requests queue instead of exhausting
+                // memory. Do not reserve earlier: a client that announces a large frame and sends nothing must not
+                // block others.
                 let (broker, principal) = (&self.listener.broker, &self.session.client.principal);
                 permit = Some(
                     broker.admission.reserve_memory(&broker.budgets.kafka_frames, principal, expected).await,
                 );
-                // Its memory is counted now. To grow step by step would copy it once more.
+                // The frame's memory is now accounted for. Growing the buffer in steps would copy it again.
                 self.received.reserve((size_of::<i32>() + expected).saturating_sub(arrived));
             }
             let begun = !self.received.is_empty();
@@ -206,7 +208,7 @@ impl ConnectionReader {
         }
     }
 
-    /// The first whole frame of what was received. A size that no frame has may be another protocol's first word.
+    /// Splits off the first complete frame. An invalid frame size may be the start of another protocol.
     async fn split(&mut self, splitter: Splitter) -> Result<Option<Bytes>, Close> {
         let first = self.received.first_chunk::<4>().copied().unwrap_or_default();
         match splitter.next(&mut self.received) {
@@ -217,20 +219,20 @@ impl ConnectionReader {
         }
     }
 
-    /// Tells the operator, and a gRPC client itself, that this is no listener for it.
+    /// Logs that the client speaks another protocol, and sends the explanation to a gRPC client.
     async fn wrong_door(&mut self, caller: Caller) -> Option<Close> {
         let why = self.listener.signposts.at_kafka(caller)?;
         self.listener.signposts.warn_at_kafka(self.address, &why);
         if caller == Caller::Grpc && self.answer_now(vec![go_away(&why).into()]).await.is_ok() {
-            // The client closes when it has read that. Were it closed here, with bytes of the client's unread, the answer
-            // might be lost on its way.
+            // Wait for the client to close after reading that. Closing first, with unread bytes, would reset the
+            // connection and could discard the explanation.
             self.received.clear();
             drop(timeout(limits::WRONG_DOOR_WAIT, watch(&mut self.reader, &mut self.received)).await);
         }
         Some(Close::WrongDoor)
     }
 
-    /// Takes one request.
+    /// Handles one request frame.
     async fn take(&mut self, frame: &Bytes, memory: Option<ReceiveMemory>) -> Result<(), Close> {
         if self.session.is_bare()? {
             let answer = Box::pin(self.session.take_bare(frame)).await?;
@@ -269,7 +271,7 @@ impl ConnectionReader {
         if needs.overlap == Overlap::Overlaps {
             let place = Arc::clone(&self.undecided).acquire_owned().await.map_err(|_| Close::Stopping)?;
             let share = self.flow.take(call.arrived, frame.len() as u64).await;
-            // All clients' batches on their way to a quorum share one budget, the native API's among them.
+            // All batches that await a majority share one budget, including those of the gRPC API.
             let kibibytes = u32::try_from(frame.len().div_ceil(1024)).unwrap_or(u32::MAX).max(1);
             let bytes = Arc::clone(&self.listener.broker.budgets.produce).acquire_many_owned(kibibytes).await;
             let bytes = bytes.map_err(|_| Close::Stopping)?;
@@ -288,20 +290,21 @@ impl ConnectionReader {
             };
             return self.queue(QueuedAnswer { later: Box::pin(later), lost_before }).await;
         }
-        // All earlier ones are decided once every permit is back.
+        // Once every permit has been returned, all earlier requests have completed.
         let all = u32::try_from(limits::KAFKA_PIPELINE_MAX).unwrap_or(u32::MAX);
         drop(self.undecided.acquire_many(all).await.map_err(|_| Close::Stopping)?);
         let context = Arc::clone(&call.context);
         let later = self.serve(needs.overlap, call, body).await?;
         if request.header.api == Api::Fetch {
-            // Its handler has counted the answer, and told the client.
+            // The handler has already charged the response to the quota and reported the throttle time.
             self.muted = self.muted.max(self.listener.broker.admission.charge(&context, QuotaKind::Fetch, 0));
         }
         drop((memory, admitted));
         self.queue(QueuedAnswer { later, lost_before }).await
     }
 
-    /// A request is paid for after its answer, so a new connection for each would be a way round the quotas.
+    /// Waits out any throttle that the client incurred before this connection. Throttling happens after the response,
+    /// so a client could otherwise evade its quotas by reconnecting for each request.
     async fn settle(&mut self, api: Api, client: &RequestContext) -> Result<(), Close> {
         let kinds: &[_] = match api {
             Api::ApiVersions => &[],
@@ -319,7 +322,7 @@ impl ConnectionReader {
         Ok(())
     }
 
-    /// Passes the gate, pays for a produce, and needs what the request needs as a whole.
+    /// Admits a request, charges a produce to its quota, and checks the permission that the whole request needs.
     fn admit(&mut self, call: &mut Call, body: &Body, frame_bytes: usize) -> Result<Admitted, Denied> {
         let broker = &self.listener.broker;
         let admitted = broker.admission.admit(&mut call.context, call.arrived)?;
@@ -334,7 +337,7 @@ impl ConnectionReader {
         Ok(admitted)
     }
 
-    /// A request that was let in by its header.
+    /// Builds the call for a request from its header.
     fn call(&mut self, header: &Header, Needs { name, work, .. }: Needs, patience: Option<Duration>) -> Call {
         let client_id = header.client_id.as_deref().unwrap_or_default();
         if *self.client_id != *client_id {
@@ -351,7 +354,7 @@ impl ConnectionReader {
             api: name,
             version: header.version,
             work,
-            // Whoever waits for less than an election takes waits longer, as a rule, than it says.
+            // A client whose timeout is shorter than an election usually waits longer than it says.
             deadline: patience.map(|patience| arrived + patience.max(limits::ELECTION_PATIENCE)),
             throttled: Duration::ZERO,
         };
@@ -368,7 +371,7 @@ impl ConnectionReader {
         }
     }
 
-    /// Decides a request that has the connection for itself.
+    /// Handles a request that cannot overlap with others on its connection.
     async fn serve(&mut self, overlap: Overlap, call: Call, body: Body) -> Result<Later, Close> {
         let handled = pin!(dispatch::handle(&self.listener, &call, body));
         let deciding = self.listener.broker.admission.serve(&call.context, handled);
@@ -392,19 +395,24 @@ impl ConnectionReader {
     }
 }
 
-/// Nobody sees meanwhile whether the client is still there, so the connection is kept only for so long.
+/// Pauses the connection for a throttle time. A disconnect is not noticed during the pause, so after `MUTE_MAX` the
+/// connection is closed.
 async fn mute(listener: &ListenerState, time: Duration) -> Result<(), Close> {
     listener.broker.admission.hold_up(time.min(limits::security::MUTE_MAX)).await;
-    if time > limits::security::MUTE_MAX { Err(Close::refused("it is far over a quota")) } else { Ok(()) }
+    if time > limits::security::MUTE_MAX {
+        Err(Close::refused("the client is far over a quota"))
+    } else {
+        Ok(())
+    }
 }
 
-/// The size of the frame that `received` begins with, as far as it is there; 0 if it is not.
+/// Returns the size prefix of the frame at the start of `received`, or 0 if the prefix is incomplete or negative.
 fn announced(received: &BytesMut) -> usize {
     let size = received.first_chunk::<4>().map_or(0, |size| i32::from_be_bytes(*size));
     usize::try_from(size).unwrap_or(0)
 }
 
-/// Reads ahead, a little, to see whether the client is still there. Returns when it is not.
+/// Reads ahead by a small amount to detect a disconnect. Returns only when the client is gone.
 async fn watch(reader: &mut ReadHalf<SecuredConnection>, received: &mut BytesMut) -> io::Error {
     while received.len() < FRAME_RESERVE_BYTES_MIN {
         received.reserve(FRAME_RESERVE_BYTES_MIN - received.len());
@@ -417,7 +425,7 @@ async fn watch(reader: &mut ReadHalf<SecuredConnection>, received: &mut BytesMut
     pending().await
 }
 
-/// The writing half: waits for each answer in turn. Ends when the reading half has, and all is out.
+/// The writing half: awaits and writes each response in order. Ends once the reader has ended and the queue is empty.
 async fn write_answers(
     mut writer: WriteHalf<SecuredConnection>,
     mut queue: mpsc::Receiver<QueuedAnswer>,
@@ -425,7 +433,7 @@ async fn write_answers(
     while let Some(QueuedAnswer { later, lost_before }) = queue.recv().await {
         let answer = later.await?;
         if pages_lost() != lost_before {
-            // Some of its bytes may be zeros now, and not every client compares checksums.
+            // Some of the response's bytes may now be zeros, and not every client verifies checksums.
             let why = "a log page became unreadable while the response was queued";
             return Err(Close::refused(why));
         }
@@ -434,17 +442,17 @@ async fn write_answers(
             Ok(Ok(())) => {}
             Ok(Err(error)) => return Err(Close::Gone(error)),
             Err(_) => {
-                let why = "the client does not read its answers";
+                let why = "the client is not reading its responses";
                 return Err(Close::Gone(io::Error::new(io::ErrorKind::TimedOut, why)));
             }
         }
     }
-    // Whatever goes wrong now concerns nobody any more.
+    // The connection is finished, so a shutdown error does not matter.
     drop(writer.shutdown().await);
     Ok(())
 }
 
-/// Writes all pieces, many at a time, without copying them.
+/// Writes all pieces with vectored writes, without copying them.
 async fn write_all(writer: &mut WriteHalf<SecuredConnection>, mut pieces: ResponseFrames) -> io::Result<()> {
     let (mut first, mut skip) = (0, 0);
     pieces.retain(|piece| !piece.is_empty());
@@ -470,5 +478,5 @@ async fn write_all(writer: &mut WriteHalf<SecuredConnection>, mut pieces: Respon
     writer.flush().await
 }
 
-/// What Linux takes in one call.
+/// The most slices that Linux accepts in one write (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;

@@ -1,5 +1,5 @@
-//! Consumer groups of the new protocol (KIP-848): the coordinator assigns. On the wire topics go by id, in the
-//! coordinator by name.
+//! Consumer groups of the KIP-848 protocol, in which the coordinator computes the assignment. The wire format
+//! identifies topics by id, and the coordinator by name.
 
 use super::call::Call;
 use super::groups::{owned, unexpected};
@@ -18,7 +18,7 @@ use raftline_machines::consumer_groups::types::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_proto::ids::TopicId;
 
-/// Answers ConsumerGroupHeartbeat, once what it says about the group is committed.
+/// Handles ConsumerGroupHeartbeat. Responds once any resulting change to the group is committed.
 pub(super) async fn heartbeat(
     listener: &ListenerState,
     call: &Call,
@@ -79,7 +79,7 @@ fn accepted(
         .with_assignment(assignment)
 }
 
-/// What a member says that it owns. A topic that is gone is owned by nobody.
+/// Converts a member's owned partitions from topic ids to names. Deleted topics are dropped.
 fn by_name(listener: &ListenerState, topics: Vec<asked::TopicPartitions>) -> Assignment {
     let image = listener.broker.view.image();
     let mut assignment = Assignment::new();
@@ -91,7 +91,7 @@ fn by_name(listener: &ListenerState, topics: Vec<asked::TopicPartitions>) -> Ass
     assignment
 }
 
-/// An assignment as clients read it. A topic that this broker does not know (any more) is left out.
+/// Adds topic ids to an assignment. Topics that this broker does not know are omitted.
 fn by_id(
     listener: &ListenerState,
     assignment: &Assignment,
@@ -103,7 +103,7 @@ fn by_id(
     })
 }
 
-/// Answers ConsumerGroupDescribe.
+/// Handles ConsumerGroupDescribe.
 pub(super) async fn describe(
     listener: &ListenerState,
     call: &Call,
@@ -172,7 +172,7 @@ fn described_group(
             .with_assignment(assignment(&member.assignment))
             .with_target_assignment(assignment(&member.target))
             .with_member_id(text(member.member_id));
-        // Version 1 tells members of either protocol apart.
+        // Version 1 adds the protocol that each member uses.
         let member_type = if member.is_classic { CLASSIC_MEMBER } else { MEMBER_OF_THIS_PROTOCOL };
         if version >= 1 { described.with_member_type(member_type) } else { described }
     });

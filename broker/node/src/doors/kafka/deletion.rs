@@ -1,4 +1,4 @@
-//! DeleteRecords: the oldest records of partitions go, on every replica.
+//! DeleteRecords: deletes the oldest records of partitions on every replica.
 
 use super::call::Call;
 use super::errors::{self, OK};
@@ -19,7 +19,7 @@ use raftline_shard::image::TopicImage;
 use raftline_shard::types::DeleteUpTo;
 use std::time::Duration;
 
-/// Answers DeleteRecords, once a majority of each partition's replicas knows.
+/// Handles DeleteRecords. Responds once a majority of each partition's replicas has recorded the deletion.
 pub(super) async fn delete(
     listener: &ListenerState,
     call: &Call,
@@ -53,7 +53,7 @@ pub(super) async fn delete(
     DeleteRecordsResponse::default().with_topics(topics)
 }
 
-/// The first offset that is left.
+/// Deletes records from one partition, and returns its new log start offset.
 async fn one(
     listener: &ListenerState,
     topic: Option<&TopicImage>,
@@ -79,5 +79,5 @@ async fn one(
     deleted.map_err(errors::overloaded)?.map_err(|found| errors::deletion(&found))
 }
 
-/// All that there is.
+/// The offset that means "up to the high watermark".
 const ALL: i64 = -1;

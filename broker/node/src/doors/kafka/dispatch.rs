@@ -1,4 +1,4 @@
-//! What is served, and by whom: the table of APIs.
+//! The table of supported Kafka APIs and their handlers.
 
 use super::call::{Call, Close, Decision, Later, Written};
 use super::listener::ListenerState;
@@ -13,27 +13,28 @@ use raftline_kafka::api_versions::ApiVersionsRequest;
 use raftline_kafka::messages::Body;
 use std::sync::Arc;
 
-/// What an API needs beside its handler.
+/// The properties of an API, apart from its handler.
 #[derive(Clone, Copy)]
 pub(super) struct Needs {
-    /// Kafka's name of it.
+    /// The API's name in Kafka.
     pub(super) name: &'static str,
     pub(super) work: Work,
     pub(super) overlap: Overlap,
 }
 
-/// How a request goes with those around it on its connection, and with the end of the connection.
+/// How a request is ordered with the others on its connection, and whether a disconnect cancels it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Overlap {
-    /// It begins when those before it have begun, and goes on while others begin.
+    /// Starts once earlier requests have started, and runs concurrently with later ones.
     Overlaps,
-    /// Alone. Nobody misses it once its client is gone.
+    /// Runs alone, and is cancelled if the client disconnects.
     EndsWithClient,
-    /// Alone. It changes several things, one after the other: none is left out since the client does not wait for the answer.
+    /// Runs alone, and finishes even if the client disconnects, because it makes several changes in sequence.
     RunsOut,
 }
 
-/// The future of [`handle`] is as large as the largest handler's, and is copied for each request. Only those that records pass stay in it.
+/// Boxes the futures of all handlers but Produce and Fetch. The future of [`handle`] is as large as its largest inline
+/// handler, and is copied for every request.
 macro_rules! placed {
     (Produce, $handling:expr) => {
         $handling
@@ -46,21 +47,22 @@ macro_rules! placed {
     };
 }
 
-/// A row for each API that [`Body`] knows: its handler, what work it makes, and what may go on beside it. Each handler is
-/// `async fn(&ListenerState, &Call, Request) -> impl Decision` (one whose answer outlives the call takes the `Arc`).
+/// Generates the dispatch code from one row per API in [`Body`]: its handler, its kind of work and its overlap. Each
+/// handler is `async fn(&ListenerState, &Call, Request) -> impl Decision`. A handler whose response outlives the call
+/// takes the `Arc`.
 macro_rules! apis {
     ($($api:ident: $handler:path, $work:ident, $overlap:ident;)+) => {
-        /// Everything that is advertised, and nothing else is let in.
+        /// The advertised APIs and versions. All others are rejected.
         pub(super) const SERVED: Served = Served::new(&[$(Api::$api.advised(),)+]);
 
-        /// What the API needs.
+        /// Returns the properties of an API.
         pub(super) const fn needs(api: Api) -> Needs {
             match api {
                 $(Api::$api => Needs { name: stringify!($api), work: Work::$work, overlap: Overlap::$overlap },)+
             }
         }
 
-        /// Decides a request.
+        /// Runs the handler for a request.
         pub(super) async fn handle(listener: &Arc<ListenerState>, call: &Call, body: Body) -> Result<Later, Close> {
             match body {
                 $(Body::$api(body) => placed!($api, $handler(listener, call, body)).await.later(call, &listener.broker.admission),)+
@@ -73,7 +75,7 @@ apis! {
     Produce: produce::submit, Produce, Overlaps;
     Fetch: fetch::fetch, Fetch, EndsWithClient;
     ListOffsets: offsets::list, Describe, EndsWithClient;
-    // It may make several topics.
+    // Metadata may auto-create several topics.
     Metadata: metadata::metadata, Describe, RunsOut;
     OffsetCommit: commits::commit, Groups, EndsWithClient;
     OffsetFetch: commits::fetch, Groups, EndsWithClient;
@@ -118,7 +120,7 @@ apis! {
     DescribeTopicPartitions: topic_pages::describe, Describe, EndsWithClient;
 }
 
-/// Answers ApiVersions.
+/// Handles ApiVersions.
 async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsRequest) -> Written {
     let error =
         request.check(&metadata::cluster_id(listener), metadata::node_id(listener.broker.identity.node()));
@@ -131,7 +133,7 @@ async fn versions(listener: &ListenerState, call: &Call, request: ApiVersionsReq
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_request_carries_a_small_future() {
+    fn request_future_is_at_most_4_kib() {
         fn bytes<A, B, C, F>(_: impl Fn(A, B, C) -> F) -> usize {
             size_of::<F>()
         }

@@ -1,4 +1,4 @@
-//! Leaders chosen by hand: a partition is led by its preferred replica again.
+//! ElectLeaders: moves a partition's leadership back to its preferred replica on request.
 
 use super::call::Call;
 use super::errors::{OK, Refusal};
@@ -16,16 +16,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-/// What is asked for: the replica that comes first.
+/// The election type that chooses the preferred replica.
 const PREFERRED: i8 = 0;
 
-/// Whoever is left, though it may lack records.
+/// The election type that chooses any live replica, even one that lacks records.
 const UNCLEAN: i8 = 1;
 
-/// How many partitions change their leaders at the same time.
+/// The most leadership transfers that one request runs concurrently.
 const AT_ONCE: usize = 32;
 
-/// Answers ElectLeaders, once the leaders lead. Of a request for all partitions, those that needed nothing are left out.
+/// Handles ElectLeaders, and responds once the new leaders have taken over. A request for all partitions omits those
+/// that needed no election.
 pub(super) async fn elect(
     listener: &Arc<ListenerState>,
     call: &Call,
@@ -78,7 +79,7 @@ pub(super) async fn elect(
     ElectLeadersResponse::default().with_error_code(OK).with_replica_election_results(results.collect())
 }
 
-/// Every partition there is.
+/// Returns every partition in the cluster.
 fn all(listener: &ListenerState) -> Vec<(TopicName, i32)> {
     let image = listener.broker.view.image();
     let partitions = image.topics.iter().flat_map(|topic| {
@@ -117,7 +118,7 @@ async fn elect_one(
         return refused(ErrorCode::PreferredLeaderNotAvailable, "the partition has no replicas");
     };
     if leader == Some(preferred) {
-        return refused(ErrorCode::ElectionNotNeeded, "the preferred replica leads");
+        return refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader");
     }
     match listener.broker.leadership.have_lead(partition.group, Some(preferred)).await {
         Ok(Some(_)) => Ok(()),
@@ -125,7 +126,9 @@ async fn elect_one(
             let late = format!("leadership transfer to broker {preferred} has started but not finished");
             refused(ErrorCode::PreferredLeaderNotAvailable, &late)
         }
-        Err(NotHandedOver::Leads(_)) => refused(ErrorCode::ElectionNotNeeded, "the preferred replica leads"),
+        Err(NotHandedOver::Leads(_)) => {
+            refused(ErrorCode::ElectionNotNeeded, "the preferred replica is already the leader")
+        }
         Err(why) => refused(ErrorCode::PreferredLeaderNotAvailable, &unavailable(preferred, &why)),
     }
 }

@@ -1,4 +1,4 @@
-//! What the shards and the coordinator refuse, in Kafka's codes.
+//! Maps the errors of the shards and the controller to Kafka error codes.
 
 use crate::services::cluster::{NoTopic, Reason, Refused};
 use crate::services::partitions::Busy;
@@ -6,19 +6,19 @@ use raftline_kafka::error::ErrorCode;
 use raftline_kafka::kafka_protocol::protocol::StrBytes;
 use raftline_shard::types::{DeleteError, FetchError, ProduceError};
 
-/// The code of no error.
+/// The error code that means success.
 pub(super) const OK: i16 = ErrorCode::None.code();
 
-/// What a client is told instead of an answer, with its text for people.
+/// A Kafka error code and its message.
 pub(super) type Refusal = (ErrorCode, String);
 
-/// What clients with a transactional id are told.
+/// The error message for clients that have a transactional id.
 pub(super) const NO_TRANSACTIONS: &str = "transactions are not served yet: produce without transactional.id";
 
-/// The code for a refused produce. Each may be tried again by the client but for those about the batch itself.
+/// Returns the code for a failed produce. All codes are retriable, except those that concern the batch itself.
 pub(super) fn produce(found: &ProduceError) -> ErrorCode {
     match found {
-        // With an idempotent producer both are safe to repeat; that of an unknown outcome has no code of its own.
+        // Kafka has no code for an unknown outcome. An idempotent producer can safely retry all of these.
         ProduceError::UnknownGroup
         | ProduceError::NotLeader { .. }
         | ProduceError::LeadershipLost { .. }
@@ -32,7 +32,7 @@ pub(super) fn produce(found: &ProduceError) -> ErrorCode {
     }
 }
 
-/// The code for a refused fetch: of the closed set that its clients know.
+/// Returns the code for a failed fetch. It must be one of the few that consumers accept in a Fetch response.
 pub(super) fn fetch(found: &FetchError) -> ErrorCode {
     match found {
         FetchError::UnknownGroup | FetchError::NotLeader { .. } => ErrorCode::NotLeaderOrFollower,
@@ -44,12 +44,13 @@ pub(super) fn fetch(found: &FetchError) -> ErrorCode {
     }
 }
 
-/// The code for a question that the shard had no room for: nothing was done, and every client asks again.
+/// Returns the code for a request that the shard was too busy to accept. The request had no effect, and every client
+/// retries after this code.
 pub(super) fn overloaded(_: Busy) -> ErrorCode {
     ErrorCode::NotLeaderOrFollower
 }
 
-/// The code for records that were not deleted. Each may be asked for again but for those about the request itself.
+/// Returns the code for a failed DeleteRecords. All codes are retriable, except those that concern the request itself.
 pub(super) fn deletion(found: &DeleteError) -> ErrorCode {
     match found {
         DeleteError::UnknownGroup
@@ -63,7 +64,7 @@ pub(super) fn deletion(found: &DeleteError) -> ErrorCode {
     }
 }
 
-/// The code for what the cluster did not decide as it was asked.
+/// Returns the code for a controller command that failed.
 pub(super) const fn undecided(found: Reason) -> ErrorCode {
     match found {
         Reason::NotLeader | Reason::Busy => ErrorCode::NotController,
@@ -85,12 +86,12 @@ pub(super) const fn undecided(found: Reason) -> ErrorCode {
     }
 }
 
-/// The same with its text.
+/// Converts a controller error to a code and a message.
 pub(super) fn refused(found: Refused) -> Refusal {
     (undecided(found.reason), found.text)
 }
 
-/// The code and the message of a result.
+/// Converts a result to the error code and message of a response.
 pub(super) fn outcome(done: Result<(), Refusal>) -> (i16, Option<StrBytes>) {
     match done {
         Ok(()) => (OK, None),
@@ -102,7 +103,7 @@ pub(super) fn invalid(why: impl Into<String>) -> Refusal {
     (ErrorCode::InvalidRequest, why.into())
 }
 
-/// The same of partitions whose replicas a client has places for: what is wrong with them has a code of its own.
+/// Like `refused`, for a request that may assign replicas. An invalid assignment has its own error code.
 pub(super) fn placement(found: Refused, has_places: bool) -> Refusal {
     match found.reason {
         Reason::InvalidRequest if has_places => (ErrorCode::InvalidReplicaAssignment, found.text),
@@ -110,7 +111,7 @@ pub(super) fn placement(found: Refused, has_places: bool) -> Refusal {
     }
 }
 
-/// Why there is no topic to tell of; a client asks again where there may be one.
+/// Converts a failed topic lookup. The code is retriable if the topic may exist.
 pub(super) fn no_topic(why: NoTopic) -> Refusal {
     match why {
         NoTopic::Unknown => (
@@ -136,7 +137,7 @@ mod tests {
     use raftline_proto::ids::{Offset, Term};
 
     #[test]
-    fn no_refused_produce_is_an_unknown_error() {
+    fn produce_errors_map_to_specific_codes() {
         let refusals = [
             (ProduceError::UnknownGroup, 6),
             (ProduceError::NotLeader { leader: None, term: Term(1) }, 6),
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_fetch_has_a_code_that_consumers_know() {
+    fn fetch_errors_map_to_codes_that_consumers_accept() {
         let out_of_range = FetchError::OffsetOutOfRange {
             asked: Offset(9),
             start_offset: Offset(0),

@@ -1,4 +1,4 @@
-//! Fetch: what is there, or a wait until there is enough of it over all partitions.
+//! Fetch: returns the available records, or waits until all partitions together have enough.
 
 use super::call::{Call, Close, ResponseFrames, Written};
 use super::listener::ListenerState;
@@ -22,7 +22,7 @@ use raftline_shard::types::FetchError;
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// Answers Fetch.
+/// Handles Fetch.
 pub(super) async fn fetch(listener: &ListenerState, call: &Call, request: FetchRequest) -> Written {
     Written::now(decide(listener, call, request).await)
 }
@@ -48,7 +48,7 @@ async fn decide(
         .min(limits::KAFKA_FETCH_BYTES_MAX)
         .min(listener.broker.admission.fetch_bytes_max(&call.context));
     let (topics, mut reads) = reads(listener, call, partitions, bytes_max, &rack_id);
-    // Whoever is refused a partition is to hear of it at once.
+    // If any partition has an error, respond at once.
     let waits = !wait.is_zero() && reads.iter().all(|read| read.fetch.is_ok());
     let deadline = waits.then(|| listener.broker.clock.after(wait));
     let mut fetches: Vec<_> = reads.iter_mut().filter_map(|read| read.fetch.as_mut().ok()).collect();
@@ -73,7 +73,8 @@ async fn decide(
     Ok(encode(listener, call, told))
 }
 
-/// Whom to ask about each partition, and under which name its topic was asked for.
+/// Prepares the read of each partition. Also returns the name or id by which the request identified each partition's
+/// topic.
 fn reads(
     listener: &ListenerState,
     call: &Call,
@@ -97,7 +98,8 @@ fn reads(
     reads.unzip()
 }
 
-/// Asked at each fetch, also of a session: a right may have been taken away since.
+/// Looks up a topic and checks the `Read` permission. Runs on every fetch, even within a session, because a permission
+/// can be revoked.
 fn readable<'a>(
     listener: &ListenerState,
     call: &Call,
@@ -118,7 +120,7 @@ fn readable<'a>(
     Ok(found.ok_or_else(|| listener.missing_partition(ErrorCode::UnknownTopicOrPartition))?)
 }
 
-/// The whole answer, its partitions by topic.
+/// Charges the response to the fetch quota and encodes it, with the partitions grouped by topic.
 fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> ResponseFrames {
     let SessionAnswer { error, session_id, partitions } = told;
     if error != ErrorCode::None || partitions.iter().any(|found| found.answer.error != ErrorCode::None) {
@@ -154,11 +156,11 @@ fn encode(listener: &ListenerState, call: &Call, told: SessionAnswer) -> Respons
     answer.encode(call.version(), call.correlation_id)
 }
 
-/// One partition's part.
+/// The read of one partition within a fetch.
 struct PartitionRead {
     wanted: FetchPartition,
     record: Option<PartitionRecord>,
-    /// Or why it is not read.
+    /// The fetch, or the error that prevents it.
     fetch: Result<PartitionFetch, ErrorCode>,
 }
 
@@ -211,7 +213,7 @@ impl PartitionRead {
             }
             match fetch.found {
                 Some(found) => found.map_err(|found| errors::fetch(&found)),
-                // The broker is stopping: another will lead.
+                // The broker is stopping, and another broker will take over.
                 None => Err(ErrorCode::NotLeaderOrFollower),
             }
         });
@@ -225,7 +227,7 @@ impl PartitionRead {
                 records: found.batches,
                 ..FetchPartitionAnswer::of_error(index, ErrorCode::None)
             },
-            // Whoever leads is told with it (KIP-951).
+            // Include the current leader in the response (KIP-951).
             Err(error @ (ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)) => {
                 let current_leader =
                     self.record.as_ref().and_then(|record| metadata::leader_hint(listener, record));

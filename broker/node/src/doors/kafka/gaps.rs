@@ -1,20 +1,22 @@
-//! Gaps in a producer's sequence that this broker has made itself.
+//! Hides gaps in a producer's sequence that this broker caused itself.
 //!
-//! A batch is refused for the moment, as in a hand-over, and those behind it on the connection are out of order. Told so, librdkafka begins a
-//! new epoch, and sends all that is unacknowledged under new numbers, for all its partitions: what was committed of that is there twice.
-//! So they are refused as the first one was.
+//! When a batch fails with a transient error, for example during a leadership transfer, the batches pipelined behind it
+//! are out of order. On `OUT_OF_ORDER_SEQUENCE_NUMBER`, librdkafka starts a new epoch and resends every unacknowledged
+//! batch, for all partitions, with new sequence numbers. That duplicates any of them that had committed. So the
+//! pipelined batches get the same error as the first one.
 
 use raftline_kafka::error::ErrorCode;
 use raftline_proto::ids::TopicId;
 use raftline_shard::limits::{BATCHES_REMEMBERED, CLUSTER_PARTITIONS_MAX};
 use std::collections::HashMap;
 
-/// The partitions whose last batch on one connection was refused for the moment: why, and how many more may have been on their way.
+/// The partitions whose last batch on one connection failed with a transient error. Each maps to that error and the
+/// number of batches that may still be pipelined behind it.
 #[derive(Debug, Default)]
 pub(super) struct OwnGaps(HashMap<(TopicId, i32), (ErrorCode, usize)>);
 
 impl OwnGaps {
-    /// What the client is told in the place of `error`. To be asked for each answer, in their order.
+    /// Returns the error to report in place of `error`. Must be called for every produce result, in order.
     pub(super) fn told(&mut self, partition: (TopicId, i32), error: ErrorCode) -> ErrorCode {
         let (told, behind) = match (error, self.0.remove(&partition)) {
             (ErrorCode::OutOfOrderSequenceNumber, Some((first, behind @ 1..))) => (first, behind - 1),
@@ -41,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batches_behind_a_refused_one_share_its_refusal_and_other_gaps_are_told() {
+    fn pipelined_batches_share_a_transient_error_and_real_gaps_are_reported() {
         let (mut gaps, partition, gap) =
             (OwnGaps::default(), (TopicId(1), 0), ErrorCode::OutOfOrderSequenceNumber);
         for refusal in PASSING {
@@ -50,10 +52,10 @@ mod tests {
             for _ in 0..BATCHES_REMEMBERED {
                 assert_eq!(gaps.told(partition, gap), refusal);
             }
-            assert_eq!(gaps.told(partition, gap), gap, "no producer has so many on their way");
+            assert_eq!(gaps.told(partition, gap), gap, "no producer pipelines this many batches");
             gaps.told(partition, refusal);
             gaps.told(partition, ErrorCode::None);
-            assert_eq!(gaps.told(partition, gap), gap, "after the retry was taken");
+            assert_eq!(gaps.told(partition, gap), gap, "after the retry succeeded");
         }
     }
 }

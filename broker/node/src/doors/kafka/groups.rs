@@ -1,4 +1,5 @@
-//! Consumer groups: who coordinates them, and their members in the classic protocol.
+//! Consumer groups: finding the coordinator, the classic membership protocol, and listing, describing and deleting
+//! groups.
 
 use super::call::Call;
 use super::errors::{NO_TRANSACTIONS, OK};
@@ -29,7 +30,7 @@ use raftline_machines::consumer_groups::types::{
 use raftline_proto::access::{Operation, Resource};
 use raftline_shard::coordinator::internal;
 
-/// Tells the operator which client wants what there is not: the client itself may say no more than a number.
+/// Logs which client attempted a transaction, because the client itself may show only an error code.
 pub(super) fn warn_of_transactions(listener: &ListenerState, call: &Call) {
     let client = &*call.context.client_id;
     if listener.transactional.admit(client, listener.broker.clock.monotonic()) {
@@ -37,7 +38,7 @@ pub(super) fn warn_of_transactions(listener: &ListenerState, call: &Call) {
     }
 }
 
-/// Answers FindCoordinator. The internal topic is made when the first one asks.
+/// Handles FindCoordinator. The first request creates the internal offsets topic.
 pub(super) async fn find(
     listener: &ListenerState,
     call: &Call,
@@ -49,7 +50,8 @@ pub(super) async fn find(
     for key in keys {
         let found = match request.key_type {
             GROUPS => group_coordinator(listener, call, &key).await,
-            // Not served yet. The code is final for every client, as that of InitProducerId, and says nothing of rights.
+            // Transactions are not supported. As in InitProducerId, the code is fatal for every client and does not
+            // suggest an ACL problem.
             TRANSACTIONS => {
                 warn_of_transactions(listener, call);
                 listener
@@ -104,13 +106,18 @@ async fn group_coordinator(
     {
         return Err((ErrorCode::CoordinatorNotAvailable, refused.text));
     }
-    let unavailable = || (ErrorCode::CoordinatorNotAvailable, "no coordinator at the moment".to_owned());
+    let unavailable = || {
+        (
+            ErrorCode::CoordinatorNotAvailable,
+            "the group has no coordinator at the moment: try again".to_owned(),
+        )
+    };
     let partition = listener.groups.partition_of(group).ok_or_else(unavailable)?;
     let leader = metadata::leader(listener, &partition).id;
     metadata::endpoints(listener).find(|endpoint| endpoint.id == leader).ok_or_else(unavailable)
 }
 
-/// Answers JoinGroup, once the generation has all of its members.
+/// Handles JoinGroup. Responds once all members of the generation have joined.
 pub(super) async fn join(
     listener: &ListenerState,
     call: &Call,
@@ -172,7 +179,7 @@ fn has_joined(response: JoinGroupResponse, version: i16, joined: Joined) -> Join
         .with_members(members.collect())
 }
 
-/// Answers SyncGroup, once the leader's assignment is committed.
+/// Handles SyncGroup. Responds once the group leader's assignment is committed.
 pub(super) async fn sync(
     listener: &ListenerState,
     call: &Call,
@@ -201,7 +208,7 @@ pub(super) async fn sync(
     }
 }
 
-/// Answers Heartbeat.
+/// Handles Heartbeat.
 pub(super) async fn heartbeat(
     listener: &ListenerState,
     _: &Call,
@@ -218,7 +225,7 @@ pub(super) async fn heartbeat(
     HeartbeatResponse::default().with_error_code(done(answer))
 }
 
-/// Answers LeaveGroup.
+/// Handles LeaveGroup.
 pub(super) async fn leave(
     listener: &ListenerState,
     call: &Call,
@@ -256,7 +263,7 @@ pub(super) async fn leave(
     }
 }
 
-/// Answers DescribeGroups.
+/// Handles DescribeGroups.
 pub(super) async fn describe(
     listener: &ListenerState,
     call: &Call,
@@ -278,7 +285,7 @@ pub(super) async fn describe(
         groups.push(match listener.groups.ask(asked).await {
             Ok(GroupResponse::Described(found)) => described_group(described, found),
             Ok(other) => described.with_error_code(unexpected(&other)),
-            // Before version 6 a group that is not there is a dead one.
+            // Before version 6, a group that does not exist is reported as `Dead`, without an error.
             Err(GroupError::GroupIdNotFound) if version < 6 => described.with_group_state(text("Dead")),
             Err(error) => {
                 let described = described.with_error_code(error.code()).with_group_state(text("Dead"));
@@ -310,7 +317,7 @@ fn described_group(described: DescribedGroup, found: ClassicDescription) -> Desc
         .with_members(members.collect())
 }
 
-/// Answers ListGroups: those that this broker coordinates.
+/// Handles ListGroups, for the groups that this broker coordinates.
 pub(super) async fn list(
     listener: &ListenerState,
     call: &Call,
@@ -343,7 +350,7 @@ pub(super) async fn list(
     ListGroupsResponse::default().with_groups(groups.collect())
 }
 
-/// Answers DeleteGroups.
+/// Handles DeleteGroups.
 pub(super) async fn delete(
     listener: &ListenerState,
     call: &Call,
@@ -369,7 +376,7 @@ pub(super) async fn ask_audited(
     audit::recorded(|| change, listener.groups.ask(asked), changes::outcome).await
 }
 
-/// The code of an answer that says nothing more.
+/// Returns the error code of a response that has no other content.
 fn done(answer: Result<GroupResponse, GroupError>) -> i16 {
     match answer {
         Ok(GroupResponse::Done) => OK,
@@ -378,9 +385,9 @@ fn done(answer: Result<GroupResponse, GroupError>) -> i16 {
     }
 }
 
-/// An answer to another question: a bug of the coordinator, which the client can only try again.
+/// Logs a response of the wrong type, which is a bug in the coordinator, and returns a retriable code.
 pub(super) fn unexpected(found: &GroupResponse) -> i16 {
-    tracing::error!(?found, "a group's coordinator gave an answer that was not expected");
+    tracing::error!(?found, "a group coordinator returned a response of an unexpected type");
     ErrorCode::CoordinatorNotAvailable.code()
 }
 
@@ -388,9 +395,9 @@ pub(super) fn owned(text: Option<&StrBytes>) -> Option<String> {
     text.map(ToString::to_string)
 }
 
-/// The kind of coordinator that groups have.
+/// FindCoordinator's key type for consumer groups.
 const GROUPS: i8 = 0;
-/// The kind that transactions would have.
+/// FindCoordinator's key type for transactions.
 const TRANSACTIONS: i8 = 1;
 const BATCHED_FROM: i16 = 4;
 const LEAVING_MANY_FROM: i16 = 3;

@@ -1,4 +1,4 @@
-//! What handlers know of the listener that a request came by.
+//! The state of a Kafka listener that request handlers use.
 
 use super::sessions::Sessions;
 use crate::doors::wrong_door::Signposts;
@@ -12,26 +12,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 use tokio_util::sync::CancellationToken;
 
-/// What all Kafka connections of one listener share; all but the first two fields are the broker's.
+/// The state shared by all connections of one listener. Apart from `name`, `security` and `registered`, it is also
+/// shared between listeners.
 pub(crate) struct ListenerState {
-    /// The listener's name: clients are told of the brokers' addresses of the same name.
+    /// The listener's name. Its clients are given each broker's address for the listener of the same name.
     pub(super) name: Arc<str>,
     pub(super) security: ListenerSecurity,
-    /// Where the broker's listeners are bound, as Kafka writes it: `NAME://HOST:PORT,…`.
+    /// The addresses that the broker's listeners are bound to, in Kafka's format: `NAME://HOST:PORT,…`.
     pub(super) bound: Arc<str>,
-    /// Whether the cluster knows this broker's listener since it was started, and it the cluster.
+    /// True once this broker has seen its own listener in the cluster's metadata.
     pub(super) registered: AtomicBool,
     pub(super) broker: Arc<Broker>,
     pub(super) groups: Arc<GroupCoordinators>,
-    /// What consumers fetch again and again.
+    /// The cache of fetch sessions.
     pub(super) sessions: Arc<Sessions>,
-    /// How many connections there were.
+    /// The number of connections accepted so far, which provides connection ids.
     pub(super) connections: Arc<AtomicU64>,
-    /// For lines that clients cause.
+    /// Rate limit for log lines that clients can trigger.
     pub(super) closes: Arc<LogLimit>,
-    /// For those about clients that want transactions: they try again and again.
+    /// Limits the warnings about transactional clients to one per client and interval, because such clients retry
+    /// endlessly.
     pub(super) transactional: Arc<OnceEach>,
-    /// For those that came to the wrong door.
+    /// Explanations for clients that speak another listener's protocol.
     pub(super) signposts: Arc<Signposts>,
     pub(super) stop: CancellationToken,
 }
@@ -49,7 +51,7 @@ impl ListenerState {
     }
 }
 
-/// A text of ours, for an answer.
+/// Converts a string for use in a response.
 pub(super) fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: what this broker's replicas take on its disk. There is one directory.
+//! DescribeLogDirs: the disk usage of this broker's replicas. A broker has exactly one log directory.
 
 use super::call::Call;
 use super::errors::OK;
@@ -14,7 +14,7 @@ use raftline_shard::image::TopicImage;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Answers DescribeLogDirs. A topic or partition without a replica here is left out, as in Kafka.
+/// Handles DescribeLogDirs. As in Kafka, partitions without a replica on this broker are omitted.
 pub(super) async fn describe(
     listener: &ListenerState,
     _: &Call,
@@ -51,7 +51,7 @@ pub(super) async fn describe(
     DescribeLogDirsResponse::default().with_error_code(OK).with_results(vec![result])
 }
 
-/// The topics and partitions that are asked for, each once; null are all.
+/// Returns the requested topics and partitions, without duplicates. A null list means all.
 fn asked(listener: &ListenerState, request: DescribeLogDirsRequest) -> Vec<(Arc<TopicImage>, BTreeSet<i32>)> {
     match request.topics {
         Some(topics) => {
@@ -74,14 +74,14 @@ fn asked(listener: &ListenerState, request: DescribeLogDirsRequest) -> Vec<(Arc<
     }
 }
 
-/// `None` for a replica that is not open.
+/// Describes one replica. Returns `None` if it is not open.
 async fn describe_partition(
     listener: &ListenerState,
     group: GroupId,
     index: i32,
 ) -> Option<DescribeLogDirsPartition> {
     let (description, log_bytes) = listener.broker.replicas.describe_with_size(group).await?;
-    // As in Kafka: how far the replica is behind what it knows to be committed.
+    // As in Kafka, the lag is measured against the high watermark that the replica knows.
     let lag = description.high_watermark.0.saturating_sub(description.end_offset.0);
     let partition = DescribeLogDirsPartition::default()
         .with_partition_index(index)

@@ -1,4 +1,4 @@
-//! Where everything is: Metadata and DescribeCluster.
+//! Metadata and DescribeCluster, and the lookups of leaders and endpoints that other handlers share.
 
 use super::call::Call;
 use super::errors;
@@ -27,8 +27,8 @@ use raftline_shard::image::{MetadataImage, TopicImage};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Waits until this broker is known to its cluster, but not longer than a while: a client that is told of no broker at
-/// all has nobody to go on with.
+/// Waits, up to `REGISTRATION_WAIT`, until this broker is registered in the cluster. A client that receives an empty
+/// broker list cannot continue.
 pub(super) async fn registered(listener: &ListenerState) {
     if listener.registered.load(Ordering::Relaxed) {
         return;
@@ -42,7 +42,7 @@ pub(super) async fn registered(listener: &ListenerState) {
     }
 }
 
-/// Answers Metadata. Topics that are named and missing are made first, where broker and client want that.
+/// Handles Metadata. Requested topics that do not exist are created first, if both the broker and the client allow it.
 pub(super) async fn metadata(
     listener: &ListenerState,
     call: &Call,
@@ -53,7 +53,7 @@ pub(super) async fn metadata(
     let (of_cluster, of_topics) =
         (request.include_cluster_authorized_operations, request.include_topic_authorized_operations);
     let mut topics = match request.topics {
-        // Version 0 has no null: an empty list means all.
+        // Version 0 has no null list, so an empty list means all topics.
         Some(topics) if !(topics.is_empty() && version == 0) => {
             let image = broker.view.image();
             let known: Vec<_> = topics.iter().filter_map(|wanted| named(&image, wanted)).collect();
@@ -80,7 +80,7 @@ pub(super) async fn metadata(
             .with_rack(endpoint.rack)
     });
     if of_topics {
-        // Of missing ones, too, as Kafka does: kafka-python 2 cannot read "not known" there.
+        // Set this for missing topics too, as Kafka does, because kafka-python 2 cannot parse the "unknown" value.
         for topic in &mut topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());
             topic.topic_authorized_operations =
@@ -98,14 +98,14 @@ pub(super) async fn metadata(
         .with_topics(topics)
 }
 
-/// Answers DescribeCluster.
+/// Handles DescribeCluster.
 pub(super) async fn describe_cluster(
     listener: &ListenerState,
     call: &Call,
     request: DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     let answer = DescribeClusterResponse::default().with_endpoint_type(request.endpoint_type);
-    // 1 are brokers; 2 would be controllers of their own, which there are not.
+    // Type 1 is brokers. Type 2 is dedicated controllers, which Raftline does not have.
     if request.endpoint_type != 1 {
         return answer.with_error_code(ErrorCode::UnsupportedEndpointType.code()).with_error_message(Some(
             text("every broker is also a controller: request broker endpoints instead"),
@@ -132,7 +132,8 @@ pub(super) async fn describe_cluster(
         .with_brokers(brokers.collect())
 }
 
-/// None is told to who may not describe the cluster, as by Kafka.
+/// Returns the client's authorised operations on the cluster. As in Kafka, a client that may not describe the cluster
+/// gets none.
 fn cluster_operations(listener: &ListenerState, call: &Call) -> i32 {
     let (broker, client) = (&listener.broker, &call.context);
     if broker.admission.may(client, Operation::Describe, Resource::CLUSTER) {
@@ -151,7 +152,7 @@ async fn one(
     let version = call.version();
     let Some(name) = wanted.name else {
         if version < LOOKUP_BY_ID_FROM {
-            // Nor is there a null name to answer with.
+            // These versions do not allow a null name in the response either.
             return refused(Some(TopicName(text(""))), ErrorCode::InvalidRequest);
         }
         let id = TopicId(wanted.topic_id.as_u128());
@@ -181,9 +182,8 @@ async fn one(
     }
 }
 
-/// The topic that is asked for by its name or its id, if there is one here. A topic that has just been made gets its leaders
-/// in a moment, and is waited for: some clients (rskafka) never ask again about a partition that had none when they first
-/// asked.
+/// Looks up a requested topic by name or id. The caller waits for a new topic's first leaders, because some clients
+/// (rskafka) never ask again about a partition that had no leader at first.
 fn named(image: &MetadataImage, wanted: &MetadataRequestTopic) -> Option<Arc<TopicImage>> {
     let found = match &wanted.name {
         Some(name) => image.topics.named(name),
@@ -204,7 +204,7 @@ fn describe(listener: &ListenerState, version: i16, topic: &TopicImage) -> Metad
         if told.leader_id.0 < 0 || found.contains(&told.leader_id.0) {
             return told;
         }
-        // Its leader cannot be reached by this listener: as Kafka says it.
+        // The leader has no listener of this name. Use the same codes as Kafka.
         let error = if version >= LISTENER_NOT_FOUND_FROM {
             ErrorCode::ListenerNotFound
         } else {
@@ -231,7 +231,7 @@ pub(super) fn partition(
     let leading = record.replicas.iter().copied().find(leads);
     let Replicas { mut in_sync, offline } = outlook.replicas(&listener.broker.view, record, leading);
     if outlook.is_led_out_of_reach(&record.replicas) {
-        // Those on this side follow nobody.
+        // The leader is unreachable from here, so the reachable replicas cannot be in sync with it.
         in_sync.retain(leads);
     }
     let all: Vec<NodeId> = record.replicas.iter().copied().chain(record.awaited()).collect();
@@ -247,12 +247,12 @@ pub(super) fn partition(
         .with_offline_replicas(ids(&offline))
 }
 
-/// The topic of this name, if there is one here.
+/// Looks up a topic by name in this broker's metadata.
 pub(super) fn topic(listener: &ListenerState, name: &str) -> Option<Arc<TopicImage>> {
     listener.broker.cluster.topic(name)
 }
 
-/// A partition that may be asked here.
+/// Returns a partition's record, or an error if this broker has no replica of it.
 pub(super) fn here<'a>(
     listener: &ListenerState,
     topic: Option<&'a TopicImage>,
@@ -265,7 +265,7 @@ pub(super) fn here<'a>(
     })
 }
 
-/// Compares the leader epoch that a client knows with ours.
+/// Checks the client's leader epoch against this broker's.
 pub(super) fn check_epoch(
     listener: &ListenerState,
     record: &PartitionRecord,
@@ -278,8 +278,8 @@ pub(super) fn check_epoch(
     })
 }
 
-/// Who leads a partition, as far as this broker knows; node -1 for nobody, or for one that clients are not told of. The
-/// epoch never goes back.
+/// Returns a partition's leader as far as this broker knows. The id is -1 if there is no leader, or if the leader is
+/// not advertised to clients. The epoch never decreases.
 pub(super) fn leader(listener: &ListenerState, record: &PartitionRecord) -> Leader {
     leader_by(listener, &listener.broker.liveness.outlook(), record)
 }
@@ -293,19 +293,19 @@ pub(super) fn leader_hint(listener: &ListenerState, record: &PartitionRecord) ->
 
 fn leader_by(listener: &ListenerState, outlook: &Outlook, record: &PartitionRecord) -> Leader {
     let (leader, term) = listener.broker.liveness.leader_told(outlook, record);
-    // Epoch 0 is before any leader: a client that knows a later one keeps what it knows. An epoch of -1 would have it forget
-    // that (Java's `Metadata.updateLatestMetadata`).
+    // Epoch 0 precedes every leader, so a client that knows a later epoch keeps it. An epoch of -1 would make the
+    // client forget it (Java's `Metadata.updateLatestMetadata`).
     Leader { id: leader.map_or(-1, node_id), epoch: epoch(term) }
 }
 
-/// Every broker that has a listener of this name and is not fenced: all that clients are to know.
+/// Returns the endpoints to advertise: every unfenced broker that has a listener of this name.
 pub(super) fn endpoints(listener: &ListenerState) -> impl Iterator<Item = NodeEndpoint> {
     let outlook = listener.broker.liveness.outlook();
     let all = registered_endpoints(listener);
     all.filter(move |(node, _)| outlook.tells(*node)).map(|(_, endpoint)| endpoint)
 }
 
-/// Every broker that has a listener of this name, down or not.
+/// Returns every broker that has a listener of this name, even if it is down.
 fn registered_endpoints(listener: &ListenerState) -> impl Iterator<Item = (NodeId, NodeEndpoint)> + use<> {
     let image = listener.broker.view.image();
     let endpoints: Vec<(NodeId, NodeEndpoint)> = image
@@ -325,7 +325,8 @@ fn registered_endpoints(listener: &ListenerState) -> impl Iterator<Item = (NodeI
     endpoints.into_iter()
 }
 
-/// Any broker serves admin requests, for it passes them on: this one does as well as another.
+/// Returns the controller id to report: the controller if it is advertised, and otherwise this broker. Any broker will
+/// do, because each forwards admin requests.
 fn controller(listener: &ListenerState) -> i32 {
     let known = listener.broker.view.leader(GroupId::COORDINATOR).and_then(|group| group.leader);
     node_id(
@@ -339,29 +340,29 @@ pub(super) fn cluster_id(listener: &ListenerState) -> String {
     listener.broker.view.image().cluster.as_ref().map(|(id, _)| id.to_string()).unwrap_or_default()
 }
 
-/// A term as a leader epoch. Terms of more than 31 bits do not come about: that would be an election a second for
-/// seventy years.
+/// Converts a term to a leader epoch. Terms fit in 31 bits in practice: exceeding that would take one election per
+/// second for seventy years.
 pub(super) fn epoch(term: Term) -> i32 {
     i32::try_from(term.0).unwrap_or(i32::MAX)
 }
 
-/// The node of that number; one that no node can have stands for one that is not there.
+/// Converts a Kafka broker id. A negative id becomes one that no broker has.
 pub(super) fn node(broker: &BrokerId) -> NodeId {
     NodeId(u32::try_from(broker.0).unwrap_or(u32::MAX))
 }
 
-/// A node's number on the wire.
+/// Converts a node id to a Kafka broker id.
 pub(super) fn node_id(node: NodeId) -> i32 {
     i32::try_from(node.0).unwrap_or(i32::MAX)
 }
 
-/// A topic's id on the wire.
+/// Converts a topic id to Kafka's UUID.
 pub(super) fn uuid(id: TopicId) -> Uuid {
     Uuid::from_u128(id.0)
 }
 
-/// The first version whose clients know the error.
+/// The first Metadata version whose clients know `LISTENER_NOT_FOUND`.
 const LISTENER_NOT_FOUND_FROM: i16 = 6;
 
-/// The first version in which a topic may be asked for by its id alone.
+/// The first Metadata version that can request a topic by id alone.
 const LOOKUP_BY_ID_FROM: i16 = 12;

@@ -1,5 +1,5 @@
-//! Where a partition begins and ends, what it held when, and where each leader's part of it ends: ListOffsets and
-//! OffsetForLeaderEpoch.
+//! ListOffsets (a partition's start, end, or offset at a timestamp) and OffsetForLeaderEpoch (the offset at which each
+//! leader's epoch ends).
 
 use super::call::Call;
 use super::errors::{self, OK};
@@ -24,7 +24,7 @@ use raftline_proto::time::Timestamp;
 use raftline_shard::image::TopicImage;
 use raftline_shard::types::{FetchError, OffsetQuery};
 
-/// Answers ListOffsets.
+/// Handles ListOffsets.
 pub(super) async fn list(
     listener: &ListenerState,
     call: &Call,
@@ -56,8 +56,8 @@ pub(super) async fn list(
     ListOffsetsResponse::default().with_topics(topics)
 }
 
-/// Answers OffsetForLeaderEpoch: where the log of an earlier leader ends, so that a consumer that was served by it
-/// notices records that are gone (KIP-320).
+/// Handles OffsetForLeaderEpoch. It returns the end offset of an earlier leader's epoch, so that a consumer that read
+/// from that leader can detect truncation (KIP-320).
 pub(super) async fn of_leader_epochs(
     listener: &ListenerState,
     call: &Call,
@@ -97,9 +97,9 @@ async fn end_of_epoch(
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     match found.map_err(errors::overloaded)? {
         Ok(TermEnd::At(term, end)) => Ok(Some((metadata::epoch(term), end))),
-        // The reader has to begin where the log does.
+        // The epoch ended before the log's start, so the consumer must continue from there.
         Ok(TermEnd::Before(start)) => Ok(Some((wanted.leader_epoch, start))),
-        // Nobody can have been told of it: this leader is sure that it is the latest.
+        // This leader has confirmed that its term is the latest, so the requested epoch does not exist.
         Err(FetchError::UnknownTerm { .. }) => Ok(None),
         Err(found) => Err(errors::fetch(&found)),
     }
@@ -109,7 +109,7 @@ fn wire(offset: Offset) -> i64 {
     i64::try_from(offset.0).unwrap_or(i64::MAX)
 }
 
-/// An error as clients of this version know it (KIP-207): one asks again after either.
+/// Replaces `OFFSET_NOT_AVAILABLE` for versions that do not know it (KIP-207). Clients retry after either code.
 fn known(version: i16, error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::OffsetNotAvailable if version < NOT_AVAILABLE_FROM => ErrorCode::LeaderNotAvailable,
@@ -117,7 +117,7 @@ fn known(version: i16, error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// An offset, where there is one.
+/// The result of an offset query for one partition.
 struct OffsetFound {
     offset: Option<Offset>,
     timestamp: Option<Timestamp>,
@@ -137,10 +137,10 @@ async fn one(
     metadata::check_epoch(listener, record, Some(wanted.current_leader_epoch))?;
     let query = match wanted.timestamp {
         LATEST => OffsetQuery::Latest,
-        // Everything there is lies on the brokers' own disks.
+        // There is no tiered storage, so the earliest local offset is the earliest offset.
         EARLIEST | EARLIEST_LOCAL => OffsetQuery::Earliest,
         MAX_TIMESTAMP => OffsetQuery::MaxTimestamp,
-        // Nothing lies elsewhere.
+        // No records are tiered.
         LATEST_TIERED => return Ok(OffsetFound { offset: None, timestamp: None, epoch: -1 }),
         time if time >= 0 => OffsetQuery::AtOrAfter(Timestamp(time)),
         _ => return Err(ErrorCode::UnsupportedVersion),
@@ -159,7 +159,7 @@ async fn one(
     })
 }
 
-/// The first version that has that special time.
+/// Returns the first version that supports a special timestamp value.
 const fn known_from(timestamp: i64) -> i16 {
     match timestamp {
         MAX_TIMESTAMP => 7,
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_are_told_to_ask_again_in_a_code_that_they_know() {
+    fn offset_not_available_is_replaced_for_old_versions() {
         for version in 1..=10 {
             let expected =
                 if version < 5 { ErrorCode::LeaderNotAvailable } else { ErrorCode::OffsetNotAvailable };

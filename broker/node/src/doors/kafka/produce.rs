@@ -1,4 +1,4 @@
-//! Produce: appended in the order of arrival, answered when every partition has answered.
+//! Produce: batches are appended in order of arrival, and the response is sent once every partition has a result.
 
 use super::call::{Call, Close, ResponseFrames, Written};
 use super::errors::{self, NO_TRANSACTIONS};
@@ -32,7 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// Answers Produce. Every batch is handed to its shard, in order, when this returns; what is returned waits for the answers.
+/// Handles Produce. On return, every batch has been submitted to its shard, in order. The returned future waits for the
+/// results.
 pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: ProduceRequest) -> Written {
     let (version, correlation_id, acks) = (call.version(), call.correlation_id, request.acks);
     let throttle_ms = call.throttle_ms();
@@ -58,7 +59,7 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let image = find(listener, version, &topic.name, TopicId(topic.id.as_u128()));
-        // A name is judged whether or not there is such a topic; an unknown id tells of none.
+        // A name is authorised whether or not the topic exists. An unknown id has no name to authorise.
         let name = image
             .as_ref()
             .map(|image| image.name.as_str())
@@ -74,7 +75,7 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
                 None => begin(listener, &terms, &mut work, image.as_deref(), partition).await,
             });
         }
-        // A copy: the name as it came would keep the whole request in memory until the client reads its answer.
+        // Copy the name: the original would keep the whole request in memory until the client reads the response.
         topics.push((text(topic.name.to_string()), topic.id, image.map(|image| image.id), waiting));
     }
     let (listener, gaps, context) = (Arc::clone(listener), Arc::clone(&call.gaps), Arc::clone(&call.context));
@@ -98,7 +99,7 @@ pub(super) async fn submit(listener: &Arc<ListenerState>, call: &Call, request: 
     }))
 }
 
-/// What holds for all batches of a request.
+/// The parameters shared by all batches of a request.
 struct RequestTerms {
     acks: Acks,
     transactional: bool,
@@ -111,11 +112,11 @@ struct RequestTerms {
 /// The validation work that a request has caused so far.
 struct RequestWork<'a> {
     budget: ScanBudget<'a>,
-    /// The partitions for which the request has had a compressed batch.
+    /// The partitions for which the request has already contained a compressed batch.
     compressed: BTreeSet<GroupId>,
 }
 
-/// A batch on its way, or its refusal.
+/// One partition's batch: either already rejected, or awaiting the shard's reply.
 enum PendingPartition {
     Decided(Box<ProducePartitionAnswer>),
     Asked { index: i32, record: PartitionRecord, times: TimestampType, reply: oneshot::Receiver<OutReply> },
@@ -182,7 +183,12 @@ async fn begin(
     let codec = BatchHeader::decode(&bytes).and_then(|header| header.attributes.codec());
     match codec.map_or_else(|found| error_code(&found), |codec| check_codec(terms.version, codec)) {
         ErrorCode::None => {}
-        error => return refused(error, format!("Produce version {} has no such codec", terms.version)),
+        error => {
+            return refused(
+                error,
+                format!("Produce version {} does not support the batch's compression codec", terms.version),
+            );
+        }
     }
     if !is_here {
         return PendingPartition::Decided(Box::new(not_leader(listener, index, record)));
@@ -204,14 +210,14 @@ async fn begin(
     }
 }
 
-/// Which records are to blame.
+/// Builds the per-record errors that identify the invalid records.
 fn record_errors(culprits: Vec<u32>, found: &BatchError) -> Vec<RecordError> {
     let BatchError::Record { reason, .. } = found else { return Vec::new() };
     let why = text(reason.to_string());
     culprits.into_iter().map(|at| RecordError { at: at.cast_signed(), message: Some(why.clone()) }).collect()
 }
 
-/// What a producer of a topic with these configs waits for.
+/// Returns the durability that `acks` requests, for a topic with these configs.
 fn awaited(acks: Acks, configs: &BTreeMap<String, String>) -> Result<Durability, String> {
     match acks {
         Acks::All => Ok(durability(configs)),
@@ -221,7 +227,7 @@ fn awaited(acks: Acks, configs: &BTreeMap<String, String>) -> Result<Durability,
     }
 }
 
-/// A batch that is a small part of a large frame is copied, so that it does not keep all of it in memory.
+/// Copies a small batch, so that it does not keep a large frame in memory.
 fn detached(bytes: Bytes) -> Bytes {
     if bytes.len() <= limits::KAFKA_COPIED_BATCH_BYTES { Bytes::copy_from_slice(&bytes) } else { bytes }
 }
@@ -232,7 +238,7 @@ impl PendingPartition {
             Self::Decided(answer) => return *answer,
             Self::Asked { index, record, times, reply } => (index, record, times, reply),
         };
-        // Only a broker that stops gives no answer; another will lead.
+        // The reply is dropped only when the broker stops, and then another broker will take over.
         match reply.await.map_or(Err(ProduceError::Stopping), produced) {
             Ok(produced) => appended(index, times, &produced),
             Err(found) => {
@@ -286,7 +292,8 @@ fn explained(found: &ProduceError) -> String {
         ProduceError::TimedOut => "no majority answered in time".into(),
         ProduceError::Busy => "too many requests are queued for this partition: nothing was appended".into(),
         ProduceError::LeadershipLost { .. } => {
-            "leadership was lost before a majority answered: whether the batch is there is unknown".into()
+            "leadership was lost before a majority answered: the batch may or may not have been written"
+                .into()
         }
         ProduceError::UnknownGroup | ProduceError::NotLeader { .. } | ProduceError::Stopping => {
             "another broker leads this partition".into()
@@ -294,7 +301,7 @@ fn explained(found: &ProduceError) -> String {
     }
 }
 
-/// The frame, or nothing where the client wants none.
+/// Encodes the response. With `acks=0` there is none.
 fn finish(
     listener: &ListenerState,
     acks: Acks,
@@ -304,7 +311,7 @@ fn finish(
 ) -> Result<ResponseFrames, Close> {
     let partitions = || answer.topics.iter().flat_map(|topic| &topic.partitions);
     if acks == Acks::None {
-        // Nobody waits for an answer: a closed connection is how the client hears of a failure.
+        // The client expects no response, so closing the connection is the only way to report a failure.
         return match partitions().find(|partition| partition.error != ErrorCode::None) {
             Some(failed) => Err(Close::Unacknowledged(failed.error.name().to_owned())),
             None => Ok(Vec::new()),
@@ -318,7 +325,7 @@ fn finish(
     Ok(vec![answer.encode(version, correlation_id)])
 }
 
-/// The topic that a request names, by id where the version has ids.
+/// Looks up the request's topic, by id if the version has topic ids and otherwise by name.
 fn find(listener: &ListenerState, version: i16, name: &StrBytes, id: TopicId) -> Option<Arc<TopicImage>> {
     if version >= TOPIC_IDS_FROM {
         listener.broker.view.image().topics.get(id).cloned()
@@ -340,7 +347,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_topic_says_what_acks_all_waits_for_and_only_that() {
+    fn topic_durability_applies_only_to_acks_all() {
         for (word, durability) in [
             ("quorum", Durability::Quorum),
             ("memory", Durability::Memory),

@@ -29,7 +29,7 @@ const ENDPOINTS_FROM: i16 = 2;
 /// The value of an offset or a timestamp that is not known.
 const UNKNOWN: i64 = -1;
 
-/// Answers DescribeQuorum. As in Kafka, a request must name the metadata partition and nothing else.
+/// Handles DescribeQuorum. As in Kafka, a request must name the metadata partition and nothing else.
 pub(super) async fn describe(
     listener: &ListenerState,
     call: &Call,

@@ -16,7 +16,8 @@ use raftline_proto::access::{AccessRecord, QuotaEntity, QuotaRate};
 use raftline_shard::coordinator::access::check;
 use std::collections::BTreeMap;
 
-/// Answers with the entities that have all parts of the filter; if it is strict, no others.
+/// Handles DescribeClientQuotas. Returns the entities that match every component of the filter. A strict filter
+/// excludes entities that have further components.
 pub(super) async fn describe(
     listener: &ListenerState,
     call: &Call,
@@ -68,7 +69,7 @@ async fn entries(
     Ok(entries.collect())
 }
 
-/// Answers with a result for each entity, whose changes are made together or not at all.
+/// Handles AlterClientQuotas, with one result per entity. An entity's changes are applied atomically.
 pub(super) async fn alter(
     listener: &ListenerState,
     call: &Call,
@@ -129,7 +130,7 @@ fn warn_of_mutation_rate(listener: &ListenerState, entry: &alter_client_quotas_r
 /// with the quotas that are enforced.
 const MUTATION_RATE: &str = "controller_mutation_rate";
 
-// How a part of a filter matches.
+// The match types of a filter component.
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;

@@ -1,4 +1,4 @@
-//! Replicas that move between brokers: asked for, called off, and told of while they are on their way.
+//! AlterPartitionReassignments and ListPartitionReassignments: starting, cancelling and listing replica moves.
 
 use super::call::Call;
 use super::errors::{self, OK, Refusal};
@@ -22,8 +22,8 @@ use raftline_shard::image::TopicImage;
 use raftline_shard::types::{CoordinatorCommand, Pinning};
 use std::collections::HashSet;
 
-/// Answers AlterPartitionReassignments: each partition is decided for itself. That its replicas are to move is kept by the
-/// cluster when this returns; they get there later.
+/// Handles AlterPartitionReassignments. Each partition succeeds or fails separately. On return, the reassignment is
+/// committed to the metadata; the replicas move later.
 pub(super) async fn alter(
     listener: &ListenerState,
     call: &Call,
@@ -61,11 +61,11 @@ async fn place(
     let Ok(index) = u32::try_from(partition.partition_index) else {
         return wrong(ErrorCode::UnknownTopicOrPartition, "partitions are numbered from 0");
     };
-    // Null calls a move off.
+    // A null list cancels the reassignment.
     let replicas = match partition.replicas {
         None => Vec::new(),
         Some(brokers) if brokers.is_empty() => {
-            return wrong(ErrorCode::InvalidReplicaAssignment, "a partition has at least one replica");
+            return wrong(ErrorCode::InvalidReplicaAssignment, "a partition needs at least one replica");
         }
         Some(brokers) => brokers.iter().map(metadata::node).collect(),
     };
@@ -89,7 +89,7 @@ async fn place(
     placed.map(drop).map_err(|found| errors::placement(found, true))
 }
 
-/// Answers ListPartitionReassignments. Partitions that are not on their way are left out, as those are that do not exist.
+/// Handles ListPartitionReassignments. Partitions that do not exist or are not being reassigned are omitted.
 pub(super) async fn list(
     listener: &ListenerState,
     _: &Call,
@@ -113,9 +113,9 @@ pub(super) async fn list(
         .with_topics(topics)
 }
 
-/// What of a topic is on its way, among the partitions that somebody asks for.
+/// Returns the ongoing reassignments among a topic's requested partitions.
 fn under_way(topic: &TopicImage, is_asked: impl Fn(i32) -> bool) -> Option<OngoingTopicReassignment> {
-    // A group that goes on without a lost replica moves nothing.
+    // Dropping a lost replica from a group does not count as a reassignment.
     let moves = |partition: &PartitionRecord| {
         partition.told_as_adding().chain(partition.told_as_removing()).next().is_some()
     };
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_on_its_way_is_told_of() {
+    fn only_ongoing_reassignments_are_listed() {
         let nodes = |numbers: &[u32]| numbers.iter().copied().map(NodeId).collect::<Vec<_>>();
         let there = PartitionRecord { group: GroupId(7), replicas: nodes(&[1, 2]), changes: None };
         let changes = ReplicaChanges {
@@ -171,7 +171,7 @@ mod tests {
         let told = &all.partitions[0];
         assert_eq!((told.partition_index, &told.replicas), (1, &brokers(&[3, 2, 1])));
         assert_eq!((&told.adding_replicas, &told.removing_replicas), (&brokers(&[3]), &brokers(&[1])));
-        assert_eq!(under_way(&topic, |index| index == 0), None, "nobody asks for that one");
+        assert_eq!(under_way(&topic, |index| index == 0), None, "the moving partition was not requested");
         let still = TopicImage { partitions: vec![there], ..topic };
         assert_eq!(under_way(&still, |_| true), None);
     }

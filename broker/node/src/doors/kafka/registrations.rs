@@ -1,4 +1,4 @@
-//! Brokers that are taken out of the cluster.
+//! UnregisterBroker: removes a broker from the cluster.
 
 use super::call::Call;
 use super::errors::{self, OK};
@@ -8,7 +8,8 @@ use raftline_kafka::kafka_protocol::messages::{UnregisterBrokerRequest, Unregist
 use raftline_proto::ids::NodeId;
 use raftline_shard::types::{CoordinatorCommand, Removal};
 
-/// Answers UnregisterBroker. Unlike Kafka's, a broker that has replicas stays: they would be missing for good.
+/// Handles UnregisterBroker. Unlike Kafka, it refuses to remove a broker that still has replicas, because those would
+/// be lost permanently.
 pub(super) async fn unregister(
     listener: &ListenerState,
     _: &Call,

@@ -1,4 +1,4 @@
-//! Which right each API needs, and Kafka's codes for lacking it.
+//! The permission that each Kafka API needs, and the error codes for denials.
 
 use super::call::Call;
 use super::errors::Refusal;
@@ -9,7 +9,7 @@ use raftline_kafka::messages::Body;
 use raftline_proto::access::Operation::{Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read};
 use raftline_proto::access::{Operation, Resource, ResourceType};
 
-/// What a request needs as a whole, before its handler sees it.
+/// Returns the permission that a whole request needs. It is checked before the handler runs.
 pub(super) fn of_whole(body: &Body) -> Option<(Operation, Resource<'_>)> {
     Some(match body {
         Body::DescribeAcls(_)
@@ -29,11 +29,11 @@ pub(super) fn of_whole(body: &Body) -> Option<(Operation, Resource<'_>)> {
         Body::SyncGroup(request) => (Read, Resource::group(&request.group_id)),
         Body::Heartbeat(request) => (Read, Resource::group(&request.group_id)),
         Body::LeaveGroup(request) => (Read, Resource::group(&request.group_id)),
-        // The handlers of these three ask about the topics besides.
+        // The handlers of these three also check the topics.
         Body::ConsumerGroupHeartbeat(request) => (Read, Resource::group(&request.group_id)),
         Body::OffsetCommit(request) => (Read, Resource::group(&request.group_id)),
         Body::OffsetDelete(request) => (Delete, Resource::group(&request.group_id)),
-        // Each thing that they name is answered by itself, so their handlers ask.
+        // These return a result per resource, so their handlers check each resource.
         Body::Produce(_)
         | Body::InitProducerId(_)
         | Body::Fetch(_)
@@ -54,7 +54,7 @@ pub(super) fn of_whole(body: &Body) -> Option<(Operation, Resource<'_>)> {
         | Body::ConsumerGroupDescribe(_)
         | Body::ListGroups(_)
         | Body::DeleteGroups(_) => return None,
-        // Every client needs them. The last tells no more than Metadata does.
+        // Every client needs these. DescribeCluster reveals no more than Metadata does.
         Body::ApiVersions(_)
         | Body::SaslHandshake(_)
         | Body::SaslAuthenticate(_)
@@ -78,7 +78,7 @@ impl ListenerState {
         self.broker.admission.demand(&call.context, operation, resource).map_err(|Denial(why)| (code, why))
     }
 
-    /// For answers that have no place for words.
+    /// Checks a topic permission and returns only the code, for responses that have no message field.
     pub(super) fn demand_topic(
         &self,
         call: &Call,
@@ -88,7 +88,7 @@ impl ListenerState {
         self.demand(call, operation, Resource::topic(name)).map_err(|(code, _)| code)
     }
 
-    /// With the code as a number, as coordinators give theirs.
+    /// Checks a group permission and returns the code as a number, like the group coordinator's errors.
     pub(super) fn demand_group(&self, call: &Call, operation: Operation, name: &str) -> Result<(), i16> {
         self.demand(call, operation, Resource::group(name)).map_err(|(code, _)| code.code())
     }

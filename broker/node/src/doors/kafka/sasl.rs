@@ -1,7 +1,7 @@
-//! A connection's login (KIP-43, KIP-152), and the next one before that expires (KIP-368).
+//! SASL authentication of a connection (KIP-43, KIP-152), and reauthentication before the login expires (KIP-368).
 //!
-//! Every frame is shown to the [`SaslSession`] first. Until the client is logged in, no body is decoded but those of ApiVersions
-//! and of the login itself. Whatever goes wrong ends the connection.
+//! Every frame goes to the [`SaslSession`] first. Until the client has logged in, only ApiVersions and SASL bodies are
+//! decoded. Any failure closes the connection.
 
 use super::call::{Call, Close, ResponseFrames};
 use super::listener::{ListenerState, text};
@@ -25,19 +25,20 @@ use std::sync::Arc;
 pub(super) struct SaslSession {
     broker: Arc<Broker>,
     visitor: Arc<Visitor>,
-    /// Who the client is, as far as it has proved that, and until when.
+    /// The client's authenticated identity and its expiry.
     pub(super) client: RequestContext,
     state: SaslState,
-    /// That of the first login. Later ones keep it, and the principal.
+    /// The mechanism of the first login. Reauthentication must keep the mechanism and the principal.
     logged_in_by: Option<Mechanism>,
-    /// Frames since the connection, or the last login, began.
+    /// The number of frames received since the connection, or the current login exchange, began.
     frames: u32,
 }
 
 enum SaslState {
-    /// Nothing but ApiVersions has come.
+    /// Only ApiVersions requests have arrived so far.
     Fresh,
-    /// After a handshake of version 0 the messages come bare, as frames without a header.
+    /// A login is in progress. After a version 0 handshake, the SASL messages arrive as bare frames without a request
+    /// header.
     Exchanging {
         mechanism: Mechanism,
         exchange: SaslExchange,
@@ -46,7 +47,7 @@ enum SaslState {
     Serving,
 }
 
-/// What the session answers itself, and whether the connection goes on after that.
+/// The session's own response, and whether the connection stays open afterwards.
 pub(super) type SaslAnswer = (ResponseFrames, Result<(), Close>);
 
 impl SaslSession {
@@ -55,12 +56,12 @@ impl SaslSession {
         Self { broker, client: visitor.client.clone(), visitor, state, logged_in_by: None, frames: 0 }
     }
 
-    /// Of the next frame.
+    /// Returns the size limit for the next frame.
     pub(super) fn bytes_max(&self) -> u32 {
         if self.serves() { FRAME_BYTES_MAX } else { LOGIN_MESSAGE_BYTES_MAX }
     }
 
-    /// Counts a frame; says whether it is for [`SaslSession::take_bare`].
+    /// Counts a frame, and returns true if it must go to [`SaslSession::take_bare`].
     pub(super) fn is_bare(&mut self) -> Result<bool, Close> {
         self.frames = if self.serves() { 0 } else { self.frames + 1 };
         if self.frames > LOGIN_REQUESTS_MAX {
@@ -69,7 +70,7 @@ impl SaslSession {
         Ok(matches!(self.state, SaslState::Exchanging { is_bare: true, .. }))
     }
 
-    /// Whether the request is for [`SaslSession::take`]. If it is not, it may go to its handler.
+    /// Returns true if the request must go to [`SaslSession::take`], and false if it may go to its handler.
     pub(super) fn wants(&mut self, api: Api) -> Result<bool, Close> {
         match (&self.state, api) {
             (SaslState::Fresh, Api::ApiVersions) => Ok(false),
@@ -79,7 +80,9 @@ impl SaslSession {
             _ if !self.serves() => {
                 Err(self.turn_away(&format!("{api} before the login is complete: this listener needs SASL")))
             }
-            _ if self.client.has_expired(&self.broker.clock) => Err(Close::refused("its login has expired")),
+            _ if self.client.has_expired(&self.broker.clock) => {
+                Err(Close::refused("the client's login has expired"))
+            }
             _ => {
                 self.state = SaslState::Serving;
                 Ok(false)
@@ -116,7 +119,7 @@ impl SaslSession {
                         ),
                         Err(Close::TurnedAway),
                     ),
-                    // Any code would be final for the client; after a closed connection it tries again.
+                    // Any error code would be fatal for the client, whereas it retries after a closed connection.
                     Err(unavailable) => return Err(Close::refused(unavailable)),
                 };
                 (encode(version, correlation_id, &answer), goes_on)
@@ -143,8 +146,10 @@ impl SaslSession {
     fn begin(&mut self, name: &str, version: i16) -> Result<(), (ErrorCode, &'static str)> {
         let offered = Mechanism::named(name)
             .filter(|mechanism| self.broker.security.config.mechanisms.contains(mechanism));
-        let mechanism = offered
-            .ok_or((ErrorCode::UnsupportedSaslMechanism, "its mechanism is not among sasl-mechanisms"))?;
+        let mechanism = offered.ok_or((
+            ErrorCode::UnsupportedSaslMechanism,
+            "the client's mechanism is not among sasl-mechanisms",
+        ))?;
         if self.logged_in_by.is_some_and(|first| first != mechanism || version == 0) {
             return Err((ErrorCode::IllegalSaslState, "reauthentication used a different mechanism"));
         }
@@ -175,7 +180,7 @@ impl SaslSession {
         Ok(answer)
     }
 
-    /// The last message says how long the login holds; 0 is for ever.
+    /// Builds a successful response. The last one carries the session lifetime, where 0 means unlimited.
     fn welcome(&self, message: String) -> SaslAuthenticateResponse {
         let left = self
             .client
@@ -195,7 +200,8 @@ impl SaslSession {
     }
 }
 
-/// Answers where the listener has no SASL, or the connection is beyond it. Its principal stays.
+/// Rejects a handshake on a listener without SASL, or on a connection that has finished its login. The principal does
+/// not change.
 pub(super) async fn handshake_out_of_turn(
     _: &ListenerState,
     _: &Call,
@@ -204,13 +210,13 @@ pub(super) async fn handshake_out_of_turn(
     SaslHandshakeResponse::default().with_error_code(ErrorCode::IllegalSaslState.code())
 }
 
-/// As [`handshake_out_of_turn`].
+/// Rejects a SaslAuthenticate request in the same cases as [`handshake_out_of_turn`].
 pub(super) async fn authenticate_out_of_turn(
     _: &ListenerState,
     _: &Call,
     _: SaslAuthenticateRequest,
 ) -> SaslAuthenticateResponse {
-    refusal(ErrorCode::IllegalSaslState, "no login is under way on this connection")
+    refusal(ErrorCode::IllegalSaslState, "no login is in progress on this connection")
 }
 
 fn refusal(code: ErrorCode, why: &str) -> SaslAuthenticateResponse {

@@ -1,11 +1,11 @@
-//! Fetch sessions (KIP-227): what a consumer fetches again and again is remembered here, so that it says only what
-//! changes, and is told only of partitions where something did.
+//! Fetch sessions (KIP-227). The broker remembers the partitions that a consumer fetches, so that requests and
+//! responses contain only the partitions that changed.
 //!
-//! In reading order: this file (which session a request belongs to), `cache` (which sessions there are, and who has to
-//! go), `session` (what one remembers).
+//! In reading order: this file (matching requests to sessions), `cache` (the set of sessions, and eviction), `session`
+//! (the state of one session).
 //!
-//! As in Kafka, a session is no promise: it may be gone at any time, and its consumer begins another one. So it holds
-//! nothing but the requests' own words, its size is bounded, and so is that of all together.
+//! As in Kafka, a session can be evicted at any time, and its consumer then starts a new one. So a session holds no
+//! state that the consumer cannot send again. Both a session's size and the total size are bounded.
 
 mod cache;
 mod session;
@@ -21,39 +21,39 @@ use raftline_kafka::uuid::Uuid;
 use raftline_proto::time::Monotonic;
 use session::Session;
 
-/// The sessions of all connections.
+/// The fetch sessions of all connections.
 #[derive(Default)]
 pub(super) struct Sessions {
     cache: Mutex<Cache>,
 }
 
-/// A connection, for this process.
+/// A connection's id, unique within this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ConnectionId(pub(super) u64);
 
-/// A topic as a request names it: by name, or from version 13 on by id.
+/// A topic as a request identifies it: by name or, from version 13, by id.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) enum TopicKey {
-    /// The name; in a session a copy, which keeps no frame in memory.
+    /// The topic's name. A session stores a copy, so that it does not keep a request frame in memory.
     Name(StrBytes),
     Id(Uuid),
 }
 
-/// What a request says of topics. A session keeps to one of the two.
+/// How a request identifies topics. A session cannot switch between the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Naming {
     Names,
     Ids,
 }
 
-/// One partition that is to be fetched.
+/// One partition to fetch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
     pub(super) topic: TopicKey,
     pub(super) partition: FetchPartition,
 }
 
-/// What was found there.
+/// The result of fetching one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct FetchedPartition {
     pub(super) topic: TopicKey,
@@ -61,32 +61,32 @@ pub(super) struct FetchedPartition {
     pub(super) answer: FetchPartitionAnswer,
 }
 
-/// What a request is to its session, between [`Sessions::begin`] and [`Sessions::finish`].
+/// A request's relation to its session, passed from [`Sessions::begin`] to [`Sessions::finish`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SessionUse {
-    /// It has none, and wants none.
+    /// The request has no session, and does not want one.
     Alone,
-    /// It would begin one.
+    /// The request asks for a new session.
     First { connection: ConnectionId, naming: Naming },
-    /// It goes on with one.
+    /// The request continues a session.
     Next { id: i32, epoch: i32 },
 }
 
-/// What a Fetch response says, and which session it belongs to.
+/// The contents of a Fetch response, and its session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct SessionAnswer {
     pub(super) error: ErrorCode,
-    /// The session to go on with; 0 for none.
+    /// The session id for the next request, or 0 for none.
     pub(super) session_id: i32,
-    /// All partitions, or of a session that goes on those where something changed.
+    /// All partitions or, in an incremental fetch, only those that changed.
     pub(super) partitions: Vec<FetchedPartition>,
 }
 
 impl Sessions {
-    /// What a request wants to be fetched, in its order: of a session that goes on, all of it.
+    /// Returns the partitions to fetch, in order. For an incremental fetch, these are all partitions of the session.
     ///
     /// # Errors
-    /// Why the session cannot go on; its consumer begins another one.
+    /// Fails if the session cannot be continued. The consumer then starts a new one.
     pub(super) fn begin(
         &self,
         now: Monotonic,
@@ -100,7 +100,7 @@ impl Sessions {
             return self.next(now, naming, request);
         }
         if id != NO_SESSION {
-            // It closes its session, or begins another one in its place.
+            // The client is closing its session, or replacing it with a new one.
             self.cache.lock().remove(id);
         }
         let turn =
@@ -128,7 +128,7 @@ impl Sessions {
             for partition in &topic.partitions {
                 session.want(&key, *partition);
                 if session.is_too_large() {
-                    // Its consumer begins another one, and gets none.
+                    // The consumer falls back to a full fetch, which is too large to get a session.
                     cache.remove(id);
                     return Err(ErrorCode::FetchSessionIdNotFound);
                 }
@@ -146,14 +146,14 @@ impl Sessions {
         }
         session.advance();
         let wanted = session.wanted();
-        // All together may have grown over their bound; then this one is gone.
+        // The cache may now exceed its total limit, in which case this session is evicted.
         cache
             .used(now, id)
             .then_some((SessionUse::Next { id, epoch }, wanted))
             .ok_or(ErrorCode::FetchSessionIdNotFound)
     }
 
-    /// What is answered of what was found, which is then remembered.
+    /// Selects the results to include in the response, and records them in the session.
     pub(super) fn finish(
         &self,
         now: Monotonic,
@@ -180,7 +180,7 @@ impl Sessions {
             SessionUse::Next { id, epoch } => {
                 let mut cache = self.cache.lock();
                 let Some(session) = cache.get(id) else {
-                    // It had to go meanwhile. What was found is true all the same.
+                    // The session was evicted during the fetch. The results are still valid.
                     return told(ErrorCode::None, NO_SESSION, found);
                 };
                 if !session.is_at_turn(epoch) {
@@ -201,7 +201,7 @@ impl TopicKey {
         }
     }
 
-    /// The same, apart from the frame that it came in.
+    /// Returns a copy that does not keep the request frame in memory.
     fn detached(&self) -> Self {
         match self {
             Self::Name(name) => Self::Name(StrBytes::from_string(name.to_string())),
@@ -209,7 +209,7 @@ impl TopicKey {
         }
     }
 
-    /// The bytes that it takes beside its own size.
+    /// Returns the key's heap size in bytes.
     fn bytes(&self) -> usize {
         match self {
             Self::Name(name) => name.len(),
@@ -226,11 +226,11 @@ fn wanted(request: &FetchRequest, naming: Naming) -> Vec<Wanted> {
     each.collect()
 }
 
-/// The session id of a request or an answer without one.
+/// The session id of a request or response that has no session.
 const NO_SESSION: i32 = 0;
-/// A request that begins a session.
+/// The epoch of a request that starts a session.
 const FIRST_EPOCH: i32 = 0;
-/// A request that is in none, or ends one.
+/// The epoch of a request that has no session, or closes one.
 const NO_EPOCH: i32 = -1;
-/// The first version that names topics by id.
+/// The first Fetch version that identifies topics by id.
 const TOPIC_IDS_FROM: i16 = 13;

@@ -1,4 +1,4 @@
-//! DescribeTopicPartitions (KIP-966): what Metadata tells of topics, a bounded number of partitions at a time.
+//! DescribeTopicPartitions (KIP-966): the topic details of Metadata, paginated by partition.
 
 use super::call::Call;
 use super::listener::{ListenerState, text};
@@ -19,7 +19,8 @@ use raftline_shard::coordinator::internal::is_internal;
 use raftline_shard::coordinator::names::check_topic_name;
 use std::collections::BTreeSet;
 
-/// Answers with the topics in the order of their names, from the cursor on; with all, if none is named. None is made.
+/// Handles DescribeTopicPartitions. Returns the requested topics, or all if none are named, in name order from the
+/// cursor. Never creates a topic.
 pub(super) async fn describe(
     listener: &ListenerState,
     call: &Call,
@@ -95,7 +96,8 @@ pub(super) async fn describe(
     answer
 }
 
-/// That nobody leads is no error here. No replica is eligible without being in sync: a majority elects.
+/// Describes a partition. Having no leader is not an error in this API. The eligible leader replica (ELR) lists are
+/// empty, because a majority elects the leader.
 fn partition(listener: &ListenerState, outlook: &Outlook, record: &PartitionRecord, index: i32) -> Partition {
     let told = metadata::partition(listener, outlook, record, index);
     Partition::default()

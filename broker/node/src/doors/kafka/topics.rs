@@ -1,4 +1,4 @@
-//! What changes the cluster's metadata: topics made, deleted and grown, and producer ids.
+//! CreateTopics, DeleteTopics, CreatePartitions and InitProducerId, which change the cluster's metadata.
 
 use super::call::Call;
 use super::errors::{self, OK, Refusal};
@@ -27,7 +27,7 @@ use raftline_shard::coordinator::configs::{CONFIG_KEYS, effective};
 use raftline_shard::types::{CoordinatorCommand, CoordinatorReply};
 use std::collections::{BTreeMap, HashMap};
 
-/// Answers CreateTopics, topic by topic in the order of the request.
+/// Handles CreateTopics, one topic at a time in request order.
 pub(super) async fn create(
     listener: &ListenerState,
     call: &Call,
@@ -66,7 +66,7 @@ pub(super) async fn create(
     CreateTopicsResponse::default().with_topics(results)
 }
 
-/// For who may make a topic and not read its configs (KIP-525).
+/// Removes the configs from the result, for a client that may create the topic but not describe its configs (KIP-525).
 fn without_configs(result: CreatableTopicResult) -> CreatableTopicResult {
     result
         .with_configs(Some(Vec::new()))
@@ -91,7 +91,7 @@ async fn create_one(
     }
     assignment.sort_by_key(|partition| partition.partition_index);
     if !assignment.iter().zip(0..).all(|(partition, at)| partition.partition_index == at) {
-        let why = "the partitions of an assignment are numbered from 0, each once";
+        let why = "the partitions of an assignment must be numbered consecutively from 0, without duplicates";
         return Err(refused(ErrorCode::InvalidReplicaAssignment, why));
     }
     let assignment = assigned(assignment.into_iter().map(|partition| partition.broker_ids));
@@ -117,7 +117,7 @@ async fn create_one(
     };
     let mut configs = BTreeMap::new();
     for config in topic.configs {
-        // A null value is the default.
+        // A null value means the default.
         if let Some(value) = config.value {
             configs.insert(config.name.to_string(), value.to_string());
         }
@@ -146,7 +146,7 @@ async fn create_one(
         | CoordinatorReply::SchemaRegistered(_)
         | CoordinatorReply::Through(_) => 0,
     };
-    // Known here as a rule by now; else the client gets the numbers from Metadata.
+    // This broker usually knows the topic by now. If not, the client gets these details from Metadata.
     let image = metadata::topic(listener, &topic.name);
     let empty = BTreeMap::new();
     let configs = image.as_ref().map_or(&empty, |image| &image.configs);
@@ -157,7 +157,7 @@ async fn create_one(
     Ok(described(result, partitions, u32::try_from(replication).unwrap_or_default(), configs))
 }
 
-/// Where somebody wants the replicas of each partition.
+/// Converts the replica assignment of a request.
 fn assigned(partitions: impl Iterator<Item = Vec<BrokerId>>) -> Vec<Vec<NodeId>> {
     partitions.map(|replicas| replicas.iter().map(metadata::node).collect()).collect()
 }
@@ -182,7 +182,7 @@ fn described(
         .with_configs(Some(configs.collect()))
 }
 
-/// Answers DeleteTopics.
+/// Handles DeleteTopics.
 pub(super) async fn delete(
     listener: &ListenerState,
     call: &Call,
@@ -207,7 +207,7 @@ pub(super) async fn delete(
         let named =
             found.as_ref().map(|found| found.name.as_str()).or(topic.name.as_ref().map(|name| name.as_str()));
         if named.is_some_and(|name| listener.broker.admission.demand_deletion(&call.context, name).is_err()) {
-            // Neither the name of an id nor the id of a name.
+            // Echo only the request's fields, so that a denial reveals neither an id's name nor a name's id.
             results.push(
                 DeletableTopicResult::default()
                     .with_name(topic.name)
@@ -222,14 +222,14 @@ pub(super) async fn delete(
             .with_topic_id(found.as_ref().map_or(topic.topic_id, |found| metadata::uuid(found.id)));
         let name = match (found, topic.name) {
             (Some(found), _) => TopicName(text(found.name.as_str())),
-            // Unknown here: perhaps this broker is late, the coordinator knows.
+            // This broker's metadata may be behind, so let the controller decide.
             (None, Some(name)) => name,
             (None, None) => {
                 results.push(result.with_error_code(unknown.code()));
                 continue;
             }
         };
-        // By id: not another one that has the name by now.
+        // The id prevents deleting a newer topic that has taken the name.
         let deletion = CoordinatorCommand::DeleteTopic { name: name.to_string(), id };
         let deleted = listener.broker.cluster.execute(deletion, call.context.deadline).await;
         let result = result.with_name(Some(name));
@@ -247,7 +247,7 @@ pub(super) async fn delete(
     DeleteTopicsResponse::default().with_responses(results)
 }
 
-/// Answers CreatePartitions.
+/// Handles CreatePartitions.
 pub(super) async fn add_partitions(
     listener: &ListenerState,
     call: &Call,
@@ -286,7 +286,7 @@ pub(super) async fn add_partitions(
     CreatePartitionsResponse::default().with_results(results)
 }
 
-/// Answers InitProducerId: an id for an idempotent producer. Transactions are not served yet.
+/// Handles InitProducerId, which issues an id to an idempotent producer. Transactions are not supported.
 pub(super) async fn init_producer(
     listener: &ListenerState,
     call: &Call,
@@ -310,7 +310,7 @@ pub(super) async fn init_producer(
             .with_producer_epoch(0),
         Err(refused) => {
             let code = match refused.reason {
-                // What Java's producers take for "try again".
+                // Java producers retry after this code.
                 Reason::NotLeader | Reason::Busy => ErrorCode::CoordinatorNotAvailable,
                 reason => errors::undecided(reason),
             };

@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554). No answer has a salt or a key.
+//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554). Responses never contain a salt or a key.
 
 use super::call::Call;
 use super::errors::{self, Refusal, outcome};
@@ -19,7 +19,7 @@ use raftline_shard::coordinator::access::check;
 use raftline_shard::image::access::Access;
 use std::collections::BTreeMap;
 
-/// Answers about the users that are named, or about all.
+/// Handles DescribeUserScramCredentials, for the named users or for all.
 pub(super) async fn describe(
     listener: &ListenerState,
     call: &Call,
@@ -64,10 +64,10 @@ fn described(access: &Access, user: &str, times_named: usize) -> DescribeUserScr
         .with_error_message(why)
 }
 
-/// The code of a mechanism, and what its credential is to be; `None`: it is to go.
+/// A mechanism's code and its new credential. `None` deletes the credential.
 type CredentialChange<'a> = (i8, Option<&'a ScramCredentialUpsertion>);
 
-/// Answers with a result for each user, whose changes are made together or not at all.
+/// Handles AlterUserScramCredentials, with one result per user. A user's changes are applied atomically.
 pub(super) async fn alter(
     listener: &ListenerState,
     call: &Call,
@@ -112,7 +112,7 @@ fn changes(
         let unknown = || {
             (
                 ErrorCode::UnsupportedSaslMechanism,
-                "the mechanisms are SCRAM-SHA-256 and SCRAM-SHA-512".to_owned(),
+                "unknown mechanism: use SCRAM-SHA-256 or SCRAM-SHA-512".to_owned(),
             )
         };
         let mechanism = ScramMechanism::from_code(code).ok_or_else(unknown)?;

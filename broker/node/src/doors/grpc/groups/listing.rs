@@ -1,4 +1,4 @@
-//! All consumer groups of all coordinators.
+//! Lists the consumer groups of all group coordinators.
 
 use crate::doors::grpc::errors;
 use crate::services::broker::Broker;
@@ -33,7 +33,7 @@ pub(in crate::doors::grpc) async fn list(
     }
 }
 
-/// A group as lists and descriptions show it.
+/// Converts a group's summary for a list or describe reply.
 pub(super) fn info(listing: GroupListing, coordinator: NodeId) -> ConsumerGroupInfo {
     ConsumerGroupInfo {
         group: listing.group,

@@ -1,11 +1,11 @@
-//! From the group coordinator's refusals to what a client gets.
+//! Converts the group coordinator's errors into gRPC errors.
 
 use crate::doors::grpc::errors::{error, rejection, shown};
 use crate::services::groups::no_group_coordinator;
 use raftline_machines::consumer_groups::types::GroupError;
 use raftline_proto::api::{Error, ErrorCode};
 
-/// The coordinator's refusal of a request about this group.
+/// Converts the coordinator's error for a request about `group`.
 pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
     let group = shown(group);
     match found {
@@ -58,7 +58,7 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
         | GroupError::InvalidRegularExpression { .. } => {
             error(ErrorCode::InvalidRequest, format!("group `{group}`: {}", found.message()))
         }
-        // The member may have crashed: its successor asks again until that session has ended.
+        // The old member may have crashed, so its successor should retry until the old session expires.
         GroupError::UnreleasedInstanceId => {
             error(ErrorCode::Busy, format!("group `{group}`: {}", found.message()))
         }
@@ -68,7 +68,10 @@ pub(super) fn refusal(group: &str, found: &GroupError) -> Error {
 pub(super) fn not_found(group: &str) -> Error {
     error(
         ErrorCode::GroupNotFound,
-        format!("there is no consumer group `{}`: `raftline group list` names those there are", shown(group)),
+        format!(
+            "there is no consumer group `{}`: `raftline group list` lists the existing groups",
+            shown(group)
+        ),
     )
 }
 
@@ -86,8 +89,8 @@ pub(super) fn other_protocol(group: &str) -> Error {
     error(
         ErrorCode::GroupTypeMismatch,
         format!(
-            "group `{}` has members that speak Kafka's classic group protocol, or did a moment ago: stop them first, \
-             or use another group",
+            "group `{}` has members that use Kafka's classic group protocol, or had them a moment ago: stop them \
+             first, or use another group",
             shown(group)
         ),
     )

@@ -1,4 +1,4 @@
-//! Each request as the group coordinator takes it, and its answer.
+//! Translates each consumer group request for the group coordinator, and its response for the client.
 
 use super::listing::info;
 use super::refusals::{not_empty, other_protocol, refusal};
@@ -25,11 +25,11 @@ use raftline_proto::api::{
 use raftline_proto::cursor::Reader;
 use raftline_proto::ids::NodeId;
 
-/// Asks the coordinator of the request's group, on whichever broker it is.
+/// Sends a request to its group's coordinator, on whichever broker that runs, and audits any change.
 async fn ask(broker: &Broker, context: &RequestContext, request: GroupRequest) -> Result<Coordinated, Error> {
     let size = request.group().map_or(0, str::len);
     if size == 0 || size > NAME_BYTES_MAX {
-        let text = format!("a group's name has 1 to {NAME_BYTES_MAX} bytes, this one has {size}");
+        let text = format!("a group name must have 1 to {NAME_BYTES_MAX} bytes, but this one has {size}");
         return Err(errors::error(ErrorCode::InvalidRequest, text));
     }
     let change = changes::of_group(&request);
@@ -109,7 +109,7 @@ fn classic(coordinator: NodeId, group: String, found: ClassicDescription) -> Des
         instance_id: member.instance_id,
         client_id: member.client_id,
         client_host: member.client_host,
-        // Of other kinds of groups (Connect's) it says something else, or nothing.
+        // Other kinds of groups, such as Kafka Connect's, use another assignment format or none.
         assignment: assignment_of(&member.assignment).unwrap_or_default(),
         ..ConsumerGroupMember::default()
     };
@@ -163,7 +163,7 @@ pub(in crate::doors::grpc) async fn consumer_group_heartbeat(
             member_epoch: answer.member_epoch,
             heartbeat_interval_ms: number(answer.heartbeat_interval_ms),
             session_timeout_ms: number(answer.session_timeout_ms),
-            // The member may have subscribed by an expression.
+            // A regex subscription may match topics that the client is not allowed to see.
             assignment: told(&answer.assignment.unwrap_or_default())
                 .into_iter()
                 .filter(|it| broker.admission.shows_topic(context, &it.topic))
@@ -301,7 +301,7 @@ pub(in crate::doors::grpc) async fn delete_consumer_group(
     }
 }
 
-/// What is left when the answer is not the one that the question has.
+/// Converts a coordinator error, or a response of an unexpected type, into a gRPC error.
 fn failed(group: &str, answer: Result<GroupResponse, GroupError>) -> Error {
     match answer {
         Ok(other) => errors::unexpected(&other),
@@ -360,8 +360,8 @@ fn told(assignment: &Assignment) -> Vec<TopicPartitions> {
     topics.collect()
 }
 
-/// Kafka's `ConsumerProtocolAssignment`, big-endian: version `i16`, then an array of topics with arrays of `i32`.
-/// `None` if it is none.
+/// Parses Kafka's `ConsumerProtocolAssignment` (big-endian): an `i16` version, then an array of topics, each with an
+/// array of `i32` partitions. Returns `None` if the bytes are malformed.
 fn assignment_of(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
     let mut reader = Reader::new(bytes);
     let version = i16::from_be_bytes(reader.array().ok()?);
@@ -370,7 +370,7 @@ fn assignment_of(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
         return None;
     }
     let mut topics = Vec::new();
-    // Ends at the first item that is not there, whatever the counts claim.
+    // The loop stops at the first missing item, so an inflated count is harmless.
     for _ in 0..count {
         let size = usize::try_from(i16::from_be_bytes(reader.array().ok()?)).ok()?;
         let topic = std::str::from_utf8(reader.bytes(size).ok()?).ok()?.to_owned();
@@ -383,7 +383,8 @@ fn assignment_of(bytes: &[u8]) -> Option<Vec<TopicPartitions>> {
     Some(topics)
 }
 
-/// What Kafka's protocol has signed, though it never is negative: a partition, a time.
+/// Converts a value that Kafka's protocol declares as signed but that is never negative, such as a partition or a
+/// duration.
 fn number(signed: i32) -> u32 {
     u32::try_from(signed).unwrap_or(0)
 }
@@ -396,7 +397,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn classic_assignments_are_read_and_anything_else_is_not() {
+    fn classic_assignment_is_parsed_and_malformed_bytes_are_rejected() {
         let bytes = [0, 1, 0, 0, 0, 1, 0, 1, b't', 0, 0, 0, 2, 0, 0, 0, 3, 0, 0, 0, 5, 255, 255, 255, 255];
         let expected = vec![TopicPartitions { topic: "t".to_owned(), partitions: vec![3, 5] }];
         assert_eq!(assignment_of(&bytes), Some(expected));

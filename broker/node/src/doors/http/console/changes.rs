@@ -1,4 +1,5 @@
-//! What can be changed from the console. All of it is a PUT, which no other site can have a browser send unasked.
+//! The changes that the console can make. All use PUT, which another site cannot make a browser send without a CORS
+//! preflight.
 
 use super::{ViewQuery, Viewer, not_found, unavailable};
 use crate::doors::http::answers::{HttpRefusal, JsonBody, Params};
@@ -11,7 +12,7 @@ use raftline_shard::coordinator::broker_configs::preferred_leader;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
-/// Null sets a config back to its default.
+/// Changes a topic's configs. A null value resets a config to its default.
 pub(super) async fn alter_topic(
     Extension(viewer): Extension<Viewer>,
     Params(query): Params<ViewQuery>,
@@ -29,7 +30,8 @@ pub(super) async fn alter_topic(
     }
 }
 
-/// To the replica that is best placed. Answers when that one leads, and says who may take it back.
+/// Transfers a partition's leadership to the best candidate. Responds once that replica leads, and names the preferred
+/// leader, which may take the leadership back.
 pub(super) async fn transfer(
     Extension(viewer): Extension<Viewer>,
     Params(query): Params<ViewQuery>,

@@ -1,4 +1,4 @@
-//! Consumer groups: who is in them, and how far they are behind.
+//! The console's consumer group views: members and lag.
 
 use super::{ViewQuery, Viewed, Viewer, list_view, not_found, unavailable};
 use crate::doors::http::answers::HttpRefusal;
@@ -14,10 +14,10 @@ use raftline_proto::ids::GroupId;
 use serde_json::json;
 use std::collections::BTreeMap;
 
-/// The list asks for the lag of so many groups: each is a question to a majority.
+/// The group list shows lag only up to this many groups, because each lookup needs a round trip to a majority.
 const LAGS_MAX: usize = 20;
 
-/// By topic and partition.
+/// A group's progress, keyed by topic and partition.
 type GroupProgress = BTreeMap<(String, i32), PartitionProgress>;
 
 #[derive(Default)]
@@ -88,7 +88,7 @@ pub(super) async fn group(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     ))
 }
 
-/// Its state, and of each member the id, the client and the host.
+/// Returns a group's state and, for each member, its id, client id, host and assignment.
 async fn members(
     viewer: &Viewer,
     group: &str,
@@ -136,7 +136,7 @@ async fn committed(viewer: &Viewer, group: &str) -> Result<GroupProgress, HttpRe
         .collect())
 }
 
-/// Of as many partitions from `first` on as one question takes.
+/// Fills in the end offsets of up to `ENDS_MAX` partitions, starting at index `first`.
 async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) {
     let image = viewer.broker.view.image();
     let group_of = |(topic, partition): &(String, i32)| -> Option<GroupId> {
@@ -149,7 +149,8 @@ async fn find_ends(viewer: &Viewer, progress: &mut GroupProgress, first: usize) 
     }
 }
 
-/// `None` unless all of it is known: where nothing is committed yet, it is not.
+/// Returns the group's total lag, or `None` if any part is unknown, as for an assigned partition without a committed
+/// offset.
 fn total_lag(progress: &GroupProgress) -> Option<u64> {
     let counted = progress.values().filter(|it| it.committed.is_some() || it.member.is_some());
     counted.map(PartitionProgress::lag).reduce(|sum, lag| Some(sum? + lag?))?

@@ -1,4 +1,4 @@
-//! A view as one document, or as server-sent events for who accepts those: one whenever it has changed.
+//! Serves a view as one JSON document or, if the client accepts them, as server-sent events with one event per change.
 
 use super::{ConsoleView, ViewQuery, Viewer, unavailable};
 use crate::doors::http::answers::HttpRefusal;
@@ -34,7 +34,7 @@ pub(super) async fn respond(
         tokio::select! {
             () = keep_up(view, &viewer, query, first, &events) => {}
             () = events.closed() => {}
-            // Else the door would wait for it.
+            // Otherwise the listener's shutdown would wait for this stream.
             () = viewer.broker.health.stopping.cancelled() => {}
             () = viewer.broker.stop.cancelled() => {}
         }
@@ -63,7 +63,8 @@ fn take_place(viewer: &Viewer) -> Option<Arc<Arc<str>>> {
         .inspect(|place| streams.push(Arc::downgrade(place)))
 }
 
-/// Until the first refusal, which the browser is told when it asks again. A comment says that nothing has changed.
+/// Sends an event whenever the view changes, and an SSE comment when it has not. Stops at the first error or when the
+/// login ends; the browser learns the reason when it reconnects.
 async fn keep_up(
     view: ConsoleView,
     viewer: &Viewer,
@@ -91,7 +92,7 @@ async fn keep_up(
     }
 }
 
-/// Rights, quotas and metrics hold for each as for a request.
+/// Renders the view again. Permissions, quotas and metrics apply to each refresh as they do to a request.
 async fn again(view: ConsoleView, viewer: &Viewer, query: &mut ViewQuery) -> Result<String, HttpRefusal> {
     let (broker, mut context) = (&viewer.broker, Arc::clone(&viewer.context));
     let _admitted = broker

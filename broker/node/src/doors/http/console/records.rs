@@ -1,4 +1,5 @@
-//! The message browser. Values go out as they are, in base64: the browser decodes them, so no record can harm a broker that way.
+//! The record browser. Values are sent unparsed, in base64, and decoded in the browser, so that decoding a record
+//! cannot harm the broker.
 
 use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
 use crate::doors::http::answers::HttpRefusal;
@@ -21,7 +22,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// What is taken of one partition for one answer.
+/// The scan of one partition for one response.
 struct PartitionScan {
     partition: usize,
     group: u64,
@@ -29,15 +30,15 @@ struct PartitionScan {
     filter: String,
     records_max: usize,
     bytes_left: usize,
-    /// The first offset that was not looked at.
+    /// The first offset that has not been scanned.
     next: u64,
-    /// There is no more for now.
+    /// True if the scan reached the current end of the partition.
     is_at_end: bool,
-    /// Each a [`RecordRow`].
+    /// The matching records, each a serialised [`RecordRow`].
     found: Vec<Box<RawValue>>,
 }
 
-/// By partition; or why it was not read, for people.
+/// Each partition's finished scan, or a message that explains why it was not read.
 type ScanOutcomes = BTreeMap<usize, Result<PartitionScan, String>>;
 
 #[derive(Serialize)]
@@ -47,7 +48,7 @@ struct RecordRow {
     time: i64,
     key: Option<String>,
     value: Option<String>,
-    /// Of the whole value.
+    /// Size of the whole value in bytes. `value` may be truncated.
     size: Option<usize>,
     headers: Vec<[Option<String>; 2]>,
 }
@@ -64,7 +65,8 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
     if chosen.len() > BROWSED_PARTITIONS_MAX {
         chosen.truncate(BROWSED_PARTITIONS_MAX);
         remarks.push(format!(
-            "Only the first {BROWSED_PARTITIONS_MAX} partitions are read together: name a later one."
+            "Only the first {BROWSED_PARTITIONS_MAX} partitions are shown together. To read another partition, \
+             enter its number."
         ));
     }
     let records_max =
@@ -83,7 +85,8 @@ pub(super) async fn records(viewer: &Viewer, query: &mut ViewQuery) -> Viewed {
     for (partition, record) in chosen {
         let from = cursor.get(&record.group.0).copied().unwrap_or(beginning);
         if matches!(from, BrowseFrom::Last(0)) {
-            // If it cannot be read now, its end will be another one by the time it can.
+            // If the partition cannot be read now, its end will have moved by the time it can be. So remember the time
+            // instead.
             cursor.insert(record.group.0, BrowseFrom::Time(viewer.broker.clock.now().wall.0));
         }
         by_leader.entry(viewer.broker.liveness.standing(&outlook, record).0).or_default().push_back(
@@ -127,13 +130,13 @@ fn beginning(query: &ViewQuery, records_max: usize) -> Result<BrowseFrom, HttpRe
         ("time", Some(time)) => BrowseFrom::Time(time.try_into().unwrap_or(i64::MAX)),
         _ => {
             return Err(HttpRefusal::malformed(
-                "`from` is latest, start or end; or offset or time, with a `number`",
+                "`from` must be latest, start or end, or else offset or time with a `number`",
             ));
         }
     })
 }
 
-/// By Raft group, which a topic that is made anew has others of.
+/// Parses a cursor. It is keyed by Raft group, because a recreated topic has new groups.
 fn read_cursor(text: &str) -> Result<BTreeMap<u64, BrowseFrom>, HttpRefusal> {
     let places = text.split_terminator(',').map(|place| {
         let (group, next) = place.split_once(':')?;
@@ -157,7 +160,7 @@ fn write_cursor(cursor: &BTreeMap<u64, BrowseFrom>) -> String {
     places.collect::<Vec<_>>().join(",")
 }
 
-/// A leader that does not answer is waited for once, however many partitions it has.
+/// Runs all scans. An unresponsive leader costs one timeout, however many partitions it leads.
 async fn scan_all(
     viewer: &Viewer,
     by_leader: BTreeMap<Option<NodeId>, VecDeque<PartitionScan>>,
@@ -174,7 +177,7 @@ async fn scan_all(
     outcomes
 }
 
-/// Takes as many of `scans` as the leader answers for at once: at least one.
+/// Removes and runs as many of `scans` as the leader serves in one response, which is at least one.
 async fn scan_first(
     viewer: &Viewer,
     leader: Option<NodeId>,

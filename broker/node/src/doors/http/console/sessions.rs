@@ -1,4 +1,5 @@
-//! People log in once, and their browser shows a cookie from then on. A session is this process's alone.
+//! Console sessions: a user logs in once, and the browser then sends a cookie. Sessions exist only in this broker
+//! process.
 
 use super::{Console, Viewer};
 use crate::doors::http::answers::HttpRefusal;
@@ -20,15 +21,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(in crate::doors::http) struct BrowserSession {
-    /// It expires with the session.
+    /// The user's login, which expires together with the session.
     pub(in crate::doors::http) login: Login,
     cookie: Secret,
-    /// Only the console's own page can read it, and has to send it with every change.
+    /// A token that only the console's own page can read, and that it must send with every change.
     csrf_token: Secret,
 }
 
 impl Console {
-    /// The session of a request, if it has one that holds. Refuses a change without its CSRF token.
+    /// Returns the request's session, if it has a valid one. Rejects a change that lacks the session's CSRF token.
     pub(in crate::doors::http) fn recognize(
         &self,
         broker: &Broker,
@@ -68,7 +69,7 @@ impl Console {
 }
 
 impl Viewer {
-    /// Not after a logout, a new password, or the login's time.
+    /// Returns false after a logout, a password change or the expiry of the login.
     pub(super) fn is_still_let_in(&self) -> bool {
         let login = self.session.as_ref().map(|session| &session.login).or(self.login.as_ref());
         login.is_none_or(|login| self.broker.admission.still_holds(login))
@@ -90,7 +91,7 @@ impl Viewer {
     }
 }
 
-/// Who has to log in is told nothing else.
+/// Describes the session. A viewer that still has to log in learns nothing else.
 pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value> {
     let Viewer { broker, context, visitor, session, .. } = &viewer;
     if visitor.needs_login() && session.is_none() && viewer.login.is_none() {
@@ -104,10 +105,10 @@ pub(super) async fn describe(Extension(viewer): Extension<Viewer>) -> Json<Value
     }))
 }
 
-/// The gate has judged the password or the token. A cookie does not get another one.
+/// Starts a session. Admission has already verified the password or token. A cookie cannot be exchanged for a new one.
 pub(super) async fn log_in(Extension(viewer): Extension<Viewer>) -> Result<Response, HttpRefusal> {
     let lacking =
-        || HttpRefusal::malformed("a login needs the header Authorization, at a listener with sasl");
+        || HttpRefusal::malformed("a login needs an Authorization header, and a listener with SASL enabled");
     let (mut login, clock) = (viewer.login.clone().ok_or_else(lacking)?, viewer.broker.clock);
     let ends = *login.expires.insert(clock.no_later_than(login.expires, SESSION_LIFETIME));
     Ok(viewer.set_cookie(
@@ -125,7 +126,7 @@ pub(super) async fn log_out(Extension(viewer): Extension<Viewer>) -> Response {
     viewer.set_cookie("", Duration::ZERO)
 }
 
-/// Cookies know no ports, and brokers may share a host.
+/// Returns the cookie's name. It includes the node id, because cookies ignore ports and brokers may share a host.
 fn cookie_name(broker: &Broker) -> String {
     format!("raftline-{}", broker.identity.node())
 }

@@ -1,4 +1,5 @@
-//! Brokers, topics, configs, schemas and rights, each with no more than its viewer may describe.
+//! The console's views of brokers, topics, configs, schemas, users and ACLs. Each shows only resources that the viewer
+//! may describe.
 
 use super::{ViewQuery, Viewed, Viewer, list_view, not_found};
 use crate::security::AclMode;
@@ -56,7 +57,8 @@ pub(super) async fn topics(Viewer { broker, context, .. }: &Viewer, query: &View
     Ok(list_view(rows, json!({ "total": total })))
 }
 
-/// Each replica speaks for itself, to who may describe the cluster; others are told offsets, as by ListOffsets.
+/// Lists a topic's partitions. Viewers that may describe the cluster see the state that each replica reports. Others
+/// see only offsets, as with ListOffsets.
 pub(super) async fn partitions(viewer: &Viewer, query: &ViewQuery) -> Viewed {
     let (broker, topic) = (&viewer.broker, viewer.topic(Operation::Describe, &query.name)?);
     let (total, shown) = query.window(topic.partitions.iter().enumerate());

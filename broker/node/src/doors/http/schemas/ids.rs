@@ -1,4 +1,4 @@
-//! Schemas by their ids, as they stand in front of records.
+//! Routes that look up schemas by id or GUID, as found in the prefix of a record.
 
 use super::shapes::{Listing, ToldSchema};
 use super::{BrokerState, Context, Told, context_name};
@@ -12,7 +12,7 @@ use std::sync::Arc;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct IdOptions {
-    /// Says the context that the id counts in.
+    /// A subject that selects the context in which the id is looked up.
     subject: Option<String>,
     format: Option<String>,
     #[serde(deserialize_with = "flag")]
@@ -41,7 +41,7 @@ pub(super) async fn schema(
     Ok(Answer(told))
 }
 
-/// The schema alone, as it was written.
+/// Returns only the schema's text.
 pub(super) async fn text(
     State(broker): BrokerState,
     context: Context,
@@ -60,7 +60,7 @@ fn guid_of(text: &str) -> Result<Guid, HttpRefusal> {
     })
 }
 
-/// The schema of this name, which is the same in every context.
+/// Returns the schema with this GUID. A schema has the same GUID in every context.
 pub(super) async fn by_guid(
     State(broker): BrokerState,
     context: Context,
@@ -74,7 +74,7 @@ pub(super) async fn by_guid(
     Ok(Answer(ToldSchema::new(&schema, text)))
 }
 
-/// An id, and where it counts.
+/// A schema id and the context that it belongs to.
 #[derive(Debug, Serialize)]
 pub(super) struct ContextId {
     context: String,
@@ -92,7 +92,7 @@ pub(super) async fn of_guid(
     Ok(Answer(places.into_iter().map(told).collect()))
 }
 
-/// A version that is of a schema.
+/// A subject version that uses a given schema.
 #[derive(Debug, Serialize)]
 pub(super) struct VersionOf {
     subject: String,

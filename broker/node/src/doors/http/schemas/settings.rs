@@ -1,5 +1,5 @@
-//! What is set for subjects: `/config` (what new versions have to fit) and `/mode` (what may be done). Without a subject it is what
-//! holds for the default context.
+//! The routes for subject settings: `/config` (the compatibility that new versions need) and `/mode` (the changes that
+//! are allowed). Without a subject, they apply to the default context.
 
 use super::{BrokerState, Context, Told};
 use crate::doors::http::answers::{Answer, HttpRefusal, JsonBody, Params, flag};
@@ -14,14 +14,14 @@ use std::collections::BTreeMap;
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct SettingOptions {
-    /// Tells what holds, and not only what is set for the subject itself.
+    /// Returns the inherited setting if the subject has none of its own.
     #[serde(deserialize_with = "flag")]
     default_to_global: bool,
     #[serde(deserialize_with = "flag")]
     force: bool,
 }
 
-/// As it is told.
+/// The response body of `GET /config`.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ToldConfig {
@@ -34,7 +34,7 @@ pub(super) struct ToldConfig {
     validate_new_schemas: Option<bool>,
 }
 
-/// As it is sent, and told back.
+/// The request body of `PUT /config`, which is echoed in the response.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct SentConfig {
@@ -46,7 +46,7 @@ pub(super) struct SentConfig {
     normalize: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     validate_new_schemas: Option<bool>,
-    /// What else there is in Confluent's registry.
+    /// Other settings of Confluent's registry. They are unsupported, and accepted only if empty or false.
     #[serde(flatten, skip_serializing)]
     others: BTreeMap<String, Value>,
 }
@@ -57,7 +57,7 @@ pub(super) struct ModeBody {
     mode: String,
 }
 
-/// The subject of an address, if it has one; else it is empty.
+/// The subject in the request's path, or an empty string if there is none.
 #[derive(Clone, Debug)]
 pub(super) struct Scope(String);
 
@@ -117,7 +117,8 @@ pub(super) async fn set_config(
                 "subject aliases are not supported: register the schema under the other name too".to_owned()
             }
             name => format!(
-                "`{name}` cannot be set here; there are compatibility, compatibilityGroup, normalize and validateNewSchemas"
+                "`{name}` cannot be set here: the supported settings are compatibility, compatibilityGroup, \
+                 normalize and validateNewSchemas"
             ),
         };
         return Err(HttpRefusal::unprocessable(42205, text));
@@ -132,7 +133,7 @@ pub(super) async fn set_config(
     Ok(Answer(sent))
 }
 
-/// Tells what held before.
+/// Resets the config, and returns the config that applied before.
 pub(super) async fn reset_config(broker: BrokerState, context: Context, scope: Scope) -> Told<ToldConfig> {
     let options = SettingOptions { default_to_global: true, ..SettingOptions::default() };
     let before = config(broker.clone(), context.clone(), scope.clone(), Params(options)).await?;
@@ -170,7 +171,7 @@ pub(super) async fn set_mode(
     Ok(Answer(sent))
 }
 
-/// Tells what held before.
+/// Resets the mode, and returns the mode that applied before.
 pub(super) async fn reset_mode(broker: BrokerState, context: Context, scope: Scope) -> Told<ModeBody> {
     let options = SettingOptions { default_to_global: true, ..SettingOptions::default() };
     let before = mode(broker.clone(), context.clone(), scope.clone(), Params(options)).await?;

@@ -1,4 +1,4 @@
-//! What is sent and told, in the names of Confluent's registry.
+//! The JSON request and response types, with the field names of Confluent's registry.
 
 use crate::doors::http::answers::{HttpRefusal, flag};
 use crate::services::schemas::{Deleted, Details, Guid, RegisteredSchema, SchemaDraft, has_prefix};
@@ -8,7 +8,7 @@ use raftline_schemas::Language;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-/// A schema, on its way in.
+/// A schema in a request.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct SentSchema {
@@ -17,7 +17,7 @@ pub(super) struct SentSchema {
     references: Option<Vec<Reference>>,
     metadata: Option<Value>,
     rule_set: Option<Value>,
-    /// Where it is copied from another registry; -1 is none.
+    /// The id of a schema that is imported from another registry. -1 means none.
     id: Option<i64>,
     version: Option<i64>,
 }
@@ -27,7 +27,7 @@ pub(super) struct Reference {
     #[serde(default)]
     name: String,
     subject: String,
-    /// -1 is the latest, where it is sent.
+    /// In a request, -1 means the latest version.
     version: i64,
 }
 
@@ -36,11 +36,11 @@ impl SentSchema {
         let language = match self.schema_type.as_deref() {
             None | Some("") => Language::Avro,
             Some(name) => Language::named(name).ok_or_else(|| {
-                let text = format!("Invalid schema type {name}: there are AVRO, JSON and PROTOBUF");
+                let text = format!("Invalid schema type {name}: use AVRO, JSON or PROTOBUF");
                 HttpRefusal::unprocessable(42201, text)
             })?,
         };
-        // What is too large for a number is refused with those that are too large for a copy.
+        // A number too large for `u32` saturates, and is later rejected like any other that is too large to import.
         let number = |number: Option<i64>| {
             number.filter(|number| *number > 0).map(|number| u32::try_from(number).unwrap_or(u32::MAX))
         };
@@ -49,7 +49,7 @@ impl SentSchema {
             let version = version.ok_or_else(|| {
                 HttpRefusal::unprocessable(
                     42202,
-                    format!("`{name}` refers to no version: they are numbered from 1, and -1 is the latest"),
+                    format!("invalid version in reference `{name}`: use 1 or higher, or -1 for the latest"),
                 )
             });
             version.map(|version| SchemaReference { name, subject, version })
@@ -66,7 +66,7 @@ impl SentSchema {
     }
 }
 
-/// A schema, on its way out.
+/// A schema in a response.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct ToldSchema {
@@ -78,7 +78,7 @@ pub(super) struct ToldSchema {
     id: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     guid: Option<String>,
-    /// Avro is not said.
+    /// Omitted for Avro, which is the default.
     #[serde(skip_serializing_if = "Option::is_none")]
     schema_type: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -91,7 +91,7 @@ pub(super) struct ToldSchema {
 }
 
 impl ToldSchema {
-    /// By its id alone.
+    /// Builds the response to a lookup by id, which has no subject or version.
     pub(super) fn new(schema: &Schema, text: String) -> Self {
         let reference = |reference: &SchemaReference| {
             let SchemaReference { name, subject, version } = reference.clone();
@@ -110,7 +110,7 @@ impl ToldSchema {
         }
     }
 
-    /// As a version of a subject.
+    /// Builds the response for a version of a subject.
     pub(super) fn of(registered: &RegisteredSchema, text: String) -> Self {
         let RegisteredSchema { subject, version, id, schema } = registered;
         let (subject, version, id) = (Some(subject.clone()), Some(*version), Some(id.0));
@@ -119,7 +119,7 @@ impl ToldSchema {
     }
 }
 
-/// What may stand behind an address that lists something.
+/// The query parameters of the routes that return lists.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Listing {
@@ -131,10 +131,10 @@ pub(super) struct Listing {
     pub(super) context_prefix: String,
     #[serde(deserialize_with = "flag")]
     pub(super) latest_only: bool,
-    /// Says the context that an id counts in.
+    /// A subject that selects the context in which an id is looked up.
     pub(super) subject: Option<String>,
     offset: usize,
-    /// From one; else all.
+    /// The maximum number of items. Values below 1 mean no limit.
     limit: i64,
 }
 
@@ -156,7 +156,7 @@ impl Default for Listing {
 }
 
 impl Listing {
-    /// Whether the subject is asked for.
+    /// Returns true if the subject matches the requested prefix.
     pub(super) fn names(&self, subject: &str) -> bool {
         has_prefix(subject, &self.subject_prefix)
     }
@@ -169,12 +169,12 @@ impl Listing {
         }
     }
 
-    /// The page of them that is asked for.
+    /// Returns the requested page of `all`.
     pub(super) fn page<T>(&self, all: impl Iterator<Item = T>) -> Vec<T> {
         self.page_of(all, usize::MAX)
     }
 
-    /// The same where a page has no more than so many.
+    /// Like `page`, with at most `at_most` items.
     pub(super) fn page_of<T>(&self, all: impl Iterator<Item = T>, at_most: usize) -> Vec<T> {
         let limit = usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX);
         all.skip(self.offset).take(limit.min(at_most)).collect()

@@ -1,4 +1,4 @@
-//! Subjects and their versions.
+//! The routes for subjects and their versions.
 
 use super::shapes::{Listing, SentSchema, ToldSchema};
 use super::{BrokerState, Context, Told, context_name, which_version};
@@ -17,7 +17,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// What may stand behind an address that changes something, or asks for a text.
+/// The query parameters of the routes that change a subject or return a schema.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(super) struct VersionOptions {
@@ -49,7 +49,7 @@ pub(super) async fn list(
 ) -> Told<Vec<String>> {
     let image = broker.schemas.current(context.deadline).await?;
     let deleted = listing.deleted();
-    // Those that are wholly deleted are told as such, and no others.
+    // `deletedOnly` lists only subjects whose versions are all deleted.
     let is_told = |subject: &SubjectImage| match deleted {
         Deleted::Only => !subject.versions.is_empty() && subject.versions.values().all(|v| v.is_deleted),
         _ => subject.versions.values().any(|version| deleted.admits(version)),
@@ -75,7 +75,7 @@ pub(super) async fn contexts(
                 .subjects(within)
                 .any(|(name, _)| name.starts_with(within) && broker.admission.shows_subject(&context, name))
     };
-    // The default one in any case.
+    // The default context is always listed.
     let names = image
         .schemas
         .contexts()
@@ -85,10 +85,10 @@ pub(super) async fn contexts(
     Ok(Answer(listing.page(names.filter(|name| name.starts_with(&listing.context_prefix)))))
 }
 
-/// So many are told at once, whatever is asked for: as Confluent's registry has it.
+/// The most schemas in one response, whatever limit is requested. Confluent's registry has the same cap.
 const SCHEMAS_LISTED_MAX: usize = 1000;
 
-/// Versions of all subjects, in the order of their names.
+/// Lists the versions of all subjects, ordered by subject name.
 pub(super) async fn schemas(
     State(broker): BrokerState,
     context: Context,
@@ -123,7 +123,7 @@ pub(super) async fn versions(
     Ok(Answer(listing.page(found.into_keys())))
 }
 
-/// A version, and its text in the form that is asked for.
+/// Looks up a version, and renders its text in the requested format.
 async fn found(
     State(broker): BrokerState,
     context: Context,
@@ -148,7 +148,8 @@ pub(super) async fn version(
     Ok(Answer(ToldSchema::of(&found, text)))
 }
 
-/// The latest version whose metadata has what is asked for: `?key=major&value=2`, each as often as need be.
+/// Returns the latest version whose metadata has the requested properties. The pair `?key=major&value=2` can be
+/// repeated.
 pub(super) async fn with_metadata(
     State(broker): BrokerState,
     context: Context,
@@ -167,7 +168,7 @@ pub(super) async fn with_metadata(
     Ok(Answer(ToldSchema::of(&found, text)))
 }
 
-/// The schema alone, as it was written.
+/// Returns only the schema's text.
 pub(super) async fn text(
     broker: BrokerState,
     context: Context,
@@ -177,7 +178,7 @@ pub(super) async fn text(
     Ok(SchemaText(found(broker, context, place, &options).await?.1))
 }
 
-/// The ids of the schemas that name a version.
+/// Returns the ids of the schemas that reference a version.
 pub(super) async fn referrers(
     State(broker): BrokerState,
     context: Context,
@@ -291,7 +292,7 @@ async fn compare(
     let subject = normal_name(subject);
     let found =
         match broker.schemas.check(subject, draft(&broker, &context, sent)?, which, context.deadline).await {
-            // Whoever wants to know why is told that it is none.
+            // In verbose mode, an invalid schema is reported as an incompatibility, with the reason.
             Err(SchemaRefusal::InvalidSchema(why)) if options.verbose => vec![why],
             found => found?,
         };

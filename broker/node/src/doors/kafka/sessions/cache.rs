@@ -1,5 +1,5 @@
-//! Which sessions there are. A new one finds a slot, or takes that of one that rests, or of a smaller one that has
-//! been there for a while, or gets none: its consumer says all each time.
+//! The cache of fetch sessions. A new session takes a free slot, or evicts an idle session, or evicts a smaller session
+//! that is no longer new. If none of that is possible, its consumer sends full fetches.
 
 use super::ConnectionId;
 use super::session::Session;
@@ -9,34 +9,35 @@ use crate::limits::{
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeSet, HashMap};
 
-/// The sessions by id, with what has to be known to choose the next to go.
+/// The sessions by id, with the indexes that eviction needs.
 #[derive(Default)]
 pub(super) struct Cache {
     slots: HashMap<i32, CachedSession>,
-    /// Invariant: each session once, by when it was used last.
+    /// Invariant: contains each session exactly once, ordered by its last use.
     by_use: BTreeSet<(Monotonic, i32)>,
-    /// By size, those that have been there for long enough to be displaced by a larger one.
+    /// The sessions that are old enough to be evicted by a larger one, ordered by size.
     displaceable: BTreeSet<(usize, i32)>,
-    /// Invariant: the sessions that each connection began, the oldest first; none without any.
+    /// Invariant: the sessions that each connection started, oldest first. No list is empty.
     by_connection: HashMap<ConnectionId, Vec<i32>>,
-    /// Invariant: what all slots count for.
+    /// Invariant: the sum of the slots' `bytes`.
     bytes: usize,
 }
 
 struct CachedSession {
     session: Session,
     used: Monotonic,
-    /// What it counts for: its size when it was used last.
+    /// The session's size when it was last used.
     bytes: usize,
 }
 
 impl Cache {
-    /// The session of that id. After it has changed in size, [`Cache::used`] has to be told.
+    /// Returns a session. The caller must call [`Cache::used`] after changing its size.
     pub(super) fn get(&mut self, id: i32) -> Option<&mut Session> {
         self.slots.get_mut(&id).map(|slot| &mut slot.session)
     }
 
-    /// A session was used; it may be larger now. Returns whether it may stay.
+    /// Records that a session was used, and updates its size. Returns false, and evicts the session, if the cache is
+    /// now too large.
     pub(super) fn used(&mut self, now: Monotonic, id: i32) -> bool {
         let Some(slot) = self.slots.get_mut(&id) else { return false };
         let bytes = slot.session.bytes();
@@ -55,7 +56,8 @@ impl Cache {
         fits
     }
 
-    /// Takes a new session in, under an id of `draw`'s; `None` if there is no room.
+    /// Inserts a session under a random id from `draw`. Returns `None` if the session is empty or too large, or if no
+    /// other can be evicted for it.
     pub(super) fn insert(
         &mut self,
         now: Monotonic,
@@ -75,7 +77,7 @@ impl Cache {
             self.remove(goes);
         }
         let id = loop {
-            // Positive: 0 says that there is none.
+            // Ids are positive, because 0 means "no session".
             let id = draw() & i32::MAX;
             if id != 0 && !self.slots.contains_key(&id) {
                 break id;
@@ -88,7 +90,7 @@ impl Cache {
         Some(id)
     }
 
-    /// Closes a session, if it is there.
+    /// Removes a session, if it exists.
     pub(super) fn remove(&mut self, id: i32) {
         let Some(slot) = self.slots.remove(&id) else { return };
         self.by_use.remove(&(slot.used, id));
@@ -103,7 +105,8 @@ impl Cache {
         }
     }
 
-    /// Who makes room for a new session of that size: one that rests, else the smallest if it is smaller.
+    /// Chooses the session to evict for a new one of size `bytes`: an idle session, or else the smallest displaceable
+    /// one if that is smaller.
     fn next_to_go(&self, now: Monotonic, bytes: usize) -> Option<i32> {
         if let Some((used, id)) = self.by_use.first()
             && is_over(*used, now)
@@ -113,7 +116,7 @@ impl Cache {
         self.displaceable.first().filter(|(smallest, _)| *smallest < bytes).map(|(_, id)| *id)
     }
 
-    /// The sessions there are.
+    /// Checks the invariants, and returns the number of sessions.
     #[cfg(test)]
     pub(super) fn len(&self) -> usize {
         let count = self.slots.len();
@@ -126,7 +129,7 @@ impl Cache {
     }
 }
 
-/// Whether that moment is so long ago that a session may have to go.
+/// Returns true if `moment` is more than `KAFKA_SESSION_REST` ago, which allows eviction.
 fn is_over(moment: Monotonic, now: Monotonic) -> bool {
     now > moment + KAFKA_SESSION_REST
 }

@@ -1,4 +1,4 @@
-//! One session: the partitions that its consumer fetches, in the order in which they get their share of an answer.
+//! One fetch session: the partitions that its consumer fetches, in the order in which they fill a response.
 
 use super::{ConnectionId, FetchedPartition, Naming, TopicKey, Wanted};
 use crate::limits::KAFKA_SESSION_BYTES_MAX;
@@ -8,14 +8,14 @@ use raftline_proto::ids::Offset;
 use raftline_proto::time::Monotonic;
 use std::collections::{BTreeMap, HashMap};
 
-/// What a consumer need not say again with each Fetch (KIP-227).
+/// The fetch state that a consumer need not resend with each request (KIP-227).
 pub(super) struct Session {
     connection: ConnectionId,
     naming: Naming,
     pub(super) created: Monotonic,
-    /// The epoch that its next request has to have.
+    /// The epoch that the next request must have.
     epoch: i32,
-    /// Invariant: `places` leads to each of them, and to nothing else.
+    /// The partitions in fetch order. Invariant: the values of `places` are exactly the keys of this map.
     partitions: BTreeMap<u64, Remembered>,
     places: HashMap<(TopicKey, i32), u64>,
     next_place: u64,
@@ -25,7 +25,7 @@ pub(super) struct Session {
 struct Remembered {
     topic: TopicKey,
     partition: FetchPartition,
-    /// What its consumer was told last; `None` before the first answer, and after an error.
+    /// The offsets last sent to the consumer. `None` before the first response and after an error.
     told: Option<Offsets>,
 }
 
@@ -49,7 +49,7 @@ impl Session {
         }
     }
 
-    /// One that has gone far.
+    /// Creates a session at the given epoch.
     #[cfg(test)]
     pub(super) fn at_epoch(epoch: i32) -> Self {
         Self { epoch, ..Self::new(ConnectionId(1), Naming::Names, Monotonic::ZERO) }
@@ -63,12 +63,12 @@ impl Session {
         self.naming
     }
 
-    /// The epoch that its next request has to have.
+    /// Returns the epoch that the next request must have.
     pub(super) const fn epoch(&self) -> i32 {
         self.epoch
     }
 
-    /// Whether no request has come since that one.
+    /// Returns true if no request has arrived since the one with `epoch`.
     pub(super) const fn is_at_turn(&self, epoch: i32) -> bool {
         self.epoch == after(epoch)
     }
@@ -77,22 +77,22 @@ impl Session {
         self.partitions.is_empty()
     }
 
-    /// What it takes in memory, about.
+    /// Returns the session's approximate memory usage.
     pub(super) const fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether it takes more than one may.
+    /// Returns true if the session exceeds the size limit for one session.
     pub(super) const fn is_too_large(&self) -> bool {
         self.bytes > KAFKA_SESSION_BYTES_MAX
     }
 
-    /// Takes a request in: the next one has the next epoch.
+    /// Advances the expected epoch after a request.
     pub(super) const fn advance(&mut self) {
         self.epoch = after(self.epoch);
     }
 
-    /// Fetches a partition from now on, or from elsewhere on.
+    /// Adds a partition to the session, or updates its fetch position and limits.
     pub(super) fn want(&mut self, topic: &TopicKey, partition: FetchPartition) {
         let key = (topic.clone(), partition.index);
         if let Some(known) = self.places.get(&key).and_then(|place| self.partitions.get_mut(place)) {
@@ -106,7 +106,7 @@ impl Session {
         self.next_place += 1;
     }
 
-    /// Fetches a partition no more.
+    /// Removes a partition from the session.
     pub(super) fn forget(&mut self, topic: &TopicKey, partition: i32) {
         if let Some(place) = self.places.remove(&(topic.clone(), partition)) {
             self.partitions.remove(&place);
@@ -114,14 +114,14 @@ impl Session {
         }
     }
 
-    /// Everything that it fetches, in order.
+    /// Returns all partitions of the session, in fetch order.
     pub(super) fn wanted(&self) -> Vec<Wanted> {
         let each = self.partitions.values();
         each.map(|known| Wanted { topic: known.topic.clone(), partition: known.partition }).collect()
     }
 
-    /// Whether its consumer is to be told, who then knows. A partition that had records goes to the end, so that the
-    /// others have their turn where an answer cannot hold all.
+    /// Returns true if the response must include this partition, and records the offsets as sent. A partition that
+    /// returned records moves to the end, so that the others are not starved when a response cannot hold everything.
     pub(super) fn tell(&mut self, found: &FetchedPartition) -> bool {
         let key = (found.topic.clone(), found.answer.index);
         let Some(place) = self.places.get_mut(&key) else { return true };
@@ -132,7 +132,7 @@ impl Session {
         let has_records = answer.records.iter().any(|records| !records.is_empty());
         let is_sent_on = answer.preferred_read_replica.is_some();
         let must_tell = is_error || is_sent_on || has_records || known.told != Some(offsets);
-        // Once the error is over, that is news.
+        // After an error, the next successful result must be sent.
         known.told = (!is_error).then_some(offsets);
         if has_records && let Some(known) = self.partitions.remove(place) {
             *place = self.next_place;
@@ -143,15 +143,15 @@ impl Session {
     }
 }
 
-/// The epoch after another one; after the last comes the first again, which begins no session.
+/// Returns the next epoch. It wraps around to 1, because 0 would start a new session.
 const fn after(epoch: i32) -> i32 {
     if epoch == i32::MAX { AFTER_FIRST } else { epoch + 1 }
 }
 
-/// The epoch of the second request.
+/// The epoch of a session's second request.
 const AFTER_FIRST: i32 = 1;
-/// About what a session takes without partitions, and what the cache keeps of it.
+/// The approximate size of an empty session, including its entries in the cache.
 const SESSION_BYTES: usize = 512;
-/// About what a partition takes, its topic's name aside: in both maps, with the room that they keep.
+/// The approximate size of one partition in both maps, including their spare capacity but not the topic's name.
 const PARTITION_BYTES: usize =
     2 * (size_of::<Remembered>() + size_of::<(TopicKey, i32)>() + 3 * size_of::<u64>());

@@ -27,7 +27,7 @@ fn partition(index: i32) -> FetchPartition {
     }
 }
 
-/// A request for partitions of topic `t`.
+/// Builds a request for partitions of topic `t`.
 fn request((session_id, session_epoch): (i32, i32), partitions: &[i32], forgotten: &[i32]) -> FetchRequest {
     let (name, id) = (StrBytes::from_static_str("t"), Uuid::nil());
     let partitions: Vec<_> = partitions.iter().copied().map(partition).collect();
@@ -45,7 +45,7 @@ fn request((session_id, session_epoch): (i32, i32), partitions: &[i32], forgotte
     }
 }
 
-/// What is there: a high watermark for each partition, and whether there are records; none is an error.
+/// Each partition's high watermark and whether it has records. `None`, or a missing partition, means an error.
 type World<'a> = &'a [(i32, Option<(u64, bool)>)];
 
 fn found(index: i32, world: World<'_>) -> FetchPartitionAnswer {
@@ -61,7 +61,7 @@ fn found(index: i32, world: World<'_>) -> FetchPartitionAnswer {
     }
 }
 
-/// The partitions that are read, and what is answered.
+/// Runs one fetch, and returns the partitions that were read and the response.
 fn fetch(sessions: &Sessions, request: &FetchRequest, world: World<'_>) -> (Vec<i32>, SessionAnswer) {
     fetch_at(sessions, NOW, 1, request, world)
 }
@@ -91,14 +91,14 @@ fn told(told: &SessionAnswer) -> Vec<i32> {
     told.partitions.iter().map(|found| found.answer.index).collect()
 }
 
-/// Begins a session with these partitions.
+/// Starts a session with `partitions` partitions, and returns its id.
 fn begin(sessions: &Sessions, now: Monotonic, connection: u64, partitions: i32) -> i32 {
     let indexes: Vec<i32> = (0..partitions).collect();
     fetch_at(sessions, now, connection, &request((0, 0), &indexes, &[]), &[]).1.session_id
 }
 
 #[test]
-fn a_session_reads_all_and_tells_what_changed() {
+fn incremental_fetch_reads_all_partitions_and_returns_the_changed_ones() {
     let sessions = Sessions::default();
     let quiet = Some((5, false));
     let world = [(0, quiet), (1, quiet), (2, quiet)];
@@ -115,18 +115,18 @@ fn a_session_reads_all_and_tells_what_changed() {
     let world = [(0, quiet), (1, Some((6, false)))];
     for epoch in [3, 4] {
         let (_, failed) = fetch(&sessions, &request((id, epoch), &[], &[]), &world);
-        assert_eq!(told(&failed), [2], "an error is told each time");
+        assert_eq!(told(&failed), [2], "an error is returned every time");
     }
     let world = [(0, quiet), (1, Some((6, false))), (2, quiet)];
     let (_, healed) = fetch(&sessions, &request((id, 5), &[], &[]), &world);
-    assert_eq!(told(&healed), [2], "that it is over is news");
+    assert_eq!(told(&healed), [2], "the end of an error is returned");
     let (read, changed) =
         fetch(&sessions, &request((id, 6), &[3, 0], &[1]), &[(0, quiet), (2, quiet), (3, quiet)]);
     assert_eq!((read, told(&changed)), (vec![0, 2, 3], vec![3]), "one more, one less");
 }
 
 #[test]
-fn who_had_records_is_last_the_next_time() {
+fn partition_that_returned_records_moves_to_the_end() {
     let sessions = Sessions::default();
     let world = [(0, Some((5, true))), (1, Some((5, true))), (2, Some((5, false)))];
     let (_, first) = fetch(&sessions, &request((0, 0), &[0, 1, 2], &[]), &world);
@@ -139,7 +139,7 @@ fn who_had_records_is_last_the_next_time() {
 }
 
 #[test]
-fn a_request_that_does_not_go_on_with_its_session_is_told_why() {
+fn request_that_does_not_match_its_session_gets_the_specific_error() {
     let sessions = Sessions::default();
     let id = begin(&sessions, NOW, 1, 2);
     let error = |session, version| {
@@ -150,14 +150,14 @@ fn a_request_that_does_not_go_on_with_its_session_is_told_why() {
     assert_eq!(error((id, 2), 12), ErrorCode::InvalidFetchSessionEpoch);
     assert_eq!(error((id, 1), 13), ErrorCode::FetchSessionTopicIdError, "it began with names");
     assert_eq!(fetch(&sessions, &request((id, 1), &[], &[]), &[]).1.session_id, id, "no harm was done");
-    assert_eq!(error((id, 1), 12), ErrorCode::InvalidFetchSessionEpoch, "that one was answered");
+    assert_eq!(error((id, 1), 12), ErrorCode::InvalidFetchSessionEpoch, "that epoch was already used");
 
-    // Two requests at once, on two connections: the earlier one is told nothing.
+    // Of two concurrent requests on two connections, the earlier one fails.
     let turn = sessions.begin(NOW, ConnectionId(1), 12, &request((id, 2), &[], &[])).expect("in turn").0;
     sessions.begin(NOW, ConnectionId(2), 12, &request((id, 3), &[], &[])).expect("in turn");
     let late = sessions.finish(NOW, turn, Vec::new());
     assert_eq!(late.error, ErrorCode::InvalidFetchSessionEpoch);
-    // And one whose session goes meanwhile is told all that was found, and of no session.
+    // A request whose session is closed during the fetch gets all results, and no session id.
     let (turn, wanted) =
         sessions.begin(NOW, ConnectionId(1), 12, &request((id, 4), &[], &[])).expect("in turn");
     fetch(&sessions, &request((id, -1), &[], &[]), &[]);
@@ -171,16 +171,16 @@ fn a_request_that_does_not_go_on_with_its_session_is_told_why() {
 }
 
 #[test]
-fn a_session_ends_when_its_consumer_says_so_or_wants_nothing() {
+fn session_ends_when_it_is_closed_or_empty() {
     let sessions = Sessions::default();
     let first = begin(&sessions, NOW, 1, 2);
     let (read, closed) = fetch(&sessions, &request((first, -1), &[0], &[]), &[]);
-    assert_eq!((read, closed.session_id), (vec![0], 0), "fetched once more, outside");
+    assert_eq!((read, closed.session_id), (vec![0], 0), "a last fetch, without a session");
     assert_eq!(sessions.cache.lock().len(), 0);
 
     let second = begin(&sessions, NOW, 1, 2);
     let (_, third) = fetch(&sessions, &request((second, 0), &[0], &[]), &[]);
-    assert!(third.session_id > 0 && third.session_id != second, "one takes the place of the other");
+    assert!(third.session_id > 0 && third.session_id != second, "a new session replaces the old");
     assert_eq!(sessions.cache.lock().len(), 1);
     let (read, last) = fetch(&sessions, &request((third.session_id, 1), &[], &[0]), &[]);
     assert_eq!((read, last.session_id, last.error), (vec![], 0, ErrorCode::None));
@@ -190,7 +190,7 @@ fn a_session_ends_when_its_consumer_says_so_or_wants_nothing() {
 }
 
 #[test]
-fn epochs_begin_again_and_never_at_zero() {
+fn epoch_wraps_around_to_one() {
     let mut session = Session::new(ConnectionId(1), Naming::Names, NOW);
     assert_eq!(session.epoch(), 1);
     session.advance();
@@ -201,7 +201,7 @@ fn epochs_begin_again_and_never_at_zero() {
 }
 
 #[test]
-fn slots_are_bounded_and_who_rests_or_is_small_makes_room() {
+fn full_cache_evicts_idle_or_smaller_sessions() {
     let sessions = Sessions::default();
     let slots = u64::try_from(KAFKA_SESSIONS_MAX).expect("small");
     let ids: Vec<i32> = (0..slots).map(|connection| begin(&sessions, NOW, connection, 2)).collect();
@@ -209,7 +209,7 @@ fn slots_are_bounded_and_who_rests_or_is_small_makes_room() {
     assert_eq!(begin(&sessions, NOW, slots, 9), 0, "all are new and were used just now");
     assert_eq!(sessions.cache.lock().len(), KAFKA_SESSIONS_MAX);
 
-    // All but the first are used again, later: it rests, and goes first.
+    // Later, all but the first session are used again. The first is idle, so it is evicted first.
     let later = NOW + KAFKA_SESSION_REST + Duration::from_secs(1);
     for id in &ids[1..] {
         assert_eq!(fetch_at(&sessions, later, 0, &request((*id, 1), &[], &[]), &[]).1.error, ErrorCode::None);
@@ -217,14 +217,14 @@ fn slots_are_bounded_and_who_rests_or_is_small_makes_room() {
     assert!(begin(&sessions, later, slots, 1) > 0);
     let gone = fetch_at(&sessions, later, 0, &request((ids[0], 1), &[], &[]), &[]).1.error;
     assert_eq!(gone, ErrorCode::FetchSessionIdNotFound);
-    // The others are no longer new: a larger one displaces one of them, another one of their size does not.
+    // The others are no longer new, so a larger session evicts one of them, but one of the same size does not.
     assert_eq!(begin(&sessions, later, slots, 2), 0);
     assert!(begin(&sessions, later, slots, 3) > 0);
     assert_eq!(sessions.cache.lock().len(), KAFKA_SESSIONS_MAX);
 }
 
 #[test]
-fn a_connection_that_begins_sessions_without_end_keeps_the_last_few() {
+fn connection_keeps_only_its_newest_sessions() {
     let sessions = Sessions::default();
     let other = begin(&sessions, NOW, 2, 1);
     let ids: Vec<i32> = (0..KAFKA_SESSIONS_MAX).map(|_| begin(&sessions, NOW, 1, 1)).collect();
@@ -236,7 +236,7 @@ fn a_connection_that_begins_sessions_without_end_keeps_the_last_few() {
 }
 
 #[test]
-fn memory_is_bounded_for_one_and_for_all() {
+fn session_size_and_cache_size_are_bounded() {
     let sessions = Sessions::default();
     let many = i32::try_from(KAFKA_SESSION_BYTES_MAX / 64).expect("small");
     assert_eq!(begin(&sessions, NOW, 1, many), 0, "fetched without a session");
@@ -246,7 +246,7 @@ fn memory_is_bounded_for_one_and_for_all() {
     assert_eq!(grown.error, ErrorCode::FetchSessionIdNotFound, "it has grown too large");
     assert_eq!(sessions.cache.lock().len(), 0);
 
-    // A long name counts: these are as large as one may be.
+    // Topic names count towards the size: each of these sessions is close to the limit.
     let name = TopicKey::Name(StrBytes::from_string("x".repeat(30_000)));
     let mut made = 0;
     for connection in 0.. {
@@ -264,7 +264,7 @@ fn memory_is_bounded_for_one_and_for_all() {
 }
 
 #[test]
-fn whatever_comes_the_books_are_kept() {
+fn random_requests_preserve_the_cache_invariants() {
     let sessions = Sessions::default();
     let mut seed = 1_u32;
     let mut draw = |below: u32| {
@@ -300,9 +300,9 @@ fn whatever_comes_the_books_are_kept() {
 }
 
 #[test]
-fn turns_of_older_versions_have_no_session() {
+fn versions_before_7_have_no_session() {
     let sessions = Sessions::default();
-    // What versions before 7 are read as.
+    // Versions before 7 are decoded with session id 0 and epoch -1.
     let (turn, wanted) =
         sessions.begin(NOW, ConnectionId(1), 6, &request((0, -1), &[0], &[])).expect("nothing to refuse");
     assert_eq!((turn, wanted.len()), (SessionUse::Alone, 1));
