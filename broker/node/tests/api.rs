@@ -1,5 +1,5 @@
-//! The API of a lone broker, over a real socket: what works, and what is refused with a clear error while the broker
-//! goes on.
+//! The gRPC API of a single broker, over a real socket. Valid requests succeed; invalid ones get a clear error and
+//! leave the broker running.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -40,7 +40,7 @@ async fn list_offset(client: &mut Client, topic: &str, at: At) -> u64 {
     reply.offset
 }
 
-/// The broker still does its work.
+/// Asserts that the broker can still produce and fetch.
 async fn assert_alive(client: &mut Client) {
     let mut producing = Producing::open(client).await;
     let offset = producing.produce("t", 0, batch(0, &["alive"])).await;
@@ -49,7 +49,7 @@ async fn assert_alive(client: &mut Client) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_come_back_in_order_and_survive_a_restart() {
+async fn records_are_fetched_in_order_and_survive_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
@@ -87,7 +87,7 @@ async fn records_come_back_in_order_and_survive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_more_subscriptions_there_are_the_smaller_are_their_replies() {
+async fn subscription_replies_shrink_as_subscriptions_multiply() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
@@ -117,7 +117,7 @@ async fn the_more_subscriptions_there_are_the_smaller_are_their_replies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_long_poll_waits_for_records_and_a_subscription_goes_on() {
+async fn long_poll_and_subscription_receive_new_records() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
@@ -139,7 +139,8 @@ async fn a_long_poll_waits_for_records_and_a_subscription_goes_on() {
     let reply = subscription.message().await.unwrap().unwrap();
     assert_eq!(values(&reply), ["one", "two"]);
     producing.produce("t", 0, batch(0, &["three"])).await;
-    // The poll may have begun after the first produce: then it resolved to a later end, and waited for what came next.
+    // The poll may have started after the first produce. It then resolved to a later end offset, and waited for the
+    // next record.
     let reply = tokio::time::timeout(PATIENCE, waiting).await.unwrap().unwrap();
     let got = values(&reply);
     assert!(got == ["one", "two"] || got == ["three"], "{got:?}");
@@ -157,7 +158,7 @@ async fn a_long_poll_waits_for_records_and_a_subscription_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn topics_are_made_changed_described_and_deleted() {
+async fn topics_are_created_altered_described_and_deleted() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     let client = &mut broker.client;
@@ -209,7 +210,7 @@ async fn topics_are_made_changed_described_and_deleted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bad_batches_are_refused_by_what_is_wrong_with_them() {
+async fn invalid_batches_get_a_specific_error() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[("max.message.bytes", "4000")]).await;
@@ -248,7 +249,7 @@ async fn bad_batches_are_refused_by_what_is_wrong_with_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn bad_requests_are_refused_by_what_is_wrong_with_them() {
+async fn invalid_requests_get_a_specific_error() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     let client = &mut broker.client;
@@ -265,7 +266,7 @@ async fn bad_requests_are_refused_by_what_is_wrong_with_them() {
     assert_eq!(refusal.code(), ErrorCode::UnknownTopicOrPartition);
     assert!(refusal.message.contains("`nowhere`"), "{}", refusal.message);
     let refusal = producing.refusal(request("__consumer_offsets", 0, 0)).await;
-    assert_eq!(refusal.code(), ErrorCode::InternalTopic, "whether it is there or not");
+    assert_eq!(refusal.code(), ErrorCode::InternalTopic, "whether or not the topic exists");
     let refusal = producing.refusal(request("t", 9, 0)).await;
     assert_eq!(refusal.code(), ErrorCode::UnknownTopicOrPartition);
     assert!(refusal.message.contains("partition 9"), "{}", refusal.message);
@@ -327,7 +328,7 @@ async fn bad_requests_are_refused_by_what_is_wrong_with_them() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn garbage_on_the_socket_ends_that_socket_only() {
+async fn garbage_closes_only_its_own_connection() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
@@ -339,7 +340,7 @@ async fn garbage_on_the_socket_ends_that_socket_only() {
         socket.write_all(&bytes).await.unwrap();
         socket.shutdown().await.unwrap();
         let mut answer = Vec::new();
-        // Whatever it says; what counts is that it ends and that the broker goes on.
+        // The reply does not matter, only that the connection ends and the broker keeps running.
         let ended = tokio::time::timeout(PATIENCE, socket.read_to_end(&mut answer)).await;
         drop(ended.expect("the broker ends the connection"));
     }
@@ -348,7 +349,7 @@ async fn garbage_on_the_socket_ends_that_socket_only() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn weaker_durability_is_by_name() {
+async fn produce_accepts_every_durability_level() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
@@ -371,8 +372,8 @@ async fn weaker_durability_is_by_name() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_data_directory_may_be_relative() {
-    // Of one part: it has no parent to be seen in its name.
+async fn data_directory_may_be_a_relative_path() {
+    // A path with a single component, whose parent is the empty path.
     let directory = tempfile::Builder::new().prefix(".test-data-").tempdir_in(".").unwrap();
     let relative = std::path::Path::new(directory.path().file_name().unwrap());
     assert!(relative.is_relative() && relative.is_dir());
@@ -390,7 +391,7 @@ async fn a_data_directory_may_be_relative() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_cannot_start_says_why() {
+async fn startup_failures_name_their_cause() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let data_dir = directory.path().to_str().unwrap();
@@ -407,7 +408,7 @@ async fn a_broker_that_cannot_start_says_why() {
     assert!(error.to_string().contains("is in use by process"), "{error}");
 
     let elsewhere = tempfile::tempdir().unwrap();
-    // The second time shows that the first left nothing behind that holds the directory.
+    // The second attempt shows that the first one released the directory.
     for _ in 0..2 {
         let error = serve(args(elsewhere.path().to_str().unwrap(), &broker.address)).await.unwrap_err();
         assert!(matches!(error, ServeError::Listen { .. }), "{error}");
@@ -422,7 +423,7 @@ async fn a_broker_that_cannot_start_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_of_an_idempotent_producer_is_recognised() {
+async fn idempotent_retry_is_detected_as_a_duplicate() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &[]).await;
     create(&mut broker.client, "t", 1, &[]).await;
@@ -456,7 +457,7 @@ async fn a_retry_of_an_idempotent_producer_is_recognised() {
 }
 
 #[tokio::test]
-async fn a_clock_that_was_set_while_no_broker_ran_is_doubted_until_somebody_vouches_for_it() {
+async fn clock_jump_while_stopped_is_flagged_until_the_operator_trusts_the_clock() {
     let directory = tempfile::tempdir().unwrap();
     let note = directory.path().join("clock");
     let doubted = async |broker: &mut Running| {
@@ -469,29 +470,29 @@ async fn a_clock_that_was_set_while_no_broker_ran_is_doubted_until_somebody_vouc
             tokio::task::yield_now().await;
         }
     };
-    tokio::time::timeout(PATIENCE, noted).await.expect("the broker notes how its clock stands");
+    tokio::time::timeout(PATIENCE, noted).await.expect("the broker writes its clock file");
     assert!(!doubted(&mut broker).await);
     broker.stop().await.unwrap();
 
-    // As if the clock had been set eight days ahead since.
+    // Simulate a clock that was set eight days ahead while the broker was stopped.
     let text = std::fs::read_to_string(&note).unwrap();
     let [start, ahead, ..] = text.split_whitespace().collect::<Vec<_>>()[..] else { panic!("{text}") };
     let then = ahead.parse::<i64>().unwrap() - 8 * 24 * 3_600_000;
     std::fs::write(&note, format!("{start} {then}\n")).unwrap();
     for _ in 0..2 {
         let mut broker = lone(directory.path(), &[]).await;
-        assert!(doubted(&mut broker).await, "another start does not make it right");
+        assert!(doubted(&mut broker).await, "a restart does not clear the flag");
         broker.stop().await.unwrap();
     }
     let mut broker = lone(directory.path(), &[]).await;
     broker.client.trust_clock(TrustClockRequest::default()).await.unwrap();
     let trusted = async { while doubted(&mut broker).await {} };
-    tokio::time::timeout(PATIENCE, trusted).await.expect("somebody has vouched for it");
+    tokio::time::timeout(PATIENCE, trusted).await.expect("TrustClock clears the flag");
     broker.stop().await.unwrap();
 }
 
 #[tokio::test]
-async fn what_brokers_do_for_each_other_is_refused_to_those_of_other_clusters() {
+async fn forwarding_service_rejects_brokers_of_other_clusters() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &["--cluster", "ours"]).await;
     create(&mut broker.client, "t", 1, &[]).await;

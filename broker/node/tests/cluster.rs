@@ -1,5 +1,5 @@
-//! Three brokers in one process, over real sockets: they find each other, any of them answers for the coordinator,
-//! and one may go and come back.
+//! Three brokers in one process, over real sockets. They form a cluster, each of them serves admin requests, and one
+//! can stop and rejoin.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -18,14 +18,14 @@ use raftline_proto::time::Timestamp;
 use std::collections::BTreeSet;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn three_brokers_form_a_cluster_that_any_of_them_speaks_for() {
+async fn three_brokers_form_a_cluster_and_each_serves_admin_requests() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path()).await;
     let mut clients = [cluster.client(1), cluster.client(2), cluster.client(3)];
     let mut ids = BTreeSet::new();
     for (client, number) in clients.iter_mut().zip(1..) {
         create(client, &format!("topic-{number}"), 3, &[]).await;
-        // More than a broker takes at once.
+        // More ids than a broker reserves in one block.
         for _ in 0..1100 {
             let given = client.init_producer(InitProducerRequest::default()).await.unwrap().into_inner();
             assert!(given.error.is_none() && ids.insert(given.producer_id), "{given:?}");
@@ -53,7 +53,7 @@ async fn three_brokers_form_a_cluster_that_any_of_them_speaks_for() {
     match producing.reply().await.result.unwrap() {
         ProduceResult::Produced(produced) => {
             assert_eq!(produced.base_offset, 0);
-            assert!(produced.durable_on.len() >= 2, "a majority has it, unless one wants less: {produced:?}");
+            assert!(produced.durable_on.len() >= 2, "the default durability is a majority: {produced:?}");
         }
         ProduceResult::Error(error) => panic!("{}", error.message),
     }
@@ -68,7 +68,7 @@ async fn three_brokers_form_a_cluster_that_any_of_them_speaks_for() {
 
     let transfer = TransferRequest { topic: "topic-1".to_owned(), partition: 0, to_node: Some(led[1]) };
     let reply = clients[other - 1].transfer(transfer).await.unwrap().into_inner();
-    assert_eq!(reply.error, None, "any broker passes it on");
+    assert_eq!(reply.error, None, "any broker forwards the transfer");
     while leaders(&mut clients[other - 1], "topic-1").await[0] != led[1] {}
     let mut producing = Producing::open(&mut clients[other - 1]).await;
     assert_eq!(producing.produce("topic-1", 0, batch(0, &["c"])).await, 2);
@@ -77,7 +77,7 @@ async fn three_brokers_form_a_cluster_that_any_of_them_speaks_for() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_may_go_and_come_back() {
+async fn restarted_broker_catches_up() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path()).await;
     let mut first = cluster.client(1);
@@ -99,7 +99,7 @@ async fn a_broker_may_go_and_come_back() {
     cluster.start_node(leader).await;
     assert_eq!(producing.produce("t", 0, batch(0, &["after"])).await, 2);
 
-    // The one that came back gets what it missed.
+    // The restarted broker receives the records that it missed.
     let mut back = connect(&cluster.addresses[leader - 1]).await;
     let group =
         client.metadata(MetadataRequest::default()).await.unwrap().into_inner().topics[0].partitions[0].group;
@@ -122,14 +122,14 @@ async fn a_broker_may_go_and_come_back() {
     cluster.stop().await;
 }
 
-/// A batch of one record.
+/// Builds a batch with one keyed record.
 fn keyed(key: &str, value: Option<&str>) -> bytes::Bytes {
     let mut builder = Builder::new(Codec::None);
     builder.push(Timestamp(1), Some(key.as_bytes()), value.map(str::as_bytes), &[]).unwrap();
     builder.build()
 }
 
-/// What a topic's only partition holds, record by record: offset, key, and whether there is a value.
+/// Reads all records of a topic's only partition, each as its offset, its key and whether it has a value.
 async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
     let mut any = cluster.nodes.iter().flatten().next().unwrap().client.clone();
     let leader = leaders(&mut any, topic).await[0] as usize;
@@ -159,7 +159,7 @@ async fn records(cluster: &Cluster, topic: &str) -> Vec<(u64, String, bool)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_compacted_topic_keeps_each_keys_last_record() {
+async fn compacted_topic_keeps_the_last_record_of_each_key() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--cleanup-interval-ms", "200"]).await;
     let mut first = cluster.client(1);
@@ -168,7 +168,8 @@ async fn a_compacted_topic_keeps_each_keys_last_record() {
         ("segment.bytes", "4096"),
         ("min.cleanable.dirty.ratio", "0.1"),
         ("delete.retention.ms", "0"),
-        // Not before all of it is there: what a look in between left would be too little for another one.
+        // Delay compaction until everything is written. After an earlier pass, too little would be dirty to trigger
+        // another.
         ("min.compaction.lag.ms", "3600000"),
     ];
     create(&mut first, "state", 1, &configs).await;
@@ -202,18 +203,18 @@ async fn a_compacted_topic_keeps_each_keys_last_record() {
             }
         }
     };
-    // The deletion itself goes with the next compaction.
+    // The tombstone itself is removed by the next compaction.
     compacted(vec![(57, "a", true), (59, "c", true)]).await;
     drop(producing);
 
-    // The leader goes: another one has compacted as well. It comes back, and so does the lead.
+    // Stop the leader: the new leader has compacted too. Then restart it and transfer the leadership back.
     cluster.stop_node(leader).await;
     let mut other = cluster.client(leader % 3 + 1);
     while leaders(&mut other, "state").await[0] as usize == leader {}
     assert_eq!(records(&cluster, "state").await, [(57, "a".to_owned(), true), (59, "c".to_owned(), true)]);
     let led = leaders(&mut other, "state").await[0] as usize;
     let mut producing = Producing::open(&mut cluster.client(led)).await;
-    assert_eq!(producing.produce("state", 0, keyed("a", Some("new"))).await, 61, "offsets go on");
+    assert_eq!(producing.produce("state", 0, keyed("a", Some("new"))).await, 61, "offsets continue");
     drop(producing);
     cluster.start_node(leader).await;
     let last = [(57, "a".to_owned(), true), (59, "c".to_owned(), true), (61, "a".to_owned(), true)];
@@ -235,7 +236,7 @@ async fn a_compacted_topic_keeps_each_keys_last_record() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_broker_answers_for_every_consumer_group() {
+async fn any_broker_serves_every_consumer_group() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path()).await;
     let mut clients = [cluster.client(1), cluster.client(2), cluster.client(3)];
@@ -255,7 +256,7 @@ async fn any_broker_answers_for_every_consumer_group() {
                 let reply = client.commit_offsets(request.clone()).await.unwrap().into_inner();
                 match reply.error.map(|error| error.code()) {
                     None => return,
-                    // Its coordinator only begins.
+                    // The group's coordinator is still starting.
                     Some(code) => {
                         assert!(matches!(code, ErrorCode::Busy | ErrorCode::NotCoordinator), "{code:?}");
                     }

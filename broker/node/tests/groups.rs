@@ -1,4 +1,4 @@
-//! Consumer groups over the native API: a member's life, offsets from inside and outside, lists and deletions.
+//! Consumer groups over the gRPC API: membership, offset commits by members and non-members, listing and deletion.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -15,12 +15,12 @@ fn of(topic: &str, partitions: &[u32]) -> Vec<TopicPartitions> {
     vec![TopicPartitions { topic: topic.to_owned(), partitions: partitions.to_vec() }]
 }
 
-/// A coordinator that only begins is asked again.
+/// Returns true for the retriable errors of a coordinator that is still starting.
 fn begins(code: Option<ErrorCode>) -> bool {
     matches!(code, Some(ErrorCode::Busy | ErrorCode::NotCoordinator))
 }
 
-/// A heartbeat of a member of `g` that reads `t`.
+/// Sends a heartbeat for a member of group `g` that subscribes to topic `t`.
 async fn beat(
     client: &mut Client,
     member_id: &str,
@@ -111,7 +111,7 @@ async fn members_share_partitions_and_commit() {
     assert_eq!(commit(&mut client, None, 0, 8).await, Some(ErrorCode::GroupNotEmpty));
     assert_eq!(committed(&mut client, of("t", &[1, 0])).await, [(1, None), (0, Some(7))]);
 
-    // The second member gets one only when the first has given it up.
+    // The second member gets a partition only after the first has released it.
     let second = beat(&mut client, "two", 0, vec![]).await;
     assert_eq!((second.error, second.assignment), (None, vec![]));
     let asked = beat(&mut client, "one", epoch, of("t", &[0, 1])).await;
@@ -142,7 +142,7 @@ async fn members_share_partitions_and_commit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_without_members_are_changed_from_outside() {
+async fn empty_group_accepts_admin_commits_and_deletion() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let mut client = broker.client.clone();
@@ -154,7 +154,7 @@ async fn groups_without_members_are_changed_from_outside() {
     assert_eq!(groups.into_inner().groups, []);
 
     assert_eq!(commit(&mut client, None, 0, 3).await, None);
-    // Of partitions that there are not, nothing is kept.
+    // Offsets of partitions that do not exist are not stored.
     let two = |(topic, partition): (&str, u32)| {
         let (topic, metadata) = (topic.to_owned(), String::new());
         CommittedOffset { topic, partition, offset: Some(2), metadata, raft_group: 0 }

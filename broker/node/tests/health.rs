@@ -1,4 +1,4 @@
-//! Health, by HTTP and by gRPC's own service: what an orchestrator and a rolling restart go by.
+//! The health checks over HTTP and gRPC that orchestrators and rolling restarts rely on.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -17,7 +17,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-/// What is said at a path, once it has that status.
+/// Polls a path until it returns `status`, and returns the body.
 async fn until(door: &Door, path: &str, status: u16) -> Value {
     until_it_says(door, path, status, "").await.json()
 }
@@ -39,7 +39,7 @@ async fn until_it_says(door: &Door, path: &str, status: u16, words: &str) -> Ans
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_may_be_stopped_while_the_others_serve_on() {
+async fn health_checks_follow_brokers_that_stop_and_restart() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let mut client = cluster.client(1);
@@ -53,19 +53,19 @@ async fn a_broker_may_be_stopped_while_the_others_serve_on() {
     }
     let door = cluster.nodes[0].as_ref().unwrap().http.clone().unwrap();
     cluster.stop_node(3).await;
-    // One leader may tell of the missing replica before this broker misses the node.
+    // One leader may report the missing replica before this broker notices that the node is down.
     let told =
         until_it_says(&door, "/health/safe-to-stop", 503, "the coordinator's log, t/0, t/1").await.json();
     assert_eq!(until(&door, "/health/ready", 200).await, well, "it serves all the same");
-    // `raftline cluster health` is told the same.
+    // `raftline cluster health` gets the same reasons.
     let status = client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
     let health = status.health.unwrap();
     assert!(health.not_live.is_empty() && health.not_ready.is_empty());
     assert_eq!(json!(health.not_safe_to_stop), told["reasons"]);
-    // Two of three are away: nothing can be decided.
+    // With two of three brokers down, there is no controller.
     cluster.stop_node(2).await;
     until_it_says(&door, "/health/ready", 503, "no contact with a controller").await;
-    // Each group finds out by itself that it has no majority.
+    // Each group detects separately that it has lost its majority.
     until_it_says(&door, "/metrics", 200, "\nraftline_partitions_leaderless 2\n").await;
     cluster.start_node(2).await;
     cluster.start_node(3).await;
@@ -75,9 +75,10 @@ async fn a_broker_may_be_stopped_while_the_others_serve_on() {
     cluster.stop().await;
 }
 
-/// A broker that alone has a partition is never safe to stop, and one whose cluster has no majority is not ready.
+/// A broker with the only replica of a partition is never safe to stop. A broker whose cluster has no majority is not
+/// ready.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_against_it_is_said() {
+async fn failed_health_checks_give_their_reasons() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -103,7 +104,7 @@ async fn what_is_against_it_is_said() {
     alone.stop().await.unwrap();
 }
 
-/// Has the broker stop as soon as somebody asks how it is.
+/// A gate that stops the broker when a health request arrives.
 #[derive(Default)]
 struct Stopping(OnceLock<Stop>);
 
@@ -116,7 +117,7 @@ impl Gate for Stopping {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_stops_is_not_ready() {
+async fn stopping_broker_is_not_ready() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
     let gate = Arc::new(Stopping::default());
@@ -130,7 +131,7 @@ async fn a_broker_that_stops_is_not_ready() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn grpcs_own_health_service_answers() {
+async fn grpc_health_service_reports_serving_and_unknown_services() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     until(broker.http.as_ref().unwrap(), "/health/ready", 200).await;
@@ -151,9 +152,9 @@ async fn grpcs_own_health_service_answers() {
     broker.stop().await.unwrap();
 }
 
-/// Who asks for health is the one that may end the process.
+/// A supervisor whose liveness probe cannot connect would kill the broker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_that_say_nothing_keep_nobody_from_asking() {
+async fn idle_connections_do_not_block_health_probes() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -174,15 +175,15 @@ async fn connections_that_say_nothing_keep_nobody_from_asking() {
             .contains(" 200 ")
         {}
     };
-    tokio::time::timeout(PATIENCE, asked).await.expect("one of them gives its place up");
-    assert_eq!(door.get("/health/live").await.status, 200, "and so does the next one");
+    tokio::time::timeout(PATIENCE, asked).await.expect("an idle connection is evicted");
+    assert_eq!(door.get("/health/live").await.status, 200, "the next probe succeeds too");
     drop(silent);
     broker.stop().await.unwrap();
 }
 
-/// The partition is on two brokers, so that it moves only once the one that is to go is back.
+/// The partition has two replicas, so it cannot move until the replica that is being removed is back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_that_come_and_go_keep_no_broker_from_being_ready() {
+async fn reassignment_does_not_keep_a_restarted_broker_from_being_ready() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let mut client = cluster.client(1);

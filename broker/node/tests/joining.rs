@@ -1,4 +1,4 @@
-//! Brokers that join a cluster which has begun without them.
+//! Brokers that join a running cluster.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -16,7 +16,7 @@ use raftline_proto::api::{
 use raftline_proto::ids::NodeId;
 use std::path::Path;
 
-/// A broker that joins by others at these addresses.
+/// Builds the configuration of a broker that joins through the addresses in `by`.
 fn joining(directory: &Path, node: u32, grpc: &str, cluster: &str, by: &[&str]) -> Config {
     let (node, data_dir) = (node.to_string(), directory.join(format!("n{node}")));
     let data_dir = data_dir.to_str().unwrap();
@@ -50,7 +50,7 @@ async fn move_to(client: &mut Client, topic: &str, replicas: &[u32]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fourth_broker_joins_and_takes_partitions_over() {
+async fn fourth_broker_joins_and_takes_over_partitions() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path()).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
@@ -68,7 +68,7 @@ async fn a_fourth_broker_joins_and_takes_partitions_over() {
     drop(producing);
     fourth.stop().await.unwrap();
 
-    // All start again, and nobody is there that it joined by.
+    // Restart all brokers. The fourth broker's `--join` address is unreachable this time.
     for node in 1..=3 {
         cluster.stop_node(node).await;
     }
@@ -82,7 +82,7 @@ async fn a_fourth_broker_joins_and_takes_partitions_over() {
         FetchRequest { topic: "t".to_owned(), from: Some(From::Start(true)), ..FetchRequest::default() };
     let reply = fourth.client.clone().fetch(request).await.unwrap().into_inner();
     assert_eq!(values(&reply), ["before", "after"]);
-    // A new topic may be there, too.
+    // New topics also get replicas on the new broker.
     create(&mut cluster.client(2), "wide", 8, &[]).await;
     assert!(leaders(&mut cluster.client(2), "wide").await.contains(&4));
     fourth.stop().await.unwrap();
@@ -90,7 +90,7 @@ async fn a_fourth_broker_joins_and_takes_partitions_over() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_broker_gets_company() {
+async fn single_broker_grows_to_three() {
     let directory = tempfile::tempdir().unwrap();
     let first = lone(&directory.path().join("n1"), &[]).await;
     let more = [2, 3].map(|node| joining(directory.path(), node, ANY, "dev", &[&first.address]));
@@ -105,7 +105,7 @@ async fn a_lone_broker_gets_company() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lone_broker_is_safe_to_stop_only_once_its_company_votes() {
+async fn single_broker_is_safe_to_stop_only_once_the_new_brokers_are_voters() {
     let directory = tempfile::tempdir().unwrap();
     let first = lone(&directory.path().join("n1"), &[]).await;
     let more = [2, 3].map(|node| joining(directory.path(), node, ANY, "dev", &[&first.address]));
@@ -113,7 +113,7 @@ async fn a_lone_broker_is_safe_to_stop_only_once_its_company_votes() {
     let mut client = first.client.clone();
     let mut status = async || client.node_status(NodeStatusRequest::default()).await.unwrap().into_inner();
     let safe = async { while !status().await.health.unwrap().not_safe_to_stop.is_empty() {} };
-    tokio::time::timeout(PATIENCE, safe).await.expect("the others vote in the end");
+    tokio::time::timeout(PATIENCE, safe).await.expect("the new brokers become voters");
     let coordinator = status().await.replicas.remove(0);
     assert_eq!((coordinator.voters, coordinator.voters_before), (vec![1, 2, 3], vec![]));
     for broker in more {
@@ -122,15 +122,15 @@ async fn a_lone_broker_is_safe_to_stop_only_once_its_company_votes() {
     first.stop().await.unwrap();
 }
 
-/// The broker's replica of the coordinator group.
+/// Returns the status of the broker's replica of the metadata group.
 async fn coordinator(broker: &Running) -> ReplicaStatus {
     let request = NodeStatusRequest { groups: vec![0], without_safe_to_stop: true };
     broker.client.clone().node_status(request).await.unwrap().into_inner().replicas.remove(0)
 }
 
-/// Those that decide about the metadata by now are strangers to it.
+/// The returning broker has never heard of the current controller.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_was_away_hears_of_those_that_joined_meanwhile() {
+async fn returning_broker_learns_of_brokers_that_joined_while_it_was_down() {
     let directory = tempfile::tempdir().unwrap();
     let addresses = free_addresses(4).unwrap();
     let config = |node: u32| match node {
@@ -142,7 +142,8 @@ async fn a_broker_that_was_away_hears_of_those_that_joined_meanwhile() {
         _ => joining(directory.path(), node, &addresses[node as usize - 1], "dev", &[&addresses[0]]),
     };
     let first = Running::start(config(1)).await;
-    // Its own log has to say where it is: else it registers again at its next start, and is told of all that way.
+    // Broker 2's own log must contain its registration. Otherwise it would register again at its next start, and learn
+    // of all brokers that way.
     let second = Running::start(config(2)).await;
     let registered = coordinator(&first).await.commit_index;
     let copied = async { while coordinator(&second).await.commit_index < registered {} };
@@ -158,12 +159,12 @@ async fn a_broker_that_was_away_hears_of_those_that_joined_meanwhile() {
             }
         }
     };
-    tokio::time::timeout(PATIENCE, decide).await.expect("three decide about the metadata");
-    // Now one of the others leads.
+    tokio::time::timeout(PATIENCE, decide).await.expect("the metadata group has three voters");
+    // Make one of the new brokers the controller.
     first.stop().await.unwrap();
     create(&mut fourth.client.clone(), "u", 1, &[]).await;
     let first = Running::start(config(1)).await;
-    // With --join it would ask who there is at its start.
+    // With `--join`, broker 2 would ask for the member list at startup.
     let peers = [1, 2].map(|node| (NodeId(node), addresses[node as usize - 1].clone())).into();
     let second = Running::start(Config { peers, join: Vec::new(), ..config(2) }).await;
     leaders(&mut second.client.clone(), "u").await;
@@ -173,7 +174,7 @@ async fn a_broker_that_was_away_hears_of_those_that_joined_meanwhile() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_does_not_belong_to_the_cluster_is_told_so() {
+async fn join_with_the_wrong_cluster_name_or_a_used_node_id_is_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let first = lone(&directory.path().join("n1"), &[]).await;
     for (node, cluster, told) in

@@ -1,4 +1,4 @@
-//! `/metrics`: every metric of the list is told, and says what happened.
+//! `/metrics`: every documented metric is exported, and has the expected value.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -9,7 +9,7 @@ use raftline_proto::api::{self, CommitOffsetsRequest, CommittedOffset, CreateTop
 use raftline_shard::limits::GROUP_PARTITIONS;
 use std::collections::BTreeMap;
 
-/// The samples by name and labels, and the names that are described.
+/// Parses an exposition. Returns the samples by name and labels, and the names that have a `# TYPE` line.
 fn read(text: &str) -> (BTreeMap<&str, f64>, Vec<&str>) {
     let samples = text.lines().filter(|line| !line.starts_with('#')).map(|line| {
         let (name, value) = line.rsplit_once(' ').unwrap();
@@ -20,7 +20,7 @@ fn read(text: &str) -> (BTreeMap<&str, f64>, Vec<&str>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_happens_is_counted() {
+async fn documented_metrics_are_exported_and_count_activity() {
     let directory = tempfile::tempdir().unwrap();
     let mut broker = lone(directory.path(), &["--metrics-series-max", "1"]).await;
     let door = broker.http.clone().unwrap();
@@ -30,7 +30,7 @@ async fn what_happens_is_counted() {
     producing.produce("busy", 0, batch(0, &["one", "two", "three"])).await;
     producing.produce("busy", 1, batch(0, &["four"])).await;
     producing.produce("quiet", 0, batch(0, &["x"])).await;
-    // Whoever commits more often is told by name.
+    // With a limit of one series, only the group that commits more often gets its own label.
     for (group, times) in [("often", 2), ("once", 1)] {
         for _ in 0..times {
             let offset =
@@ -44,7 +44,7 @@ async fn what_happens_is_counted() {
             let committed = async {
                 while client.commit_offsets(commit.clone()).await.unwrap().into_inner().error.is_some() {}
             };
-            tokio::time::timeout(PATIENCE, committed).await.expect("the coordinator begins");
+            tokio::time::timeout(PATIENCE, committed).await.expect("the coordinator starts");
         }
     }
     let from = Some(api::fetch_request::From::Start(true));
@@ -123,7 +123,7 @@ async fn a_traced_record_is_the_exemplar_of_its_bucket() {
     broker.stop().await.unwrap();
 }
 
-/// Asks all brokers until what they say together is so.
+/// Scrapes the given brokers until `is_so` holds for their samples.
 async fn until(
     cluster: &Cluster,
     nodes: &[usize],
@@ -147,11 +147,11 @@ async fn until(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_behind_is_told_wherever_the_partitions_are() {
+async fn group_and_replica_lag_are_reported_across_brokers() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let mut client = cluster.client(1);
-    // Each partition is on one broker alone: no coordinator has them all.
+    // Each partition is on a different broker, so the group coordinator cannot have all of them locally.
     let assignment = [1, 2, 3].map(|node| Replicas { nodes: vec![node] }).to_vec();
     let request = CreateTopicRequest { name: "t".to_owned(), assignment, ..CreateTopicRequest::default() };
     assert_eq!(client.create_topic(request).await.unwrap().into_inner().error, None);
@@ -173,13 +173,13 @@ async fn who_is_behind_is_told_wherever_the_partitions_are() {
     };
     let committed =
         async { while client.commit_offsets(commit.clone()).await.unwrap().into_inner().error.is_some() {} };
-    tokio::time::timeout(PATIENCE, committed).await.expect("the coordinator begins");
+    tokio::time::timeout(PATIENCE, committed).await.expect("the coordinator starts");
     let lag = r#"raftline_group_lag_records{group="g"}"#;
-    until(&cluster, &[1, 2, 3], "the group's lag is told once", |told| {
+    until(&cluster, &[1, 2, 3], "one broker reports the lag", |told| {
         told.iter().filter_map(|of_one| of_one.get(lag)).eq([&4.0])
     })
     .await;
-    until(&cluster, &[1, 2, 3], "the way to each peer is measured", |told| {
+    until(&cluster, &[1, 2, 3], "each peer's round trip is measured", |told| {
         let count = |of_one: &BTreeMap<&str, f64>, peer| {
             let name = format!(r#"raftline_peer_round_trip_seconds_count{{peer="{peer}"}}"#);
             of_one.get(&*name).is_some_and(|count| *count > 0.0)
@@ -193,7 +193,7 @@ async fn who_is_behind_is_told_wherever_the_partitions_are() {
     let away = leader % 3 + 1;
     cluster.stop_node(away).await;
     let still_up: Vec<usize> = (1..=3).filter(|node| *node != away).collect();
-    // Leaders may have changed when it went.
+    // Leaders may have changed when the broker stopped.
     let mut client = cluster.client(still_up[0]);
     let produced = async {
         for value in ["one", "two", "three"] {
@@ -211,7 +211,7 @@ async fn who_is_behind_is_told_wherever_the_partitions_are() {
     let lacks = format!(r#"raftline_peer_lag_entries{{peer="{away}"}}"#);
     let lacks =
         |told: &[BTreeMap<&str, f64>]| told.iter().filter_map(|of_one| of_one.get(&*lacks)).sum::<f64>();
-    until(&cluster, &still_up, "who is away lacks records", |told| lacks(told) >= 3.0).await;
+    until(&cluster, &still_up, "the stopped broker lags", |told| lacks(told) >= 3.0).await;
     let in_r = format!(r#"raftline_follower_lag_entries{{partition="r/0",peer="{away}"}}"#);
     until(&cluster, &still_up, "the partition is named", |told| {
         told.iter().any(|of_one| of_one.get(&*in_r) >= Some(&3.0))

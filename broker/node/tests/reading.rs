@@ -1,4 +1,4 @@
-//! The consistency that a native request asks for, at every broker.
+//! Read consistency levels of the gRPC API, on leaders and followers.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -30,14 +30,14 @@ async fn end(client: &mut Client, consistency: Consistency) -> ListOffsetReply {
     client.list_offset(request).await.unwrap().into_inner()
 }
 
-/// Asks until the answer has this freshness.
+/// Repeats an offset query until the reply provides this consistency level.
 async fn until_fresh(client: &mut Client, consistency: Consistency) {
     let asked = async { while end(client, consistency).await.freshness() != consistency {} };
-    tokio::time::timeout(PATIENCE, asked).await.expect("the broker answers so");
+    tokio::time::timeout(PATIENCE, asked).await.expect("the broker reaches the level");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_replica_reads_what_was_acknowledged_and_says_how_it_knows() {
+async fn every_replica_serves_linearizable_reads_and_reports_the_level_reached() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--lease-clock-drift-percent", "10"]).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;

@@ -1,4 +1,4 @@
-//! Brokers that leave a cluster for good, and those that come back with an empty data directory.
+//! Removing a broker from the cluster, and replacing a broker that lost its data directory.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -18,7 +18,7 @@ async fn remove(client: &mut Client, node: u32, is_lost: bool) -> Result<(), Str
     reply.error.map_or(Ok(()), |error| Err(error.message))
 }
 
-/// The partition, once it is like that.
+/// Waits until `is_so` holds for the topic's first partition.
 async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) -> bool) {
     let looking = async {
         loop {
@@ -34,7 +34,7 @@ async fn until(client: &mut Client, topic: &str, is_so: impl Fn(&PartitionInfo) 
     tokio::time::timeout(PATIENCE, looking).await.expect("the replicas are there");
 }
 
-/// The brokers that there are, once they are so many.
+/// Waits until the metadata lists `count` brokers, and returns their ids.
 async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
     let looking = async {
         loop {
@@ -48,14 +48,14 @@ async fn brokers(client: &mut Client, count: usize) -> Vec<u32> {
     tokio::time::timeout(PATIENCE, looking).await.expect("as many brokers")
 }
 
-/// How a start of the node ends that is not wanted.
+/// Starts a broker that must be rejected, and returns its error message.
 async fn ends(cluster: &Cluster, node: usize) -> String {
     let serving = server::serve(cluster.config(node), Stop::default());
     tokio::time::timeout(PATIENCE, serving).await.unwrap().unwrap_err().to_string()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_whose_data_directory_is_lost_comes_back_with_an_empty_one() {
+async fn broker_that_lost_its_data_directory_rejoins_with_an_empty_one() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path()).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
@@ -69,7 +69,7 @@ async fn a_broker_whose_data_directory_is_lost_comes_back_with_an_empty_one() {
     let told = ends(&cluster, 3).await;
     assert!(told.contains("cluster replace 3"), "{told}");
 
-    // Until it is known to be down.
+    // Retry until the broker is known to be down.
     let removed = async {
         while let Err(why) = remove(&mut cluster.client(2), 3, true).await {
             assert!(why.contains("it answers"), "{why}");
@@ -86,7 +86,7 @@ async fn a_broker_whose_data_directory_is_lost_comes_back_with_an_empty_one() {
         FetchRequest { topic: "t".to_owned(), from: Some(From::Start(true)), ..FetchRequest::default() };
     assert_eq!(values(&cluster.client(led).fetch(request).await.unwrap().into_inner()), ["before", "after"]);
     cluster.start_node(1).await;
-    // All know each other, and the node by its new disk alone.
+    // By now the cluster knows node 3 only by its new disk, so the old disk must be rejected.
     cluster.stop_node(3).await;
     std::fs::rename(&cluster.directories[2], directory.path().join("new")).unwrap();
     std::fs::rename(&lost, &cluster.directories[2]).unwrap();
@@ -98,7 +98,7 @@ async fn a_broker_whose_data_directory_is_lost_comes_back_with_an_empty_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_is_removed_ends_and_says_why() {
+async fn removed_broker_exits_with_the_reason() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path()).await;
     assert_eq!(brokers(&mut cluster.client(1), 3).await, [1, 2, 3]);

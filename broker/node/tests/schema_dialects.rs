@@ -49,7 +49,7 @@ async fn every_spelling_of_a_schema_has_one_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn descriptors_keep_custom_options_and_still_find_what_was_stored_without() {
+async fn descriptors_keep_custom_options_and_match_schemas_stored_without_them() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let http = broker.http.clone().unwrap();

@@ -1,4 +1,4 @@
-//! The schema registry over HTTP, as Confluent's clients ask it.
+//! The schema registry over HTTP, as Confluent's clients use it.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod common;
@@ -19,7 +19,7 @@ fn avro(schema: &Value) -> Value {
     json!({ "schema": schema.to_string() })
 }
 
-/// A record of these fields, the last ones with a default.
+/// Builds an Avro record schema with `fields`, followed by `with_default`, whose fields have defaults.
 fn record(fields: &[&str], with_default: &[&str]) -> Value {
     let plain = fields.iter().map(|name| json!({ "name": name, "type": "int" }));
     let others = with_default.iter().map(|name| json!({ "name": name, "type": "int", "default": 0 }));
@@ -27,7 +27,7 @@ fn record(fields: &[&str], with_default: &[&str]) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_schema_lives_as_in_confluents_registry() {
+async fn schema_lifecycle_matches_confluents_registry() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -44,7 +44,7 @@ async fn a_schema_lives_as_in_confluents_registry() {
         registered.headers.contains("content-type: application/vnd.schemaregistry.v1+json"),
         "{registered:?}"
     );
-    // Again, in another layout, and elsewhere.
+    // The same schema keeps its id when it is formatted differently, or registered under another subject.
     let spaced = json!({ "schema": serde_json::to_string_pretty(&first).unwrap() });
     assert_eq!(door.send("/subjects/a/versions", &spaced).await.json()["id"], 1);
     assert_eq!(door.send("/subjects/b/versions", &avro(&first)).await.json()["id"], 1);
@@ -68,7 +68,7 @@ async fn a_schema_lives_as_in_confluents_registry() {
     assert_eq!(
         door.get(format!("/schemas/guids/{guid}/ids/?x=1")).await.json(),
         places,
-        "a last slash is nothing"
+        "a trailing slash is ignored"
     );
     assert_eq!((&found["version"], &found["id"]), (&json!(1), &json!(1)));
     assert_eq!(door.send("/subjects/a", &avro(&record(&["x"], &[]))).await.code(), (404, 40403));
@@ -93,7 +93,7 @@ async fn a_schema_lives_as_in_confluents_registry() {
     assert_eq!(door.ask("POST", "/subjects/a/versions", "{").await.code(), (400, 400));
     assert_eq!(door.send("/subjects/%20/versions", &avro(&first)).await.code(), (422, 42208));
 
-    // First they are marked, then they go.
+    // A soft delete must precede a permanent delete.
     assert_eq!(door.ask("DELETE", "/subjects/a/versions/1?permanent=true", "").await.code(), (404, 40407));
     assert_eq!(door.ask("DELETE", "/subjects/a/versions/1", "").await.json(), json!(1));
     assert_eq!(door.ask("DELETE", "/subjects/a/versions/1", "").await.code(), (404, 40406));
@@ -107,7 +107,7 @@ async fn a_schema_lives_as_in_confluents_registry() {
     assert_eq!(door.get("/subjects?deleted=true").await.json(), json!(["a", "b"]));
     assert_eq!(door.get("/subjects?deleted=True").await.json(), json!(["a", "b"]), "as Python writes it");
     assert_eq!(door.get("/subjects?deleted=yes").await.code(), (400, 400));
-    assert_eq!(door.get("/schemas/ids/2").await.status, 200, "what was written by it can be read");
+    assert_eq!(door.get("/schemas/ids/2").await.status, 200, "a soft-deleted id still resolves");
     assert_eq!(door.ask("DELETE", "/subjects/a?permanent=true", "").await.json(), json!([1, 2]));
     assert_eq!(door.get("/schemas/ids/2").await.code(), (404, 40403));
     assert_eq!(door.get("/schemas/ids/1").await.status, 200, "another subject has it");
@@ -116,7 +116,7 @@ async fn a_schema_lives_as_in_confluents_registry() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_set_for_a_subject_decides() {
+async fn subject_compatibility_and_mode_are_enforced() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -158,7 +158,7 @@ async fn what_is_set_for_a_subject_decides() {
     assert_eq!(door.ask("DELETE", "/subjects/a", "").await.code(), (422, 42205));
     assert_eq!(door.ask("DELETE", "/mode/a", "").await.json(), json!({ "mode": "READONLY" }));
 
-    // A copy of another registry, with its ids, in a context of its own.
+    // Import another registry's schemas, with their ids, into a separate context.
     let import = r#"{"mode":"IMPORT"}"#;
     assert_eq!(door.ask("PUT", "/mode/a", import).await.code(), (422, 42205), "it has versions");
     assert_eq!(door.ask("PUT", "/mode/:.copy:", import).await.status, 200);
@@ -174,7 +174,7 @@ async fn what_is_set_for_a_subject_decides() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_may_have_a_context_in_its_address() {
+async fn base_url_may_include_a_context() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -194,7 +194,7 @@ async fn a_client_may_have_a_context_in_its_address() {
     assert_eq!(door.get("/subjects/:.shop:s/metadata?key=major&value=9").await.code(), (404, 40403));
     assert_eq!(door.get("/subjects/t/metadata?key=major&value=9").await.code(), (404, 40401));
 
-    // What is set for the default context is none of another one's business; what is set for all is.
+    // The default context's settings do not apply to other contexts, but the global settings do.
     let none = json!({ "compatibility": "NONE" });
     door.ask("PUT", "/config", &none.to_string()).await;
     let of = async |path: &str| {
@@ -205,14 +205,14 @@ async fn a_client_may_have_a_context_in_its_address() {
         ("/config/__GLOBAL", json!({ "compatibilityLevel": "BACKWARD" })),
         ("/mode/__GLOBAL", json!({ "mode": "READWRITE" })),
     ] {
-        assert_eq!(door.get(path).await.json(), told, "nothing is set, and something holds");
+        assert_eq!(door.get(path).await.json(), told, "the defaults apply while nothing is set");
         assert_eq!(door.ask("DELETE", path, "").await.json(), told);
     }
     door.ask("PUT", "/config/__GLOBAL", &json!({ "compatibility": "FULL" }).to_string()).await;
     assert_eq!((of("/config/x").await, of("/config/:.shop:x").await), (json!("NONE"), json!("FULL")));
     door.ask("PUT", "/contexts/.shop/config", &none.to_string()).await;
     assert_eq!(of("/config/:.shop:x").await, json!("NONE"));
-    // Copies with their ids go where there is nothing yet: in the default context, and not in all.
+    // Import mode needs an empty scope. The default context is empty, but the registry as a whole is not.
     let import = json!({ "mode": "IMPORT" }).to_string();
     assert_eq!(door.ask("PUT", "/mode/__GLOBAL", &import).await.code(), (422, 42205));
     assert_eq!(door.ask("PUT", "/mode", &import).await.status, 200);
@@ -226,7 +226,7 @@ async fn a_client_may_have_a_context_in_its_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn schemas_name_others_in_every_language() {
+async fn references_work_in_every_schema_language() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -265,7 +265,7 @@ async fn schemas_name_others_in_every_language() {
         assert_eq!(referrers, json!([id]));
         assert_eq!(door.ask("DELETE", format!("/subjects/{users}"), "").await.code(), (422, 42206));
     }
-    // What some clients send and expect in place of a `.proto` file is the same schema.
+    // The serialised descriptor, which some clients use instead of a `.proto` file, is the same schema.
     let text = door.get("/subjects/users-2/versions/1").await.json();
     let described = door.get("/subjects/users-2/versions/1?format=serialized").await.json()["schema"].clone();
     assert_ne!(described, text["schema"]);
@@ -275,7 +275,7 @@ async fn schemas_name_others_in_every_language() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn copies_keep_their_numbers_and_leave_some() {
+async fn imports_keep_their_ids_and_versions_within_limits() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -293,7 +293,7 @@ async fn copies_keep_their_numbers_and_leave_some() {
     for _ in 0..2 {
         assert_eq!(door.send(versions, &copy("\"int\"", 500, 1)).await.json()["id"], 500);
     }
-    // Refused at once: it can never succeed.
+    // These conflicts can never succeed, so they are rejected at once.
     assert_eq!(door.send(versions, &copy("\"int\"", 501, 1)).await.code(), (422, 42205));
     assert_eq!(door.send(versions, &copy("\"long\"", 500, 1)).await.code(), (422, 42205));
 
@@ -317,7 +317,7 @@ async fn copies_keep_their_numbers_and_leave_some() {
     broker.stop().await.unwrap();
 }
 
-/// Lets nobody in.
+/// A gate that denies every HTTP request.
 #[derive(Default)]
 struct Closed(Mutex<BTreeSet<&'static str>>);
 
@@ -333,7 +333,7 @@ impl Gate for Closed {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_denied_is_told_so_at_every_path() {
+async fn gate_denial_returns_403_on_every_route() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
     let gate = Arc::new(Closed::default());
@@ -380,7 +380,7 @@ async fn who_is_denied_is_told_so_at_every_path() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_speaks_something_else_or_too_much_is_told() {
+async fn wrong_protocols_and_oversized_bodies_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -394,14 +394,14 @@ async fn who_speaks_something_else_or_too_much_is_told() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_broker_registers_and_knows_what_others_did() {
+async fn concurrent_registrations_on_all_brokers_agree() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let doors: Vec<Door> =
         cluster.nodes.iter().map(|node| node.as_ref().unwrap().http.clone().unwrap()).collect();
     let mut ids = BTreeSet::new();
     for round in 0..30 {
-        // The same schema by all three at once, and another one by each.
+        // All three brokers register the same schema concurrently.
         let same = avro(&record(&["a"], &[&format!("f{round}")]));
         let path = format!("/subjects/round-{round}/versions");
         let (one, two, three) = tokio::join!(
@@ -417,7 +417,7 @@ async fn any_broker_registers_and_knows_what_others_did() {
             assert_eq!(door.get(format!("/schemas/ids/{}", one.json()["id"])).await.json(), same);
         }
     }
-    // They are there after a start, and while one is away.
+    // The schemas are available while one broker is down, and on that broker after it restarts.
     cluster.stop_node(1).await;
     assert_eq!(doors[1].get("/subjects").await.json().as_array().unwrap().len(), 30);
     cluster.start_node(1).await;
@@ -426,9 +426,9 @@ async fn any_broker_registers_and_knows_what_others_did() {
     cluster.stop().await;
 }
 
-/// Others decide in its place by then, and can still be asked.
+/// By then another broker is the controller, and the stopping broker can still forward to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_stops_answers_what_was_asked() {
+async fn stopping_broker_finishes_requests_in_progress() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     let stopping = cluster.nodes[0].take().unwrap();
@@ -457,9 +457,9 @@ async fn a_broker_that_stops_answers_what_was_asked() {
     cluster.stop().await;
 }
 
-/// What Confluent's registry does beyond what it is asked: its serialisers rely on it.
+/// Confluent's registry is lenient in lookups, and its serialisers rely on that.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_find_schemas_that_they_name_otherwise() {
+async fn lookups_match_other_contexts_inlined_references_and_read_only_subjects() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -467,7 +467,7 @@ async fn clients_find_schemas_that_they_name_otherwise() {
     door.send("/subjects/other/versions", &plain("string")).await;
     door.send("/subjects/:.shop:orders/versions", &plain("long")).await;
 
-    // In another context.
+    // A subject in another context.
     assert_eq!(door.get("/schemas/ids/1?subject=orders").await.json(), plain("long"));
     assert_eq!(door.get("/schemas/ids/1?subject=other").await.json(), plain("string"));
     assert_eq!(door.get("/schemas/ids/1?subject=nobodys").await.json(), plain("string"));
@@ -476,7 +476,7 @@ async fn clients_find_schemas_that_they_name_otherwise() {
     assert_eq!(door.send("/subjects/orders", &plain("long")).await.json()["subject"], ":.shop:orders");
     assert_eq!(door.get("/subjects/nobodys/versions/latest").await.code(), (404, 40401));
 
-    // With what it refers to written out.
+    // A schema with its references inlined.
     let address = record(&["street"], &[]);
     door.send("/subjects/address/versions", &avro(&address)).await;
     let person = |home: Value| json!({ "type": "record", "name": "Person", "fields": [{ "name": "home", "type": home }] });
@@ -489,7 +489,7 @@ async fn clients_find_schemas_that_they_name_otherwise() {
     }
     assert_eq!(door.get("/subjects/person/versions").await.json(), json!([1]));
 
-    // Where nothing may be changed.
+    // An existing schema in a mode that forbids new registrations.
     for mode in ["READONLY", "IMPORT"] {
         door.ask("PUT", "/mode/other?force=true", &json!({ "mode": mode }).to_string()).await;
         assert_eq!(door.send("/subjects/other/versions", &plain("string")).await.json()["id"], 1, "{mode}");
@@ -498,9 +498,9 @@ async fn clients_find_schemas_that_they_name_otherwise() {
     broker.stop().await.unwrap();
 }
 
-/// Versions of different groups need not fit each other.
+/// Versions in different compatibility groups need not be compatible with each other.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_of_versions_fit_by_themselves() {
+async fn compatibility_is_checked_within_a_compatibility_group() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -519,9 +519,9 @@ async fn groups_of_versions_fit_by_themselves() {
     broker.stop().await.unwrap();
 }
 
-/// Pages of other origins may send plain text unasked, and nothing else.
+/// Without a CORS preflight, other origins can send only plain text and form data, so those must be rejected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_what_the_registry_speaks_is_taken_and_told() {
+async fn only_registry_media_types_are_accepted_and_returned() {
     let directory = tempfile::tempdir().unwrap();
     let broker = lone(directory.path(), &[]).await;
     let door = broker.http.clone().unwrap();
@@ -556,9 +556,9 @@ async fn only_what_the_registry_speaks_is_taken_and_told() {
     broker.stop().await.unwrap();
 }
 
-/// Whoever registers at another broker does not notice.
+/// Clients that register through another broker do not notice that the controller stops.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn registrations_wait_for_the_next_leader() {
+async fn registrations_wait_for_the_next_controller() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start_with(directory.path(), &["--http", ANY]).await;
     create(&mut cluster.client(1), "t", 1, &[]).await;
@@ -570,7 +570,7 @@ async fn registrations_wait_for_the_next_leader() {
         let (door, stopped) = (door.clone(), stopped.clone());
         tokio::spawn(async move {
             let (mut nth, mut refused) = (0, Vec::new());
-            // And a few with the next one.
+            // Make at least five registrations, so that some reach the new controller.
             while !stopped.is_cancelled() || nth < 5 {
                 nth += 1;
                 let schema = json!({ "type": "enum", "name": format!("E{client}_{nth}"), "symbols": ["A"] });

@@ -1,16 +1,16 @@
-//! Three brokers in one process, over real sockets.
+//! A test cluster of three brokers in one process, over real sockets.
 
 use super::{Client, Running, configured};
 use raftline_broker::config::Config;
 use raftline_broker::free_addresses::free_addresses;
 use std::path::{Path, PathBuf};
 
-/// Three brokers.
+/// A cluster of three brokers, each of which can be stopped and restarted.
 pub struct Cluster {
     pub addresses: Vec<String>,
     pub directories: Vec<PathBuf>,
     pub nodes: Vec<Option<Running>>,
-    /// More of the command line of each.
+    /// Extra command-line arguments for every broker.
     pub more: &'static [&'static str],
 }
 
@@ -33,7 +33,7 @@ impl Cluster {
         self.nodes[node - 1] = Some(Running::start(self.config(node)).await);
     }
 
-    /// How a node is configured.
+    /// Builds a broker's configuration.
     pub fn config(&self, node: usize) -> Config {
         let peers: Vec<String> = self
             .addresses

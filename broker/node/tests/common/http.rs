@@ -1,15 +1,15 @@
-//! A client of the HTTP door: one request a connection.
+//! A minimal client of the HTTP API, which opens one connection per request.
 
 use serde_json::Value;
 use std::fmt::Display;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Where it is.
+/// A client for the HTTP listener at this address.
 #[derive(Clone, Debug)]
 pub struct Door(pub String);
 
-/// A status, and what belongs to it; the names of headers in small letters.
+/// An HTTP response. The headers are in lower case.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
     pub status: u16,
@@ -22,19 +22,19 @@ impl Answer {
         serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error}: {self:?}"))
     }
 
-    /// The number of a refusal.
+    /// Returns the HTTP status and the registry's error code.
     pub fn code(&self) -> (u16, u64) {
         (self.status, self.json()["error_code"].as_u64().unwrap_or_default())
     }
 }
 
 impl Door {
-    /// Sends these bytes, and reads until it is closed.
+    /// Sends raw bytes, and reads until the connection is closed.
     pub async fn raw(&self, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(&self.0).await.unwrap();
         stream.write_all(bytes).await.unwrap();
         let mut answer = Vec::new();
-        // Whoever is not understood is cut off.
+        // The broker may reset the connection after a malformed request.
         let _ = stream.read_to_end(&mut answer).await;
         String::from_utf8_lossy(&answer).into_owned()
     }
@@ -55,7 +55,7 @@ impl Door {
         self.ask("GET", path, "").await
     }
 
-    /// Sends a schema.
+    /// Posts a schema.
     pub async fn send(&self, path: impl Display, schema: &Value) -> Answer {
         self.ask("POST", path, &schema.to_string()).await
     }

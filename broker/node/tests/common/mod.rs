@@ -1,4 +1,4 @@
-//! Brokers in this process, on ports that the system chooses, and clients that speak the raw API.
+//! Test helpers: in-process brokers on ephemeral ports, and clients of the raw gRPC API.
 #![allow(dead_code, reason = "every test file uses its part of this")]
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
@@ -24,10 +24,10 @@ use tokio::task::JoinHandle;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, Endpoint};
 
-/// A port that the system chooses.
+/// A loopback address with an ephemeral port.
 pub const ANY: &str = "127.0.0.1:0";
 
-/// Nothing here takes long; a test that waits for this has failed.
+/// The timeout for every wait. Nothing in these tests takes long, so reaching it is a failure.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub type Client = BrokerClient<Channel>;
@@ -36,13 +36,13 @@ pub type Client = BrokerClient<Channel>;
 pub struct Running {
     pub address: String,
     pub client: Client,
-    /// Its HTTP door, if it has one.
+    /// A client of the HTTP listener, if the broker has one.
     pub http: Option<http::Door>,
     pub stop: Stop,
     serving: JoinHandle<Result<(), ServeError>>,
 }
 
-/// The configuration that this command line gives.
+/// Parses a command line into a configuration.
 pub fn configured(args: &[&str]) -> Config {
     let args = std::iter::once("raftlined").chain(args.iter().copied()).map(OsString::from);
     match config::parse(args).unwrap() {
@@ -51,7 +51,7 @@ pub fn configured(args: &[&str]) -> Config {
     }
 }
 
-/// A lone node on a free port.
+/// Starts a single broker on ephemeral ports.
 pub async fn lone(directory: &Path, more: &[&str]) -> Running {
     let data_dir = directory.to_str().unwrap();
     let own = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
@@ -65,7 +65,7 @@ impl Running {
         Self::start_behind(Arc::new(OpenGate), config).await
     }
 
-    /// The same, with somebody who has a say in every request.
+    /// Like `start`, with a custom gate that sees every request.
     pub async fn start_behind(gate: Arc<dyn Gate>, config: Config) -> Self {
         let address_file = config.data_dir.join(ADDRESS_FILE);
         let http_file = config.data_dir.join(HTTP_ADDRESS_FILE);
@@ -89,12 +89,12 @@ impl Running {
         Self { address, client, http, stop, serving }
     }
 
-    /// Waits until it ends by itself.
+    /// Waits until the broker exits by itself.
     pub async fn ended(self) -> Result<(), ServeError> {
         tokio::time::timeout(PATIENCE, self.serving).await.expect("the broker ends").unwrap()
     }
 
-    /// Stops it in good order.
+    /// Stops the broker gracefully.
     pub async fn stop(self) -> Result<(), ServeError> {
         self.stop.in_order.cancel();
         tokio::time::timeout(PATIENCE, self.serving).await.expect("the broker stops").unwrap()
@@ -107,7 +107,7 @@ pub async fn connect(address: &str) -> Client {
     BrokerClient::new(channel).max_decoding_message_size(64 << 20).max_encoding_message_size(64 << 20)
 }
 
-/// Makes a topic and waits until `client`'s broker knows a leader for each partition.
+/// Creates a topic, and waits until `client`'s broker knows a leader for each partition.
 pub async fn create(client: &mut Client, name: &str, partitions: u32, configs: &[(&str, &str)]) {
     let configs: BTreeMap<String, String> =
         configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
@@ -124,7 +124,7 @@ pub async fn create(client: &mut Client, name: &str, partitions: u32, configs: &
     leaders(client, name).await;
 }
 
-/// The leader of each partition, once all have one.
+/// Waits until every partition has a leader, and returns the leaders.
 pub async fn leaders(client: &mut Client, topic: &str) -> Vec<u32> {
     let known = async {
         loop {
@@ -142,7 +142,7 @@ pub async fn leaders(client: &mut Client, topic: &str) -> Vec<u32> {
     tokio::time::timeout(PATIENCE, known).await.expect("every partition gets a leader")
 }
 
-/// A batch of these values, a millisecond apart from `timestamp` on.
+/// Builds a batch of these values, with timestamps one millisecond apart from `timestamp`.
 pub fn batch(timestamp: i64, values: &[&str]) -> Bytes {
     let mut builder = Builder::new(Codec::None);
     for (value, at) in values.iter().zip(0..) {
@@ -151,7 +151,7 @@ pub fn batch(timestamp: i64, values: &[&str]) -> Bytes {
     builder.build()
 }
 
-/// The values in a fetch reply at or above its `from_offset`.
+/// Returns the values in a fetch reply at or above its `from_offset`.
 pub fn values(reply: &api::FetchReply) -> Vec<String> {
     let mut values = Vec::new();
     let mut rest = reply.batches.clone();
@@ -170,7 +170,7 @@ pub fn values(reply: &api::FetchReply) -> Vec<String> {
     values
 }
 
-/// A produce stream.
+/// The client side of a produce stream.
 pub struct Producing {
     pub requests: mpsc::Sender<ProduceRequest>,
     pub replies: tonic::Streaming<ProduceReply>,
@@ -203,7 +203,7 @@ impl Producing {
         }
     }
 
-    /// Sends one batch and waits for its refusal.
+    /// Sends one batch, and returns the error that it is expected to cause.
     pub async fn refusal(&mut self, request: ProduceRequest) -> api::Error {
         self.requests.send(request).await.unwrap();
         match self.reply().await.result.unwrap() {

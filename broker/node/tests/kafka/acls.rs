@@ -1,4 +1,4 @@
-//! There is no authorizer, and whoever asks for ACLs is told so.
+//! The ACL APIs on a broker without an authorizer.
 
 use crate::client::{Lone, text};
 use crate::every_version::served;
@@ -14,7 +14,7 @@ const READ: i8 = 3;
 const ALLOW: i8 = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_question_about_acls_is_answered_with_security_disabled() {
+async fn acl_apis_return_security_disabled() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let mut tried = 0;

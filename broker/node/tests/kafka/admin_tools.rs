@@ -1,4 +1,4 @@
-//! What Kafka's admin tools and UIs ask about the cluster and its brokers.
+//! The requests that Kafka's admin tools and UIs send about the cluster and its brokers.
 
 use crate::client::{Connection, Lone, name, text};
 use crate::common::create;

@@ -1,4 +1,4 @@
-//! A Kafka client that does as it is told: raw frames, and messages that the `kafka-protocol` crate encodes and reads.
+//! A low-level Kafka test client. It sends raw frames, or messages that the `kafka-protocol` crate encodes and decodes.
 #![allow(dead_code, reason = "every test takes what it needs")]
 
 use crate::common::{PATIENCE, Running, configured};
@@ -23,10 +23,10 @@ use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::time::timeout;
 
-/// A lone broker with both listeners.
+/// A single broker with a Kafka listener.
 pub struct Lone {
     pub broker: Running,
-    /// Where Kafka clients find it.
+    /// The address of the Kafka listener.
     pub kafka: String,
     pub directory: tempfile::TempDir,
 }
@@ -43,7 +43,7 @@ impl Lone {
         Self { broker, kafka, directory }
     }
 
-    /// With a topic of `partitions` partitions, which all have leaders.
+    /// Starts a broker with a topic of `partitions` partitions, all of which have leaders.
     pub async fn with_topic(name: &str, partitions: u32) -> Self {
         let mut lone = Self::start().await;
         crate::common::create(&mut lone.broker.client, name, partitions, &[]).await;
@@ -58,7 +58,7 @@ impl Lone {
         self.broker.stop().await.unwrap();
     }
 
-    /// Stops it, starts it again on the same data, and waits until every partition of `topic` has a leader.
+    /// Restarts the broker on the same data, and waits until every partition of `topic` has a leader.
     pub async fn restart(self, topic: &str) -> Self {
         self.broker.stop().await.unwrap();
         let data_dir = self.directory.path().to_str().unwrap();
@@ -71,7 +71,7 @@ impl Lone {
     }
 }
 
-/// Where Kafka clients find the broker of that directory.
+/// Reads the Kafka address of the broker that runs in `data_dir`.
 pub fn kafka_address(data_dir: &Path) -> String {
     let address = std::fs::read_to_string(data_dir.join(KAFKA_ADDRESS_FILE)).unwrap();
     address.trim().to_owned()
@@ -92,13 +92,13 @@ impl Connection {
         Self { stream: BufReader::new(stream), correlation_id: 0 }
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     pub async fn send_bytes(&mut self, bytes: &[u8]) {
-        // A broker that has closed meanwhile is found by the read that follows.
+        // If the broker has closed the connection, the next read detects that.
         drop(self.stream.write_all(bytes).await);
     }
 
-    /// Sends a request without waiting for its answer; returns its number.
+    /// Sends a request without waiting for its response, and returns its correlation id.
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
         self.correlation_id += 1;
         let frame = frame(version, self.correlation_id, request);
@@ -106,7 +106,7 @@ impl Connection {
         self.correlation_id
     }
 
-    /// The next frame without its size; `None` once the broker has closed the connection.
+    /// Reads the next frame, without its size prefix. Returns `None` once the broker has closed the connection.
     pub async fn frame(&mut self) -> Option<Bytes> {
         let read = async {
             let size = self.stream.read_i32().await.ok()?;
@@ -117,24 +117,24 @@ impl Connection {
         timeout(PATIENCE, read).await.expect("an answer or the end comes in time")
     }
 
-    /// Whether nothing comes for a while.
+    /// Returns true if no data arrives within `time`.
     pub async fn is_silent_for(&mut self, time: Duration) -> bool {
         timeout(time, self.stream.fill_buf()).await.is_err()
     }
 
-    /// The answer to the request of that number, which has to be the next one and read to its last byte.
+    /// Reads the next response, which must have this correlation id and no trailing bytes.
     pub async fn answer<R: Request>(&mut self, version: i16, correlation_id: i32) -> R::Response {
         let frame = self.frame().await.expect("the connection is open");
         decode::<R>(version, correlation_id, frame).unwrap()
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub async fn ask<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         let correlation_id = self.send(version, request).await;
         self.answer::<R>(version, correlation_id).await
     }
 
-    /// Asserts that the broker closes the connection without another answer.
+    /// Asserts that the broker closes the connection without another response.
     pub async fn assert_closed(&mut self) {
         assert_eq!(self.frame().await, None);
     }
@@ -151,7 +151,7 @@ impl Connection {
         only_produced(answer)
     }
 
-    /// What Metadata says of one topic; it is not made.
+    /// Returns the Metadata of one topic, without auto-creating it.
     pub async fn described(&mut self, topic: &str) -> MetadataResponseTopic {
         let wanted = MetadataRequestTopic::default().with_name(Some(name(topic)));
         let request =
@@ -165,14 +165,14 @@ impl Connection {
         found.topic_id
     }
 
-    /// Fetches one partition from an offset on, without waiting.
+    /// Fetches one partition from an offset, without waiting for new records.
     pub async fn fetch(&mut self, version: i16, topic: &str, partition: i32, from: i64) -> PartitionData {
         let request = fetch(topic, &[(partition, from, i32::MAX)]).with_max_wait_ms(0);
         only_fetched(self.ask(version, &request).await)
     }
 }
 
-/// A request as a frame, its size included.
+/// Encodes a request as a frame, including the size prefix.
 pub fn frame<R: Request>(version: i16, correlation_id: i32, request: &R) -> Bytes {
     let header = RequestHeader::default()
         .with_request_api_key(R::KEY)
@@ -185,7 +185,7 @@ pub fn frame<R: Request>(version: i16, correlation_id: i32, request: &R) -> Byte
     sized(&body)
 }
 
-/// What is behind its size.
+/// Adds the size prefix to a frame body.
 pub fn sized(body: &[u8]) -> Bytes {
     let mut frame = BytesMut::new();
     frame.put_i32(i32::try_from(body.len()).unwrap());
@@ -193,7 +193,7 @@ pub fn sized(body: &[u8]) -> Bytes {
     frame.freeze()
 }
 
-/// Reads an answer to its last byte.
+/// Decodes a response. Fails on a wrong correlation id or trailing bytes.
 pub fn decode<R: Request>(
     version: i16,
     correlation_id: i32,
@@ -220,14 +220,14 @@ pub fn name(topic: &str) -> TopicName {
     TopicName(text(topic))
 }
 
-/// A request to append one batch, or what is meant to pass for one.
+/// Builds a Produce request for one batch, which may be invalid.
 pub fn produce(acks: i16, topic: &str, partition: i32, batch: Bytes) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(partition).with_records(Some(batch));
     let topic = TopicProduceData::default().with_name(name(topic)).with_partition_data(vec![data]);
     ProduceRequest::default().with_acks(acks).with_timeout_ms(10_000).with_topic_data(vec![topic])
 }
 
-/// A request for partitions of one topic: each with its number, the offset and its bound of bytes.
+/// Builds a Fetch request for one topic. Each partition is given as its index, offset and byte limit.
 pub fn fetch(topic: &str, partitions: &[(i32, i64, i32)]) -> FetchRequest {
     let partition = |&(partition, from, bytes_max)| {
         FetchPartition::default()
@@ -244,33 +244,33 @@ pub fn fetch(topic: &str, partitions: &[(i32, i64, i32)]) -> FetchRequest {
         .with_topics(vec![topic])
 }
 
-/// The same request with the topics' id too, which versions from 13 on name them by.
+/// Adds the topic id, which versions from 13 use instead of the name.
 pub fn produce_by_id(mut request: ProduceRequest, id: Uuid) -> ProduceRequest {
     request.topic_data.iter_mut().for_each(|topic| topic.topic_id = id);
     request
 }
 
-/// The same request with the topics' id too, which versions from 13 on name them by.
+/// Adds the topic id, which versions from 13 use instead of the name.
 pub fn fetch_by_id(mut request: FetchRequest, id: Uuid) -> FetchRequest {
     request.topics.iter_mut().for_each(|topic| topic.topic_id = id);
     request.forgotten_topics_data.iter_mut().for_each(|topic| topic.topic_id = id);
     request
 }
 
-/// The answer for the one partition that was asked for.
+/// Returns the result for the only partition of a Produce response.
 pub fn only_produced(mut answer: ProduceResponse) -> PartitionProduceResponse {
     assert_eq!((answer.responses.len(), answer.responses[0].partition_responses.len()), (1, 1));
     answer.responses.remove(0).partition_responses.remove(0)
 }
 
-/// The answer for the one partition that was asked for.
+/// Returns the result for the only partition of a Fetch response.
 pub fn only_fetched(mut answer: FetchResponse) -> PartitionData {
     assert_eq!(answer.error_code, 0);
     assert_eq!((answer.responses.len(), answer.responses[0].partitions.len()), (1, 1));
     answer.responses.remove(0).partitions.remove(0)
 }
 
-/// The base offsets and record counts of the batches in a fetched partition.
+/// Returns the base offset and record count of each batch in a fetched partition.
 pub fn batches(fetched: &PartitionData) -> Vec<(u64, u32)> {
     let mut rest = fetched.records.clone().expect("empty, never null");
     let mut batches = Vec::new();

@@ -81,7 +81,7 @@ async fn malformed_compressed_batches_are_rejected_on_both_apis() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_can_trust_its_producers_unless_it_must_read_their_keys() {
+async fn compressed_validation_can_be_disabled_except_on_compacted_topics() {
     let mut lone = Lone::start().await;
     let trusting = ("raftline.validate.compressed", "false");
     create(&mut lone.broker.client, "trusting", 1, &[trusting]).await;

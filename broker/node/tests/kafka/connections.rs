@@ -1,4 +1,4 @@
-//! What a connection may send: in which order it is answered, and what ends it, with no harm to the others.
+//! Kafka connections: the order of responses, and the invalid input that closes a connection without affecting others.
 
 use crate::client::{Connection, Lone, fetch, frame, name, produce, sized};
 use crate::common::{PATIENCE, batch, create};
@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 use raftline_kafka::limits::{FRAME_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 use std::time::Duration;
 
-/// A connection on which everything works.
+/// A well-behaved connection, used to check that the broker still works.
 struct Other(Connection);
 
 impl Other {
@@ -29,7 +29,7 @@ impl Other {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_are_answered_in_their_order() {
+async fn responses_are_in_request_order() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let metadata = MetadataRequest::default().with_topics(None);
@@ -38,7 +38,7 @@ async fn requests_are_answered_in_their_order() {
         let produce = |acks, partition| produce(acks, "t", partition, batch(0, &["a", "b", "c"]));
         let fetch = fetch("t", &[(0, 0, i32::MAX), (1, 0, i32::MAX)]).with_max_wait_ms(round);
         let first = connection.send(9, &produce(-1, 0)).await;
-        // Has a number, and no answer.
+        // This request uses a correlation id but gets no response.
         connection.send(9, &produce(0, 1)).await;
         let second = connection.send(3, &produce(1, 1)).await;
         let third = connection.send(12, &fetch).await;
@@ -65,7 +65,7 @@ async fn requests_are_answered_in_their_order() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn many_produces_may_be_under_way() {
+async fn many_produces_can_be_pipelined() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let mut numbers = Vec::new();
@@ -80,7 +80,7 @@ async fn many_produces_may_be_under_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_may_come_byte_by_byte() {
+async fn request_may_arrive_byte_by_byte() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     for byte in frame(0, 7, &ApiVersionsRequest::default()) {
@@ -92,10 +92,10 @@ async fn a_request_may_come_byte_by_byte() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_not_served_ends_the_connection() {
+async fn unsupported_api_or_version_closes_the_connection() {
     let lone = Lone::with_topic("t", 1).await;
     let mut other = Other::open(&lone).await;
-    // Unknown; between brokers; served, but neither in so new a version nor in so old a one.
+    // Unknown APIs, an inter-broker API, and supported APIs in versions that are too new or too old.
     for (key, version) in [(999, 0), (-1, 0), (4, 0), (3, 14), (3, -1), (0, 2), (0, 14), (1, 3), (1, 19)] {
         let mut connection = lone.connect().await;
         let number = connection.send(0, &ApiVersionsRequest::default()).await;
@@ -112,7 +112,7 @@ async fn what_is_not_served_ends_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn sizes_that_no_frame_has_end_the_connection() {
+async fn invalid_frame_size_closes_the_connection() {
     let lone = Lone::with_topic("t", 1).await;
     let mut other = Other::open(&lone).await;
     let too_large = i32::try_from(FRAME_BYTES_MAX).unwrap() + 1;
@@ -127,7 +127,7 @@ async fn sizes_that_no_frame_has_end_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn frames_that_hold_no_request_end_the_connection() {
+async fn truncated_request_closes_the_connection() {
     let lone = Lone::with_topic("t", 1).await;
     let mut other = Other::open(&lone).await;
     let metadata = frame(9, 7, &MetadataRequest::default().with_topics(None));
@@ -142,9 +142,9 @@ async fn frames_that_hold_no_request_end_the_connection() {
     lone.stop().await;
 }
 
-/// librdkafka 2.16 asks so for all topics.
+/// librdkafka 2.16 sends such trailing bytes when it asks for all topics.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_follows_a_request_in_its_frame_is_not_looked_at() {
+async fn trailing_bytes_in_a_frame_are_ignored() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let metadata = frame(13, 7, &MetadataRequest::default().with_topics(None));
@@ -154,7 +154,7 @@ async fn what_follows_a_request_in_its_frame_is_not_looked_at() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn absurd_counts_and_lengths_end_the_connection() {
+async fn absurd_counts_and_lengths_close_the_connection() {
     let lone = Lone::with_topic("t", 1).await;
     let mut other = Other::open(&lone).await;
     let header = |key: i16, version: i16| {
@@ -166,11 +166,11 @@ async fn absurd_counts_and_lengths_end_the_connection() {
     };
     let mut requests = Vec::new();
     for count in [i32::MAX, i32::MIN, -2, i32::try_from(REQUEST_ELEMENTS_MAX).unwrap() + 1, 1000] {
-        // Metadata: this many topics.
+        // Metadata with `count` topics.
         let mut request = header(3, 1);
         request.put_i32(count);
         requests.push(request);
-        // Produce: this many topics; one topic with this many partitions; a batch of this many bytes.
+        // Produce with `count` topics, with one topic of `count` partitions, and with a batch of `count` bytes.
         let mut request = header(0, 3);
         request.put_slice(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 1]);
         let mut deeper = request.clone();
@@ -183,13 +183,13 @@ async fn absurd_counts_and_lengths_end_the_connection() {
         deepest.put_slice(&[0, 0, 0, 1, 0, 0, 0, 0]);
         deepest.put_i32(count);
         requests.push(deepest);
-        // Fetch: this many topics.
+        // Fetch with `count` topics.
         let mut request = header(1, 4);
         request.put_slice(&[0xff, 0xff, 0xff, 0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 0]);
         request.put_i32(count);
         requests.push(request);
     }
-    // Flexible: a compact count and a varint that do not end, a tag that is longer than the frame.
+    // Flexible versions: a varint that never ends, a huge compact count, and a tagged field longer than the frame.
     for rest in [&[0xff; 12][..], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[1, 0, 0, 0, 1, 9, 0xff, 0xff, 0x03]] {
         let mut request = header(3, 9);
         request.put_u8(0);
@@ -206,7 +206,7 @@ async fn absurd_counts_and_lengths_end_the_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn half_a_frame_and_silence_harm_nobody() {
+async fn stalled_partial_frames_do_not_block_other_clients() {
     let lone = Lone::with_topic("t", 1).await;
     let mut other = Other::open(&lone).await;
     let request = frame(9, 1, &produce(-1, "t", 0, batch(0, &["never"])));
@@ -216,7 +216,7 @@ async fn half_a_frame_and_silence_harm_nobody() {
         connection.send_bytes(&request[..bytes]).await;
         silent.push(connection);
     }
-    // As large as a frame may be, more of them than fit in memory, and little of each ever comes.
+    // Announce maximum-size frames that together exceed the memory budget, but send only a little of each.
     for _ in 0..8 {
         let mut connection = lone.connect().await;
         connection.send_bytes(&FRAME_BYTES_MAX.to_be_bytes()).await;
@@ -228,7 +228,10 @@ async fn half_a_frame_and_silence_harm_nobody() {
     let produced = other.0.produce(9, "t", 0, batch(0, &[&large])).await;
     assert_eq!((produced.error_code, produced.base_offset), (0, 1), "a large request waits for none of them");
     for connection in &mut silent {
-        assert!(connection.is_silent_for(Duration::from_millis(1)).await, "they may still go on");
+        assert!(
+            connection.is_silent_for(Duration::from_millis(1)).await,
+            "the stalled connections stay open"
+        );
     }
     drop(silent);
     other.assert_unharmed().await;
@@ -236,7 +239,7 @@ async fn half_a_frame_and_silence_harm_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_that_leaves_while_it_waits_is_forgotten() {
+async fn disconnects_during_long_polls_do_not_affect_other_clients() {
     let lone = Lone::with_topic("t", 1).await;
     let mut other = Other::open(&lone).await;
     for _ in 0..50 {
@@ -249,7 +252,7 @@ async fn a_client_that_leaves_while_it_waits_is_forgotten() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_of_several_things_is_made_though_its_client_leaves() {
+async fn multi_topic_change_completes_after_its_client_disconnects() {
     let mut lone = Lone::start().await;
     let topics: Vec<String> = (0..8).map(|nth| format!("t{nth}")).collect();
     for topic in &topics {
@@ -258,7 +261,7 @@ async fn a_change_of_several_things_is_made_though_its_client_leaves() {
     let states = topics.iter().map(|topic| DeleteTopicState::default().with_name(Some(name(topic))));
     let request = DeleteTopicsRequest::default().with_topics(states.collect()).with_timeout_ms(10_000);
     let mut leaving = lone.connect().await;
-    // Their answers find nobody: the half that writes ends before the change is made.
+    // These responses cannot be written, so the connection's writer ends before the deletion finishes.
     for _ in 0..5 {
         leaving.send(9, &produce(-1, "t7", 0, batch(0, &["a"]))).await;
     }
@@ -271,7 +274,7 @@ async fn a_change_of_several_things_is_made_though_its_client_leaves() {
     };
     tokio::time::timeout(PATIENCE, all_gone).await.expect("every topic of the request is deleted");
 
-    // Whoever asks for topics may have them made.
+    // The same applies to topics that a Metadata request auto-creates.
     let wanted = topics.iter().map(|topic| MetadataRequestTopic::default().with_name(Some(name(topic))));
     let request = MetadataRequest::default().with_topics(Some(wanted.collect()));
     let mut leaving = lone.connect().await;
@@ -281,12 +284,12 @@ async fn a_change_of_several_things_is_made_though_its_client_leaves() {
         let all = MetadataRequest::default().with_topics(None);
         while connection.ask(9, &all).await.topics.len() < topics.len() {}
     };
-    tokio::time::timeout(PATIENCE, all_there).await.expect("every topic of the request is made");
+    tokio::time::timeout(PATIENCE, all_there).await.expect("every topic of the request is created");
     lone.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_that_read_no_answers_keep_nothing_from_other_producers() {
+async fn clients_that_do_not_read_responses_do_not_hold_the_produce_budget() {
     let lone = Lone::with_topic("t", 1).await;
     let (mut other, large) = (lone.connect().await, batch(0, &[&"x".repeat(1_000_000)]));
     for _ in 0..16 {
@@ -294,7 +297,8 @@ async fn clients_that_read_no_answers_keep_nothing_from_other_producers() {
     }
     let mut deaf = Vec::new();
     let all_is_taken = async {
-        // Together more than the broker's budget, behind answers that fill their sockets. They are refused, to spare the disk.
+        // Together these exceed the broker's budget, and queue behind responses that fill the sockets. They are too
+        // large to be accepted, which spares the disk.
         let too_large = produce(-1, "t", 0, batch(0, &[&"x".repeat(3_000_000)]));
         for _ in 0..2 {
             let mut connection = lone.connect().await;
@@ -308,7 +312,7 @@ async fn clients_that_read_no_answers_keep_nothing_from_other_producers() {
         }
         other.produce(9, "t", 0, large).await.error_code
     };
-    // Less than the minute after which such clients are given up.
+    // Shorter than the one-minute timeout that disconnects such clients.
     assert_eq!(tokio::time::timeout(Duration::from_secs(45), all_is_taken).await, Ok(0));
     drop(deaf);
     lone.stop().await;

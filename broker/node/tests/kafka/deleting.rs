@@ -1,4 +1,4 @@
-//! DeleteRecords: which records go, what readers and producers see of it, and what is refused.
+//! DeleteRecords: which records are deleted, what consumers and producers then see, and which requests are rejected.
 
 use crate::client::{Connection, Lone, name, text};
 use crate::common::{PATIENCE, batch, create};
@@ -7,7 +7,7 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{BrokerId, DeleteRecordsRequest, FindCoordinatorRequest, ListOffsetsRequest};
 use tokio::time::timeout;
 
-/// Deletes the records of these partitions of a topic below an offset each; returns errors and low watermarks.
+/// Deletes the records below an offset in each partition. Returns each partition's error code and low watermark.
 async fn delete(
     connection: &mut Connection,
     version: i16,
@@ -24,7 +24,7 @@ async fn delete(
     partitions.map(|partition| (partition.error_code, partition.low_watermark)).collect()
 }
 
-/// The earliest offset of partition 0 of topic `t`.
+/// Returns the earliest offset of partition 0 of topic `t`.
 async fn earliest(connection: &mut Connection) -> i64 {
     let partition = ListOffsetsPartition::default().with_timestamp(-2);
     let topic = ListOffsetsTopic::default().with_name(name("t")).with_partitions(vec![partition]);
@@ -33,14 +33,14 @@ async fn earliest(connection: &mut Connection) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_oldest_records_go_in_every_version() {
+async fn delete_records_advances_the_log_start_in_every_version() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let mut low = 0;
     for version in 0..=2 {
         connection.produce(9, "t", 0, batch(0, &["a", "b", "c", "d"])).await;
         let end = low + 4;
-        // Up to within the batch, then no further back, then all there is.
+        // Delete into the middle of the batch, then to an earlier offset (no effect), then everything.
         for (up_to, left) in [(low + 1, low + 1), (low, low + 1), (-1, end), (end, end)] {
             let deleted = delete(&mut connection, version, "t", &[(0, up_to)]).await;
             assert_eq!(deleted, [(0, left)], "version {version}, below {up_to}");
@@ -53,7 +53,7 @@ async fn the_oldest_records_go_in_every_version() {
         low = end;
     }
     assert_eq!(delete(&mut connection, 2, "t", &[(1, -1), (0, low)]).await, [(0, 0), (0, low)]);
-    // Offsets go on where they were, and a producer is told where the log begins; a restart forgets nothing of it.
+    // Offsets continue, and the produce response reports the log start. The log start survives a restart.
     let produced = connection.produce(9, "t", 0, batch(0, &["e"])).await;
     assert_eq!((produced.base_offset, produced.log_start_offset), (low, low));
     let lone = lone.restart("t").await;
@@ -63,7 +63,7 @@ async fn the_oldest_records_go_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_cannot_be_deleted_is_refused() {
+async fn invalid_deletions_are_rejected() {
     let lone = Lone::with_topic("t", 1).await;
     create(&mut lone.broker.client.clone(), "keyed", 1, &[("cleanup.policy", "compact")]).await;
     let mut connection = lone.connect().await;
@@ -80,8 +80,8 @@ async fn what_cannot_be_deleted_is_refused() {
         while connection.ask(1, &request).await.error_code != 0 {}
         delete(&mut connection, 2, "__consumer_offsets", &[(0, -1)]).await
     };
-    let refused = timeout(PATIENCE, internal).await.expect("the internal topic is made");
+    let refused = timeout(PATIENCE, internal).await.expect("the internal topic is created");
     assert_eq!(refused, [(17, -1)]);
-    assert_eq!(earliest(&mut connection).await, 0, "nothing went");
+    assert_eq!(earliest(&mut connection).await, 0, "nothing was deleted");
     lone.stop().await;
 }

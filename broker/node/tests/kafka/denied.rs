@@ -1,5 +1,5 @@
-//! Every request of both doors passes one gate: who denies there denies everything, and each client is told so in a way that it
-//! can read.
+//! Every request of every API passes the one `Gate`. A gate that denies all requests blocks everything, and each client
+//! gets an error in its own protocol.
 
 use crate::client::{Connection, fetch, kafka_address, name, produce};
 use crate::common::{ANY, Producing, Running, batch, configured, create, values};
@@ -16,7 +16,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tonic::codegen::{Service, http};
 
-/// Lets nobody in, and remembers who came.
+/// A gate that denies every request and records it.
 #[derive(Default)]
 struct Closed {
     asked: Mutex<BTreeSet<(String, &'static str)>>,
@@ -37,11 +37,11 @@ impl Gate for Closed {
     }
 
     fn throttle(&self, _: &RequestContext) -> Duration {
-        panic!("nobody was let in")
+        panic!("no request should have been admitted")
     }
 
     fn measure(&self, _: &RequestContext, _: Duration) {
-        panic!("nobody was let in")
+        panic!("no request should have been admitted")
     }
 }
 
@@ -61,7 +61,7 @@ async fn closed(directory: &std::path::Path) -> (Arc<Closed>, Running) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_api_of_kafkas_protocol_passes_the_gate() {
+async fn every_kafka_api_passes_the_gate() {
     let directory = tempfile::tempdir().unwrap();
     let (gate, running) = closed(directory.path()).await;
     let mut connection = Connection::open(&kafka_address(directory.path())).await;
@@ -76,7 +76,7 @@ async fn every_api_of_kafkas_protocol_passes_the_gate() {
     for api in Api::all() {
         assert!(asked.contains(&*api.to_string()), "{api} did not pass the gate");
     }
-    // Who wants no answer finds the connection closed.
+    // With `acks=0` there is no response, so the connection is closed.
     connection.send(9, &produce(0, "t", 0, batch(0, &["a"]))).await;
     connection.assert_closed().await;
     assert!(*gate.heard.lock().unwrap() > Api::all().count());
@@ -115,7 +115,7 @@ async fn every_grpc_method_passes_the_gate() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pages_of_other_sites_change_nothing() {
+async fn cross_origin_changes_are_rejected() {
     let directory = tempfile::tempdir().unwrap();
     let running = crate::common::lone(directory.path(), &[]).await;
     let door = running.http.as_ref().unwrap();
@@ -150,7 +150,7 @@ async fn pages_of_other_sites_change_nothing() {
     running.stop().await.unwrap();
 }
 
-/// Every method of a .proto file, as `package.Service/Method`.
+/// Returns every method of a .proto file, as `package.Service/Method`.
 pub fn methods(proto: &str) -> Vec<String> {
     let (mut package, mut service, mut methods) = ("", "", Vec::new());
     for line in proto.lines().map(str::trim) {
@@ -162,7 +162,7 @@ pub fn methods(proto: &str) -> Vec<String> {
     methods
 }
 
-/// Takes the right to write away after some requests, and counts what it measures.
+/// A gate that denies produces after the first few, and counts the requests that it measures.
 #[derive(Default)]
 struct Revoking {
     produced: Mutex<usize>,
@@ -184,11 +184,11 @@ impl Gate for Revoking {
     }
 }
 
-/// Requests of a produce stream, after the one that opens it.
+/// The number of allowed requests in a produce stream, not counting the call that opens it.
 const ALLOWED: usize = 3;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whatever_goes_by_a_stream_passes_the_gate_by_itself() {
+async fn each_message_of_a_stream_passes_the_gate() {
     let directory = tempfile::tempdir().unwrap();
     let args = [
         "--dev",
@@ -224,7 +224,7 @@ async fn whatever_goes_by_a_stream_passes_the_gate_by_itself() {
     assert_eq!(measured["Subscribe"], 1 + ALLOWED);
 }
 
-/// Holds every request up for a moment.
+/// A gate that throttles every request by 3 ms.
 struct Slow;
 
 impl Gate for Slow {
@@ -234,7 +234,7 @@ impl Gate for Slow {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_is_held_up_is_told() {
+async fn responses_report_the_gates_throttle_time() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
     let args = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
@@ -250,7 +250,7 @@ async fn whoever_is_held_up_is_told() {
     running.stop().await.unwrap();
 }
 
-/// Lets everybody ask, and nobody change anything.
+/// A gate that allows everything except changes.
 struct ReadOnly;
 
 impl Gate for ReadOnly {
@@ -260,7 +260,7 @@ impl Gate for ReadOnly {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_may_change_nothing_makes_no_topic_by_asking_for_it() {
+async fn read_only_client_cannot_auto_create_a_topic() {
     let directory = tempfile::tempdir().unwrap();
     let data_dir = directory.path().to_str().unwrap();
     let args = ["--dev", "--data-dir", data_dir, "--grpc", ANY, "--kafka", ANY, "--http", ANY];
@@ -281,13 +281,13 @@ async fn whoever_may_change_nothing_makes_no_topic_by_asking_for_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_of_frames_passes_the_gate() {
+async fn peer_frame_connections_pass_the_gate() {
     let directory = tempfile::tempdir().unwrap();
     let (gate, running) = closed(directory.path()).await;
     for preface in [b"\xb7RAFTL1B", b"\xb7RAFTL1C"] {
         let mut stream = tokio::net::TcpStream::connect(running.address.to_string()).await.unwrap();
         stream.write_all(preface).await.unwrap();
-        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "it is closed without a word");
+        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0, "the connection is closed without a reply");
     }
     assert!(gate.asked_by(BROKERS).into_iter().eq(["Bulk", "Control"]));
     running.stop().await.unwrap();

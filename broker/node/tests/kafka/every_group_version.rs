@@ -1,5 +1,5 @@
-//! The APIs of consumer groups in every version: one group for each round, whose only member joins, commits and leaves
-//! in the versions of that round.
+//! The consumer group APIs in every version. Each round uses its own group, whose only member joins, commits and leaves
+//! with that round's versions.
 
 use crate::client::{Connection, Lone, name, text};
 use crate::common::{PATIENCE, create};
@@ -21,7 +21,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::time::timeout;
 
-/// One member of one group, and the versions that it speaks.
+/// The only member of one group. `round` determines the API versions that it uses.
 struct Member {
     connection: Connection,
     round: i16,
@@ -35,7 +35,7 @@ impl Member {
         Self { connection, round, group, id: StrBytes::default(), generation: 0 }
     }
 
-    /// The API's version in this round: every version comes about in one of them.
+    /// Returns the version to use in this round. The rounds together cover every version.
     async fn version(&mut self, key: ApiKey) -> i16 {
         let served = served(&mut self.connection, key).await;
         self.round.clamp(*served.start(), *served.end())
@@ -57,7 +57,7 @@ impl Member {
                     None => (answer.error_code, answer.node_id, answer.port),
                 };
                 assert_eq!(answer.coordinators.len(), usize::from(version >= 4), "version {version}");
-                // Right after the start nobody coordinates yet.
+                // Right after startup, no coordinator is available yet.
                 if error != 15 {
                     assert_eq!((error, node, port > 0), (0, BrokerId(1), true), "version {version}");
                     return;
@@ -67,7 +67,7 @@ impl Member {
         timeout(PATIENCE, found).await.expect("the group gets a coordinator");
     }
 
-    /// Has the coordinator answer, which may have to read its log first.
+    /// Retries a request until the coordinator is available and has loaded its log.
     async fn patiently<R: Request>(
         &mut self,
         version: i16,
@@ -82,7 +82,7 @@ impl Member {
                 }
             }
         };
-        timeout(PATIENCE, answered).await.expect("the coordinator has begun")
+        timeout(PATIENCE, answered).await.expect("the coordinator becomes available")
     }
 
     async fn join(&mut self) {
@@ -171,7 +171,7 @@ impl Member {
         }
     }
 
-    /// Fetches the offsets of partitions 0 and 1, and of all that there are.
+    /// Fetches the offsets of partitions 0 and 1, and then of all partitions.
     async fn committed(&mut self) {
         let version = self.version(ApiKey::OffsetFetch).await;
         for all in [false, true] {
@@ -226,7 +226,8 @@ impl Member {
         let request = DescribeGroupsRequest::default()
             .with_groups(vec![self.group.clone(), GroupId(text("unknown"))])
             .with_include_authorized_operations(version >= 3);
-        // Another partition of the internal topic coordinates the unknown group: its coordinator may only begin.
+        // The unknown group belongs to another partition of the internal topic, whose coordinator may still be
+        // starting.
         let answer = self.patiently(version, &request, |answer| answer.groups[1].error_code).await;
         let found = &answer.groups[0];
         assert_eq!(
@@ -284,7 +285,7 @@ impl Member {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn classic_groups() {
+async fn classic_group_apis_work_in_every_version() {
     let lone = Lone::with_topic("t", 2).await;
     for round in 0..=9 {
         let group = GroupId(text(&format!("round-{round}")));
@@ -306,13 +307,13 @@ async fn classic_groups() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn new_groups() {
+async fn consumer_protocol_apis_work_in_every_version() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::ConsumerGroupHeartbeat).await {
         let group = GroupId(text(&format!("new-{version}")));
         let mut member = Member::of(lone.connect().await, group.clone(), version);
-        // Which makes the topic that groups are kept in: as in Kafka, no heartbeat does.
+        // This creates the offsets topic. As in Kafka, a heartbeat does not.
         member.find_coordinator().await;
         let request = ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group.clone())
@@ -345,9 +346,9 @@ async fn new_groups() {
     lone.stop().await;
 }
 
-/// KIP-1251: a member commits in the epoch that it knows; a heartbeat has moved it meanwhile.
+/// KIP-1251: a member commits with the epoch that it knows, although a heartbeat has advanced the epoch since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_commit_may_cross_a_heartbeat() {
+async fn commit_may_use_the_epoch_before_a_concurrent_heartbeat() {
     let mut lone = Lone::with_topic("t", 2).await;
     let group = GroupId(text("crossing"));
     let mut member = Member::of(lone.connect().await, group.clone(), 1);
@@ -367,10 +368,11 @@ async fn a_commit_may_cross_a_heartbeat() {
     create(&mut lone.broker.client, "u", 1, &[]).await;
     let moved =
         async { while member.patiently(1, &beat(1), |answer| answer.error_code).await.member_epoch == 1 {} };
-    timeout(PATIENCE, moved).await.expect("the topic that came moves the epoch");
+    timeout(PATIENCE, moved).await.expect("the new topic advances the epoch");
     member.id = text("AAAAAAAAAAAAAAAAAAAAAQ");
     let one = OffsetCommitRequestPartition::default().with_partition_index(0).with_committed_offset(7);
-    // Of topics that it had in that epoch, in which; then of one that it has got since.
+    // Each case is the topics, the commit's epoch and the expected code. The member had `t` in epoch 1, and got `u` in
+    // epoch 2.
     let cases: [(&[&str], i32, i16); 6] = [
         (&["t"], 1, 0),
         (&["t"], 2, 0),

@@ -1,5 +1,5 @@
-//! Every API that ApiVersions tells of, in every version that it tells of: a sensible request gets an answer that a
-//! client can read to its last byte, and that says what was asked for.
+//! Every API that ApiVersions advertises, in every advertised version. A valid request must get a response that decodes
+//! without trailing bytes and has the expected content.
 
 use crate::client::{
     Connection, Lone, batches, fetch, fetch_by_id, name, only_fetched, only_produced, produce, produce_by_id,
@@ -22,7 +22,8 @@ use kafka_protocol::messages::{incremental_alter_configs_request as incremental,
 use raftline_kafka::uuid::Uuid;
 use std::ops::RangeInclusive;
 
-/// The versions that the broker says it serves, none if it does not; Produce's first three are shown and refused.
+/// Returns the advertised versions of an API, or an empty range. Produce versions 0 to 2 are left out, because they are
+/// advertised but rejected.
 pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<i16> {
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
     let key = key as i16;
@@ -34,28 +35,28 @@ pub async fn served(connection: &mut Connection, key: ApiKey) -> RangeInclusive<
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_advertised_that_is_not_tried_here() {
+async fn every_advertised_api_is_tested() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let answer = connection.ask(0, &ApiVersionsRequest::default()).await;
     let tried =
         [0, 1, 2, 3, 18, 19, 20, 21, 22, 23, 29, 30, 31, 32, 33, 35, 37, 43, 44, 45, 46, 55, 60, 64, 74, 75];
-    // Those of consumer groups have a file of their own.
+    // The consumer group APIs are tested in their own file.
     let of_groups = [8, 9, 10, 11, 12, 13, 14, 15, 16, 42, 47, 68, 69];
-    // And so have those of logins, users and quotas.
+    // So are the APIs for logins, users and quotas.
     let of_security = [17, 36, 48, 49, 50, 51];
     for line in answer.api_keys {
         let key = line.api_key;
         assert!(
             tried.contains(&key) || of_groups.contains(&key) || of_security.contains(&key),
-            "nobody tries API {key}"
+            "no test covers API {key}"
         );
     }
     lone.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn api_versions() {
+async fn api_versions_works_in_every_version() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     // The crate cannot encode version 5, which `handshake.rs` sends by hand.
@@ -73,7 +74,7 @@ async fn api_versions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn metadata() {
+async fn metadata_works_in_every_version() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::Metadata).await {
@@ -107,7 +108,7 @@ async fn metadata() {
             assert_eq!(connection.ask(version, &none).await.topics, []);
         }
 
-        // What a client may do is told to those who ask for it: everything.
+        // Authorised operations are returned on request. Without ACLs, all are allowed.
         if version >= 8 {
             let mut request = request.with_include_topic_authorized_operations(true);
             request.include_cluster_authorized_operations = version <= 10;
@@ -129,7 +130,7 @@ async fn metadata() {
         if version >= 10 {
             let by_id = MetadataRequestTopic::default().with_name(None).with_topic_id(topic.topic_id);
             let request = MetadataRequest::default().with_topics(Some(vec![by_id]));
-            // Before version 12 a name has to be given.
+            // Versions before 12 require a name.
             if version >= 12 {
                 let answer = connection.ask(version, &request).await;
                 assert_eq!((answer.topics[0].error_code, &answer.topics[0].name), (0, &Some(name("t"))));
@@ -140,7 +141,7 @@ async fn metadata() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn produce_and_fetch() {
+async fn produce_and_fetch_work_in_every_version() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let (id, unknown_id) = (connection.topic_id("t").await, Uuid::from_u128(7));
@@ -195,11 +196,11 @@ async fn produce_and_fetch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn list_offsets() {
+async fn list_offsets_works_in_every_version() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(1_000, &["a", "b", "c"])).await;
-    // By what is asked: the offset and the timestamp.
+    // Each query is the first version that supports it, the requested timestamp, and the expected offset and timestamp.
     let queries = [
         (1, -1, (3, -1)),
         (1, -2, (0, -1)),
@@ -234,7 +235,7 @@ async fn list_offsets() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offset_for_leader_epoch() {
+async fn offset_for_leader_epoch_works_in_every_version() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(1_000, &["a", "b", "c"])).await;
@@ -265,7 +266,7 @@ async fn offset_for_leader_epoch() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn init_producer_id() {
+async fn init_producer_id_works_in_every_version() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let mut ids = Vec::new();
@@ -284,7 +285,7 @@ async fn init_producer_id() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn create_and_delete_topics() {
+async fn create_and_delete_topics_work_in_every_version() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let deletes = served(&mut connection, ApiKey::DeleteTopics).await;
@@ -354,7 +355,7 @@ async fn create_and_delete_topics() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn create_partitions() {
+async fn create_partitions_works_in_every_version() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let mut count = 1;
@@ -379,7 +380,7 @@ async fn create_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn configs_described_and_altered() {
+async fn config_apis_work_in_every_version() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::AlterConfigs).await {
@@ -446,7 +447,7 @@ async fn configs_described_and_altered() {
     lone.stop().await;
 }
 
-/// What DescribeConfigs says of one config of topic `t`.
+/// Returns the value of one config of topic `t`, from DescribeConfigs.
 async fn described(connection: &mut Connection, config: &str) -> String {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(2)
@@ -459,7 +460,7 @@ async fn described(connection: &mut Connection, config: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn describe_log_dirs() {
+async fn describe_log_dirs_works_in_every_version() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let sizes = |answer: &DescribeLogDirsResponse| -> Vec<(i32, i64)> {
@@ -508,7 +509,7 @@ async fn describe_log_dirs() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn describe_cluster() {
+async fn describe_cluster_works_in_every_version() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::DescribeCluster).await {

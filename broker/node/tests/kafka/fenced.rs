@@ -1,5 +1,5 @@
-//! Brokers that are down: clients are no longer told of them after a while, and at once when they are back. Fetches that outlast their
-//! leader epoch are fenced.
+//! Fencing. A broker that is down disappears from clients' metadata after the session timeout, and reappears as soon as
+//! it is back. A fetch that outlasts its leader epoch is fenced too.
 
 use crate::client::{Connection, fetch, kafka_address, only_fetched, text};
 use crate::common::{PATIENCE, Running, batch, configured, create};
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// Three brokers that may be stopped and started again.
+/// Three brokers that can be stopped and restarted.
 struct Three {
     peers: Vec<String>,
     directories: Vec<PathBuf>,
@@ -56,7 +56,7 @@ impl Three {
         }
     }
 
-    /// Where Kafka clients find a broker.
+    /// Returns a broker's Kafka address.
     fn kafka(&self, node: usize) -> String {
         kafka_address(&self.directories[node - 1])
     }
@@ -69,7 +69,7 @@ impl Three {
         self.brokers[node - 1].as_ref().unwrap().client.clone()
     }
 
-    /// Metadata of all topics from that broker, once it lists the brokers `wanted`, with their addresses.
+    /// Polls broker `by` until its Metadata lists exactly the brokers `wanted`, at their current addresses.
     async fn listed(&self, by: usize, wanted: &[usize]) -> MetadataResponse {
         let wanted: BTreeSet<String> =
             wanted.iter().map(|node| format!("{node}={}", self.kafka(*node))).collect();
@@ -90,13 +90,13 @@ async fn metadata(connection: &mut Connection) -> MetadataResponse {
     connection.ask(12, &MetadataRequest::default().with_topics(None)).await
 }
 
-/// The brokers of an answer, each with its address.
+/// Returns the brokers in a response, each as `id=host:port`.
 fn told(answer: &MetadataResponse) -> BTreeSet<String> {
     let brokers = answer.brokers.iter();
     brokers.map(|broker| format!("{}={}:{}", broker.node_id.0, &*broker.host, broker.port)).collect()
 }
 
-/// The brokers that DescribeCluster tells of, and whether they are fenced.
+/// Returns the brokers that DescribeCluster lists, and whether each is fenced.
 async fn described(connection: &mut Connection, version: i16, include_fenced: bool) -> Vec<(i32, bool)> {
     let request = DescribeClusterRequest::default().with_include_fenced_brokers(include_fenced);
     let answer = connection.ask(version, &request).await;
@@ -108,13 +108,13 @@ async fn described(connection: &mut Connection, version: i16, include_fenced: bo
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_is_down_is_not_told_of_until_it_is_back() {
+async fn broker_that_is_down_is_not_advertised_until_it_returns() {
     let directory = tempfile::tempdir().unwrap();
     let mut three = Three::start(directory.path(), "2000").await;
     three.listed(1, &[1, 2, 3]).await;
     create(&mut three.client(1), "t", 3, &[]).await;
     let mut connection = three.connect(1).await;
-    // One replica each: nobody takes their place.
+    // These partitions have one replica each, so no other broker can take over.
     let alone = CreatableTopic::default()
         .with_name(crate::client::name("alone"))
         .with_num_partitions(3)
@@ -157,7 +157,7 @@ async fn a_broker_that_is_down_is_not_told_of_until_it_is_back() {
                     "{partition:?}"
                 );
                 assert_ne!(partition.leader_id.0, 3, "{partition:?}");
-                assert_eq!(replicas.len(), if alone { 1 } else { 3 }, "its replicas are told as before");
+                assert_eq!(replicas.len(), if alone { 1 } else { 3 }, "the replica list is unchanged");
                 if replicas == [3] {
                     assert_eq!((partition.leader_id.0, partition.error_code), (-1, 5), "{partition:?}");
                 }
@@ -172,13 +172,13 @@ async fn a_broker_that_is_down_is_not_told_of_until_it_is_back() {
         for found in connection.ask(4, &coordinators).await.coordinators {
             assert_ne!(found.node_id.0, 3, "{found:?}");
         }
-        // The native API goes on telling of it, as one that is down.
+        // The gRPC API still lists the broker, as down.
         let native = three.client(by).metadata(api::MetadataRequest::default()).await.unwrap().into_inner();
         let alive: Vec<(u32, bool)> = native.brokers.iter().map(|known| (known.node, known.alive)).collect();
         assert_eq!(alive, [(1, true), (2, true), (3, false)]);
     }
 
-    // It comes back, and takes another port.
+    // The broker returns on a different port.
     three.start_one(3).await;
     for by in 1..=3 {
         three.listed(by, &[1, 2, 3]).await;
@@ -189,14 +189,15 @@ async fn a_broker_that_is_down_is_not_told_of_until_it_is_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_without_a_majority_tells_of_all_that_it_knows() {
+async fn broker_without_a_majority_advertises_all_known_brokers() {
     let directory = tempfile::tempdir().unwrap();
     let mut three = Three::start(directory.path(), "2000").await;
     let all = told(&three.listed(1, &[1, 2, 3]).await);
     three.stop_one(3).await;
     three.listed(1, &[1, 2]).await;
     three.stop_one(2).await;
-    // For the length of a session the second one may be back; then the first cannot tell who is gone: they, or it.
+    // Broker 2 may still return within its session. After that, broker 1 cannot know whether the others are down or it
+    // is cut off itself.
     let mut connection = three.connect(1).await;
     let cut_off = async {
         loop {
@@ -206,15 +207,15 @@ async fn a_broker_without_a_majority_tells_of_all_that_it_knows() {
             }
         }
     };
-    let answer = timeout(PATIENCE, cut_off).await.expect("it tells of all again");
-    assert_eq!(answer.controller_id.0, 1, "of who decides it knows itself alone");
+    let answer = timeout(PATIENCE, cut_off).await.expect("broker 1 advertises all brokers again");
+    assert_eq!(answer.controller_id.0, 1, "without a controller, broker 1 names itself");
     three.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_has_just_started_tells_of_those_that_it_has_not_heard_of() {
+async fn restarted_broker_advertises_peers_that_it_has_not_heard_from_yet() {
     let directory = tempfile::tempdir().unwrap();
-    // Longer than any test: what was not heard of since the start is not fenced.
+    // The session timeout is longer than any test, so a peer that has been silent since startup is not fenced.
     let mut three = Three::start(directory.path(), "600000").await;
     let all = told(&three.listed(1, &[1, 2, 3]).await);
     for node in 1..=3 {
@@ -270,9 +271,10 @@ async fn a_fetch_that_waits_on_a_follower_is_fenced_when_the_leader_changes() {
     three.stop().await;
 }
 
-/// One broker of three cannot learn what was committed, as a lone broker cannot while its disk is slow or full.
+/// One broker of three cannot learn which metadata is committed. The same happens to a single broker whose disk is slow
+/// or full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_may_lack_metadata_calls_no_topic_unknown() {
+async fn broker_with_stale_metadata_does_not_report_topics_as_unknown() {
     const NOT_LEADER_OR_FOLLOWER: i16 = 6;
     let directory = tempfile::tempdir().unwrap();
     let mut three = Three::start(directory.path(), "9000").await;

@@ -1,4 +1,4 @@
-//! Fetch: when it waits and for what, how much it brings, and from where on.
+//! Fetch: waiting for records, size limits, start offsets and leader epochs.
 
 use crate::client::{Connection, Lone, batches, fetch, name, only_fetched};
 use crate::common::batch;
@@ -8,7 +8,7 @@ use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, ListOffset
 use raftline_broker::server::HTTP_ADDRESS_FILE;
 use std::time::Duration;
 
-/// What each partition has: its number, and the base offsets of its batches.
+/// Returns each partition's index and the base offsets of its batches.
 fn found(answer: &FetchResponse) -> Vec<(i32, Vec<u64>)> {
     let offsets = |found| batches(found).into_iter().map(|(base_offset, _)| base_offset).collect();
     let topics = answer.responses.iter();
@@ -29,7 +29,7 @@ async fn a_waiting_fetch_is_woken_by_a_produce() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fetch_waits_for_its_least_bytes_over_all_partitions() {
+async fn fetch_waits_for_min_bytes_across_all_partitions() {
     let lone = Lone::with_topic("t", 2).await;
     let (mut consumer, mut producer) = (lone.connect().await, lone.connect().await);
     let bytes = i32::try_from(batch(0, &["a"]).len()).unwrap();
@@ -43,7 +43,7 @@ async fn a_fetch_waits_for_its_least_bytes_over_all_partitions() {
     let answer = consumer.answer::<FetchRequest>(11, number).await;
     assert_eq!(found(&answer), [(0, vec![0]), (1, vec![0, 1])]);
 
-    // In vain: it answers what there is when its time is over, and not before.
+    // If `min_bytes` is never reached, the fetch returns the available records at its deadline, and no earlier.
     let number = consumer.send(11, &request.with_min_bytes(1 << 20).with_max_wait_ms(300)).await;
     assert!(consumer.is_silent_for(Duration::from_millis(200)).await);
     let answer = consumer.answer::<FetchRequest>(11, number).await;
@@ -52,7 +52,7 @@ async fn a_fetch_waits_for_its_least_bytes_over_all_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fetch_keeps_to_its_most_bytes_in_the_order_of_its_partitions() {
+async fn fetch_fills_max_bytes_in_partition_order() {
     let lone = Lone::with_topic("t", 3).await;
     let mut connection = lone.connect().await;
     let bytes = i32::try_from(batch(0, &["a"]).len()).unwrap();
@@ -64,7 +64,7 @@ async fn a_fetch_keeps_to_its_most_bytes_in_the_order_of_its_partitions() {
     assert_eq!(found(&answer), [(2, vec![0, 1, 2, 3]), (0, vec![0, 1]), (1, vec![])]);
     let answer = connection.ask(11, &all([0, 1, 2], bytes * 2)).await;
     assert_eq!(found(&answer), [(0, vec![0, 1]), (1, vec![0, 1]), (2, vec![0, 1])]);
-    // The first batch comes however large it is, or a consumer would never get on.
+    // The first batch is returned whatever its size, or the consumer could never advance.
     let answer = connection.ask(11, &all([1, 0, 2], i32::MAX).with_max_bytes(1)).await;
     assert_eq!(found(&answer), [(1, vec![0]), (0, vec![]), (2, vec![])]);
     let answer = connection.ask(11, &fetch("t", &[(0, 4, 1), (1, 3, 1)]).with_max_bytes(0)).await;
@@ -73,7 +73,7 @@ async fn a_fetch_keeps_to_its_most_bytes_in_the_order_of_its_partitions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_within_a_batch_at_the_end_and_beyond_it() {
+async fn fetch_from_inside_a_batch_at_the_end_and_beyond_the_end() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for _ in 0..3 {
@@ -99,7 +99,7 @@ async fn offsets_within_a_batch_at_the_end_and_beyond_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_partition_keeps_nobody_waiting() {
+async fn partition_error_ends_the_fetch_wait_at_once() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let request = fetch("t", &[(0, 0, i32::MAX), (9, 0, i32::MAX)]).with_max_wait_ms(600_000);
@@ -115,7 +115,7 @@ async fn leader_epoch(connection: &mut Connection) -> i32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_with_another_leader_epoch_is_told_so() {
+async fn mismatched_leader_epoch_is_rejected() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(0, &["a"])).await;
@@ -149,7 +149,7 @@ async fn a_client_with_another_leader_epoch_is_told_so() {
     lone.stop().await;
 }
 
-/// Bytes that were read from logs, and bytes that consumers were sent.
+/// Returns the bytes read from logs and the bytes sent to consumers, from the metrics.
 async fn read_and_sent(lone: &Lone) -> [usize; 2] {
     let address = std::fs::read_to_string(lone.directory.path().join(HTTP_ADDRESS_FILE)).expect("it listens");
     let page = Door(address.trim().to_owned()).get("/metrics").await.body;
@@ -160,7 +160,7 @@ async fn read_and_sent(lone: &Lone) -> [usize; 2] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitions_that_an_answer_has_no_room_for_are_not_read() {
+async fn partitions_that_do_not_fit_in_the_response_are_not_read() {
     let mut lone = Lone::with_flags(&["--shards", "2"]).await;
     crate::common::create(&mut lone.broker.client, "t", 40, &[]).await;
     let (mut connection, bytes) = (lone.connect().await, batch(0, &["a"]).len());
@@ -174,17 +174,17 @@ async fn partitions_that_an_answer_has_no_room_for_are_not_read() {
     assert!(answer.responses[0].partitions.iter().all(|it| (it.error_code, it.high_watermark) == (0, 1)));
     let [read, sent] = read_and_sent(&lone).await;
     assert_eq!(sent, bytes);
-    // Each shard may read two before it hears of the others'.
+    // Each shard may read two batches before it learns how much the other has read.
     assert!(read <= 4 * bytes, "{read}");
     lone.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_fetch_that_waits_for_much_reads_each_batch_once() {
+async fn fetch_with_large_min_bytes_reads_each_batch_once() {
     let lone = Lone::with_topic("t", 1).await;
     let (mut consumer, mut producer) = (lone.connect().await, lone.connect().await);
     let bytes = batch(0, &["a"]).len();
-    // The last one does not fit, which ends the wait.
+    // The last batch does not fit, which ends the wait.
     let request = fetch("t", &[(0, 0, i32::try_from(20 * bytes - 1).unwrap())]);
     let number = consumer.send(11, &request.with_min_bytes(1 << 20).with_max_wait_ms(60_000)).await;
     for _ in 0..20 {

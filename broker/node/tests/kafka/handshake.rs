@@ -1,10 +1,11 @@
-//! ApiVersions as bytes: what a client reads before it knows anything of the broker (KIP-35, KIP-511).
+//! ApiVersions at the byte level: the response that a client must parse before it knows the broker's versions (KIP-35,
+//! KIP-511).
 
 use crate::client::{Connection, Lone, sized, text};
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::{ApiVersionsRequest, MetadataRequest};
 
-/// The request by hand: API 18, number 7, client id `me`, and the body.
+/// Sends a hand-encoded request (API key 18, correlation id 7, client id `me`), and returns the response body.
 async fn ask(connection: &mut Connection, version: i16, body: &[u8]) -> Bytes {
     let mut request = [18_i16.to_be_bytes(), version.to_be_bytes()].concat();
     request.extend_from_slice(&[0, 0, 0, 7, 0, 2, b'm', b'e']);
@@ -16,7 +17,7 @@ async fn ask(connection: &mut Connection, version: i16, body: &[u8]) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_versions_that_are_served_are_answered_in_their_own_form() {
+async fn each_supported_version_has_its_own_response_format() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let mut plain = ask(&mut connection, 0, &[]).await;
@@ -32,7 +33,8 @@ async fn the_versions_that_are_served_are_answered_in_their_own_form() {
         assert_eq!(answer.split_to(count * 6), lines);
         assert_eq!(answer[..], [0; 4], "version {version} adds the throttle time");
     }
-    // Versions 3 and 4: a flexible header and body to read, and a header without tags to write. Only version 4 has feature tags.
+    // Versions 3 and 4 have a flexible request header and body, but a response header without tags. Only version 4 has
+    // feature tags.
     for version in [3, 4] {
         let mut answer = ask(&mut connection, version, b"\0\x05test\x041.0\0").await;
         assert_eq!((answer.get_i16(), usize::from(answer.get_u8())), (0, count + 1), "version {version}");
@@ -46,7 +48,7 @@ async fn the_versions_that_are_served_are_answered_in_their_own_form() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_version_that_is_not_served_is_told_which_are() {
+async fn unsupported_version_gets_the_supported_range() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     for version in [6, 99, i16::MAX, -1] {
@@ -55,12 +57,12 @@ async fn a_version_that_is_not_served_is_told_which_are() {
         assert_eq!(answer[..], expected, "version {version}: version 0, error 35, one line");
     }
     let answer = ask(&mut connection, 0, &[]).await;
-    assert_eq!(answer[..2], [0, 0], "the connection goes on");
+    assert_eq!(answer[..2], [0, 0], "the connection stays open");
     lone.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_with_an_odd_name_is_told_so_and_not_cut_off() {
+async fn invalid_client_software_name_gets_an_error_and_keeps_the_connection() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     for named in ["", "a client", "-client", "client_"] {

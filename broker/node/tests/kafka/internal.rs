@@ -1,4 +1,4 @@
-//! The brokers' own topic, `__consumer_offsets`: clients see what it is, may read it, and break nothing in it.
+//! The internal topic `__consumer_offsets`. Clients can describe and read it, but cannot damage it.
 
 use crate::client::{Connection, Lone, name, produce, produce_by_id, text};
 use crate::common::{PATIENCE, Producing, batch};
@@ -22,14 +22,14 @@ use tokio::time::timeout;
 pub const INTERNAL: &str = "__consumer_offsets";
 const TOPIC: i8 = 2;
 
-/// What Metadata says of the topic, which it may make.
+/// Returns the internal topic's Metadata, with auto-creation allowed.
 async fn named(connection: &mut Connection) -> MetadataResponseTopic {
     let wanted = MetadataRequestTopic::default().with_name(Some(name(INTERNAL)));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
     connection.ask(9, &request.with_allow_auto_topic_creation(true)).await.topics.remove(0)
 }
 
-/// Commits, or says the error.
+/// Commits an offset, and returns the error code.
 pub async fn commit(connection: &mut Connection, group: &str, offset: i64) -> i16 {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(offset);
     let topic = OffsetCommitRequestTopic::default().with_name(name("t")).with_partitions(vec![partition]);
@@ -40,7 +40,7 @@ pub async fn commit(connection: &mut Connection, group: &str, offset: i64) -> i1
     connection.ask(8, &request).await.topics[0].partitions[0].error_code
 }
 
-/// The committed offset, or the group's error.
+/// Returns the committed offset, or the group's error code.
 pub async fn committed(connection: &mut Connection, group: &str) -> Result<i64, i16> {
     let topic = OffsetFetchRequestTopics::default().with_name(name("t")).with_partition_indexes(vec![0]);
     let group =
@@ -52,13 +52,13 @@ pub async fn committed(connection: &mut Connection, group: &str) -> Result<i64, 
     }
 }
 
-/// Groups of each partition of the topic, more or less.
+/// Returns enough group names to cover nearly every partition of the internal topic.
 fn groups() -> impl Iterator<Item = String> {
     (0..100).map(|number| format!("group-{number}"))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn whoever_names_the_internal_topic_first_has_it_made_as_it_should_be() {
+async fn internal_topic_is_auto_created_with_its_own_settings() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::CreateTopics).await {
@@ -72,7 +72,7 @@ async fn whoever_names_the_internal_topic_first_has_it_made_as_it_should_be() {
             assert_eq!(refused.error_code, 17, "version {version}");
         }
     }
-    assert_eq!(connection.described(INTERNAL).await.error_code, 3, "nothing was made");
+    assert_eq!(connection.described(INTERNAL).await.error_code, 3, "the topic was not created");
     let found = named(&mut connection).await;
     let count = u32::try_from(found.partitions.len()).unwrap();
     assert_eq!((found.error_code, count, found.is_internal), (0, GROUP_PARTITIONS, true));
@@ -85,7 +85,7 @@ async fn whoever_names_the_internal_topic_first_has_it_made_as_it_should_be() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_clients_write_to_the_internal_topic_is_refused_and_its_coordinators_begin_again() {
+async fn client_writes_to_the_internal_topic_are_rejected_and_coordinators_reload() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let partitions = i32::try_from(named(&mut connection).await.partitions.len()).unwrap();
@@ -114,7 +114,7 @@ async fn what_clients_write_to_the_internal_topic_is_refused_and_its_coordinator
     let mut connection = lone.connect().await;
     let everywhere = async {
         for group in groups() {
-            // 14 to 16: it is being read, or has no leader yet.
+            // Codes 14 to 16: the coordinator is loading its log, or has no leader yet.
             while let Err(error) = committed(&mut connection, &group).await {
                 assert!(matches!(error, 14..=16), "{group}: {error}");
             }
@@ -126,7 +126,7 @@ async fn what_clients_write_to_the_internal_topic_is_refused_and_its_coordinator
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_internal_topic_stays_and_keeps_its_partitions_and_policy() {
+async fn internal_topic_cannot_be_deleted_grown_or_given_another_policy() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let before = named(&mut connection).await;
@@ -135,7 +135,7 @@ async fn the_internal_topic_stays_and_keeps_its_partitions_and_policy() {
     let request = DeleteTopicsRequest::default().with_topics(vec![by_name, by_id]).with_timeout_ms(10_000);
     let answer = connection.ask(6, &request).await;
     let codes: Vec<_> = answer.responses.iter().map(|topic| topic.error_code).collect();
-    // From version 10 of Metadata on it has an id.
+    // `before` came from Metadata version 9, which has no topic ids, so the deletion by id used the nil id.
     assert_eq!((codes, before.topic_id), (vec![17, 100], Uuid::nil()));
     let id = connection.topic_id(INTERNAL).await;
     let by_id = DeleteTopicState::default().with_topic_id(id);

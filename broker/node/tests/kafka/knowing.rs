@@ -1,5 +1,5 @@
-//! Metadata tells what the cluster knows: from a broker without a replica, from one whose replica is closed, from one that has
-//! just been started, and on both sides of a cut.
+//! Metadata is accurate from every broker: one without a replica, one whose replica is closed, one that has just
+//! started, and those on either side of a network partition.
 
 use crate::client::{Connection, kafka_address, name, only_produced, produce, text};
 use crate::common::{PATIENCE, Running, batch, configured};
@@ -24,7 +24,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// A way from one broker to another that can be cut: what goes over it then is neither passed on nor refused.
+/// A proxy for the link from one broker to another. Once the link is cut, it drops all traffic without closing
+/// connections.
 struct Way {
     from: usize,
     to: usize,
@@ -38,7 +39,7 @@ impl Way {
         let address = listener.local_addr().unwrap();
         let is_cut = Arc::new(watch::Sender::new(false));
         let cut = is_cut.subscribe();
-        // Ends with the test's runtime.
+        // This task ends with the test's runtime.
         tokio::spawn(async move {
             loop {
                 let Ok((mut stream, _)) = listener.accept().await else { return };
@@ -55,7 +56,7 @@ impl Way {
                         _ = ended => {}
                         () = pass_on => return,
                     }
-                    // Mute, and still there.
+                    // Keep the connection open, but forward nothing.
                     std::future::pending::<()>().await;
                     drop(stream);
                 });
@@ -72,11 +73,11 @@ enum Links {
     CanBeCut,
 }
 
-/// Brokers 1, 2 …
+/// A cluster of brokers numbered from 1.
 struct Cluster {
     directories: Vec<PathBuf>,
     grpc: Vec<String>,
-    /// Over which they reach each other; if there are none, they do so directly.
+    /// The proxies between the brokers. If this is empty, the brokers connect directly.
     ways: Vec<Way>,
     more: &'static [&'static str],
     brokers: Vec<Option<Running>>,
@@ -129,7 +130,7 @@ impl Cluster {
         }
     }
 
-    /// Nothing passes any more between `side` and the others.
+    /// Cuts every link between `side` and the other brokers.
     fn cut(&self, side: &BTreeSet<usize>) {
         for way in self.ways.iter().filter(|way| side.contains(&way.from) != side.contains(&way.to)) {
             way.is_cut.send_replace(true);
@@ -140,8 +141,8 @@ impl Cluster {
         Connection::open(&kafka_address(&self.directories[node - 1])).await
     }
 
-    /// Makes a topic, and returns its partitions once every broker says the same of each: who leads, and that all replicas
-    /// are in sync.
+    /// Creates a topic. Returns its partitions once all brokers agree on each leader and report all replicas as in
+    /// sync.
     async fn create(&self, topic: &str, partitions: i32, replicas: i16) -> Vec<MetadataResponsePartition> {
         let size = i32::try_from(self.brokers.len()).unwrap();
         let placed = |partition: i32| {
@@ -158,7 +159,7 @@ impl Cluster {
         let made = async {
             loop {
                 let made = self.connect(1).await.ask(7, &request).await.topics.remove(0);
-                // Some broker has just been started, and is not heard of everywhere.
+                // `INVALID_REPLICA_ASSIGNMENT`: a broker has just started, and is not known everywhere yet.
                 if made.error_code != 39 {
                     return made;
                 }
@@ -172,7 +173,7 @@ impl Cluster {
         .await
     }
 
-    /// What every running broker says of the topic's partitions, once all say the same and `holds` for each partition.
+    /// Waits until all running brokers report the same partitions and `holds` is true for each, and returns them.
     async fn agreed(
         &self,
         topic: &str,
@@ -203,7 +204,7 @@ fn ids(nodes: &[BrokerId]) -> Vec<usize> {
     ids
 }
 
-/// Puts a segment of the coordinator's log in the place of the one that holds the record `needle`.
+/// Overwrites the segment that contains the record `needle` with a segment of the metadata log.
 fn misplace_segment(directory: &Path) {
     let mut found = Vec::new();
     let mut open = vec![directory.join("groups")];
@@ -218,12 +219,12 @@ fn misplace_segment(directory: &Path) {
         }
     }
     let [path] = &found[..] else { panic!("the record is in one file: {found:?}") };
-    // Another group's file is no damage that a copy would mend: the replica stays closed.
+    // Another group's file is not corruption that a repair can fix, so the replica stays closed.
     std::fs::copy(directory.join("groups/0/0000000000000001.segment"), path).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_whose_replica_is_closed_tells_who_leads_and_no_broker_counts_it_in_sync() {
+async fn closed_replica_is_reported_offline_and_its_broker_still_knows_the_leader() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
     let led = cluster.create("t", 1, 3).await.remove(0);
@@ -248,7 +249,7 @@ async fn a_broker_whose_replica_is_closed_tells_who_leads_and_no_broker_counts_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_has_just_been_started_tells_no_guess_and_no_older_epoch() {
+async fn restarted_broker_reports_no_guessed_leader_and_no_older_epoch() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
     let led = cluster.create("alone", 3, 1).await;
@@ -259,11 +260,11 @@ async fn a_broker_that_has_just_been_started_tells_no_guess_and_no_older_epoch()
         cluster.start_one(node).await;
     }
     let mut connection = cluster.connect(1).await;
-    // Asked once, and at once.
+    // The very first response must be right, so ask only once.
     for told in connection.described("alone").await.partitions {
         let before = led.iter().find(|led| led.partition_index == told.partition_index).unwrap();
         if ids(&told.replica_nodes) == [3] {
-            // Nobody has heard of it. An epoch of -1 would be one that clients take for news.
+            // No running broker knows this partition's epoch. Clients would treat an epoch of -1 as an update.
             assert_eq!((told.leader_id.0, told.leader_epoch, told.error_code), (-1, 0, 5), "{told:?}");
         } else {
             assert_eq!((told.leader_id, told.error_code), (before.leader_id, 0), "{told:?}");
@@ -273,9 +274,9 @@ async fn a_broker_that_has_just_been_started_tells_no_guess_and_no_older_epoch()
     cluster.stop().await;
 }
 
-/// Nobody leads, and nobody will: each client is told so at once, not each after a wait of its own.
+/// There is no leader and none can be elected. Each client must learn that at once, not after a wait of its own.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_is_alone_tells_every_client_what_it_knew() {
+async fn isolated_broker_answers_metadata_without_waiting_for_leaders() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
     cluster.create("t", 1, 3).await;
@@ -284,7 +285,7 @@ async fn a_broker_that_is_alone_tells_every_client_what_it_knew() {
     }
     cluster.start_one(1).await;
     cluster.connect(1).await.described("t").await;
-    // As long as kcat waits by default.
+    // Five seconds is kcat's default timeout.
     let all = async {
         for _ in 0..3 {
             let told = cluster.connect(1).await.described("t").await;
@@ -296,7 +297,7 @@ async fn a_broker_that_is_alone_tells_every_client_what_it_knew() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn epochs_are_kept_by_those_that_stay() {
+async fn restarted_broker_learns_leader_epochs_from_its_peers() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
     cluster.create("alone", 3, 1).await;
@@ -307,7 +308,7 @@ async fn epochs_are_kept_by_those_that_stay() {
     cluster.stop_one(3).await;
     cluster.stop_one(1).await;
     cluster.start_one(1).await;
-    // Broker 2 was there all the time and tells the first what it knows.
+    // Broker 2 stayed up, and passes the epochs that it knows to broker 1.
     let told = cluster.agreed("alone", |partition| {
         partition.partition_index != on_third.partition_index
             || partition.leader_epoch == on_third.leader_epoch
@@ -320,12 +321,12 @@ async fn epochs_are_kept_by_those_that_stay() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn clients_are_led_to_a_majority_that_is_cut_off_from_the_rest() {
+async fn clients_are_directed_to_a_majority_that_is_cut_off_from_the_other_brokers() {
     let directory = tempfile::tempdir().unwrap();
     let more = &["--broker-session-timeout-ms", "2000"];
     let cluster = Cluster::start_over(directory.path(), 5, more, Links::CanBeCut).await;
     let all = cluster.create("t", 5, 3).await;
-    // Two of the replicas are cut off; where one of the others leads it has to give up, so the third one is the leader.
+    // Cut off the two followers. They form a majority, so the old leader has to step down.
     let led = &all[0];
     let leader = usize::try_from(led.leader_id.0).unwrap();
     let side: BTreeSet<usize> = ids(&led.replica_nodes).into_iter().filter(|node| *node != leader).collect();
@@ -333,27 +334,31 @@ async fn clients_are_led_to_a_majority_that_is_cut_off_from_the_rest() {
     cluster.cut(&side);
     let others: Vec<usize> = (1..=5).filter(|node| !side.contains(node)).collect();
     let mut epochs = BTreeMap::new();
-    // A client that asks the larger side alone, and goes where it is sent.
+    // Act as a client that gets metadata only from the larger side, and follows it.
     let led_there = async {
         loop {
             for by in &others {
                 let told = cluster.connect(*by).await.described("t").await.partitions.remove(0);
                 let before = epochs.insert(*by, told.leader_epoch).unwrap_or(led.leader_epoch);
-                assert!(told.leader_epoch >= before, "broker {by} told of epoch {before}, and now {told:?}");
+                assert!(told.leader_epoch >= before, "broker {by} reported epoch {before}, then {told:?}");
                 let Ok(leader) = usize::try_from(told.leader_id.0) else { continue };
                 let mut connection = cluster.connect(leader).await;
                 let request = produce(-1, "t", led.partition_index, batch(0, &["a"])).with_timeout_ms(500);
                 let answer = only_produced(connection.ask::<ProduceRequest>(10, &request).await);
                 if answer.error_code == 0 {
                     assert!(side.contains(&leader), "{leader} has a majority");
-                    assert_eq!(ids(&told.isr_nodes), [leader], "nobody knows who follows it");
+                    assert_eq!(
+                        ids(&told.isr_nodes),
+                        [leader],
+                        "the larger side cannot know the leader's followers"
+                    );
                     return;
                 }
             }
         }
     };
     timeout(PATIENCE, led_there).await.expect("the client is led to the majority");
-    // Idempotent producers begin on both sides, though the coordinator's leader can be reached from one alone.
+    // Idempotent producers can start on both sides, although only one side can reach the controller.
     let mut given = BTreeSet::new();
     for node in 1..=5 {
         let request = InitProducerIdRequest::default().with_transactional_id(None);
@@ -362,7 +367,7 @@ async fn clients_are_led_to_a_majority_that_is_cut_off_from_the_rest() {
         assert_eq!(answer.error_code, 0, "at broker {node}");
         assert!(given.insert(answer.producer_id.0), "an id is given once");
     }
-    // For as long as it lasts: longer than a session.
+    // The cut-off brokers stay advertised for the whole network partition, even beyond the session timeout.
     let told_of = async {
         loop {
             for by in &others {
@@ -370,7 +375,7 @@ async fn clients_are_led_to_a_majority_that_is_cut_off_from_the_rest() {
                 let answer = connection.ask(12, &MetadataRequest::default().with_topics(None)).await;
                 let told: Vec<BrokerId> = answer.brokers.iter().map(|broker| broker.node_id).collect();
                 let told = ids(&told);
-                assert!(side.iter().all(|node| told.contains(node)), "broker {by} tells of {told:?}");
+                assert!(side.iter().all(|node| told.contains(node)), "broker {by} advertises {told:?}");
             }
         }
     };
@@ -380,7 +385,7 @@ async fn clients_are_led_to_a_majority_that_is_cut_off_from_the_rest() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_an_administrator_was_answered_is_true_on_the_next_broker() {
+async fn acknowledged_admin_change_is_visible_on_every_broker() {
     let directory = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(directory.path(), 3, &[]).await;
     cluster.create("t", 1, 3).await;
@@ -417,7 +422,7 @@ async fn what_an_administrator_was_answered_is_true_on_the_next_broker() {
             .with_replication_factor(1);
         let request = CreateTopicsRequest::default().with_topics(vec![made]).with_timeout_ms(10_000);
         assert_eq!(connections[at].ask(7, &request).await.topics[0].error_code, 0);
-        assert_eq!(connections[next].described("gone").await.error_code, 0, "round {round}: made");
+        assert_eq!(connections[next].described("gone").await.error_code, 0, "round {round}: created");
         let request =
             DeleteTopicsRequest::default().with_topic_names(vec![name("gone")]).with_timeout_ms(10_000);
         assert_eq!(connections[at].ask(5, &request).await.responses[0].error_code, 0);
@@ -439,7 +444,7 @@ async fn what_an_administrator_was_answered_is_true_on_the_next_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_was_away_knows_what_was_made_meanwhile() {
+async fn restarted_broker_knows_the_topics_created_while_it_was_down() {
     let directory = tempfile::tempdir().unwrap();
     let mut cluster = Cluster::start(directory.path(), 3, &[]).await;
     cluster.create("t", 1, 3).await;
@@ -455,7 +460,8 @@ async fn a_broker_that_was_away_knows_what_was_made_meanwhile() {
         let made = cluster.connect(away % 3 + 1).await.ask(7, &request).await.topics.remove(0);
         assert_eq!(made.error_code, 0, "{made:?}");
         cluster.start_one(away).await;
-        // Asked once, and at once: by turns for what there is, and to keep an offset of it.
+        // Ask immediately after the start. Rounds alternate between describing the topic and committing an offset for
+        // it.
         if round % 2 == 0 {
             let told = cluster.connect(away).await.described(&topic).await;
             assert_ne!(told.error_code, 3, "round {round}: unknown to broker {away}");
@@ -473,7 +479,7 @@ async fn a_broker_that_was_away_knows_what_was_made_meanwhile() {
             loop {
                 let committed = client.commit_offsets(request.clone()).await.unwrap().into_inner();
                 assert_eq!(committed.failures, [], "round {round}: unknown to broker {away}");
-                // The group's coordinator may only begin.
+                // The group's coordinator may still be starting.
                 match committed.error.map(|error| error.code()) {
                     None => return,
                     Some(code) => assert_eq!(code, api::ErrorCode::Busy, "round {round}"),

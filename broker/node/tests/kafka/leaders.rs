@@ -1,4 +1,4 @@
-//! Who leads, told with the error that says "not I" (KIP-951): three brokers, of which one leads.
+//! Leader hints in `NOT_LEADER_OR_FOLLOWER` and `FENCED_LEADER_EPOCH` errors (KIP-951), on three brokers.
 
 use crate::client::{
     Connection, fetch, fetch_by_id, kafka_address, only_produced, produce, produce_by_id, text,
@@ -11,10 +11,10 @@ use raftline_proto::api::{CommitOffsetsRequest, CommittedOffset, TransferRequest
 use std::path::{Path, PathBuf};
 use tokio::time::timeout;
 
-/// Three brokers with both listeners.
+/// Three brokers with Kafka listeners.
 pub struct Three {
     pub brokers: Vec<Running>,
-    /// Where Kafka clients find each.
+    /// Each broker's Kafka address.
     kafka: Vec<String>,
 }
 
@@ -36,7 +36,8 @@ impl Three {
         Self { brokers, kafka }
     }
 
-    /// The leader of partition 0 of `t`, its epoch and the topic's id, once every broker says the same.
+    /// Waits until all brokers agree on the leader of partition 0 of `t`. Returns the leader, its epoch and the topic's
+    /// id.
     pub async fn leader(&self) -> (i32, i32, Uuid) {
         let agreed = async {
             loop {
@@ -57,7 +58,7 @@ impl Three {
         timeout(PATIENCE, agreed).await.expect("all agree on a leader")
     }
 
-    /// A connection to a broker.
+    /// Opens a Kafka connection to a broker.
     pub async fn connect(&self, node: i32) -> Connection {
         Connection::open(&self.kafka[usize::try_from(node).unwrap() - 1]).await
     }
@@ -70,7 +71,7 @@ impl Three {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_does_not_lead_says_who_does_and_where() {
+async fn follower_names_the_leader_and_its_endpoint() {
     let directory = tempfile::tempdir().unwrap();
     let three = Three::start(directory.path()).await;
     let mut client = three.brokers[0].client.clone();
@@ -101,7 +102,7 @@ async fn a_broker_that_does_not_lead_says_who_does_and_where() {
         }
     }
 
-    // A client that knows an older leader is told so by the new one, with its epoch.
+    // A client with an old leader epoch gets the current epoch from the new leader.
     let to = leader % 3 + 1;
     let transfer =
         TransferRequest { topic: "t".to_owned(), partition: 0, to_node: Some(u32::try_from(to).unwrap()) };
@@ -127,7 +128,7 @@ async fn a_broker_that_does_not_lead_says_who_does_and_where() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_nobody_leads() {
+async fn partition_without_a_majority_has_no_leader() {
     let directory = tempfile::tempdir().unwrap();
     let mut three = Three::start(directory.path()).await;
     create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
@@ -139,7 +140,7 @@ async fn without_a_majority_nobody_leads() {
     let unled = async {
         loop {
             let partition = connection.described("t").await.partitions.remove(0);
-            // It may lead for a while yet, and its epoch never goes back.
+            // The broker may remain leader for a while. The epoch never decreases.
             assert!(partition.leader_epoch >= epoch);
             if partition.leader_id.0 == -1 {
                 return partition;
@@ -186,9 +187,9 @@ fn assert_refused(
     assert_eq!(said, if version >= 12 { led } else { (BrokerId(-1), -1) }, "version {version}");
 }
 
-/// The leader asks a majority before it says so, and the records are there sooner.
+/// The leader confirms an out-of-range error with a majority, so the other partition's records are ready first.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_offset_out_of_range_is_told_beside_records_that_are_at_hand() {
+async fn out_of_range_error_is_returned_together_with_available_records() {
     let directory = tempfile::tempdir().unwrap();
     let three = Three::start(directory.path()).await;
     create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
@@ -203,7 +204,7 @@ async fn an_offset_out_of_range_is_told_beside_records_that_are_at_hand() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn offsets_are_told_by_who_is_not_the_coordinator() {
+async fn any_broker_serves_offset_fetch() {
     let directory = tempfile::tempdir().unwrap();
     let mut three = Three::start(directory.path()).await;
     create(&mut three.brokers[0].client, "t", 1, &[]).await;
@@ -224,7 +225,7 @@ async fn offsets_are_told_by_who_is_not_the_coordinator() {
         for node in 1..=3 {
             let mut connection = three.connect(node).await;
             let mut answer = connection.ask(7, &fetch).await;
-            // Loading, or the topic of offsets is not known there yet.
+            // The coordinator is loading, or this broker does not know the offsets topic yet.
             while [14, 15].contains(&answer.error_code) {
                 answer = connection.ask(7, &fetch).await;
             }

@@ -1,4 +1,4 @@
-//! Several listeners: who came in by one is told of the brokers' addresses of its name, everywhere where addresses are told.
+//! Multiple listeners: every response that contains broker addresses gives those of the listener that the client used.
 
 use crate::client::{Connection, only_produced, produce, text};
 use crate::common::{PATIENCE, Running, batch, configured, create};
@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use tokio::time::timeout;
 
-/// Three brokers that can be reached from inside; only the first two can from outside, by a name that is not theirs inside.
+/// Three brokers with an `inside` listener. Only the first two also have an `outside` listener, which advertises
+/// another host name.
 struct Three {
     brokers: Vec<Running>,
     directories: Vec<PathBuf>,
@@ -42,7 +43,7 @@ impl Three {
         Self { brokers, directories }
     }
 
-    /// Where a broker's listener is bound.
+    /// Returns the address that a broker's listener is bound to.
     fn bound(&self, node: usize, listener: &str) -> String {
         let file =
             if OUTSIDE_ALSO.contains(&node) { format!("kafka-{listener}.addr") } else { "kafka.addr".into() };
@@ -53,7 +54,7 @@ impl Three {
         Connection::open(&self.bound(node, listener)).await
     }
 
-    /// All brokers that are told inside, or outside.
+    /// Returns the brokers that the listener should advertise.
     fn all(&self, listener: &str) -> BTreeSet<String> {
         match listener {
             "inside" => (1..=3).map(|node| format!("{node}={}", self.bound(node, "inside"))).collect(),
@@ -72,7 +73,7 @@ fn told(answer: &MetadataResponse) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_client_is_told_of_addresses_of_the_listener_that_it_came_in_by() {
+async fn client_gets_the_addresses_of_the_listener_that_it_used() {
     let directory = tempfile::tempdir().unwrap();
     let three = Three::start(directory.path()).await;
     let mut client = three.brokers[0].client.clone();
@@ -105,7 +106,8 @@ async fn a_client_is_told_of_addresses_of_the_listener_that_it_came_in_by() {
                     assert!(all.contains(&found), "{node} {listener}: {found}");
                     return;
                 }
-                // Not before the internal topic has leaders; outside never, if the third broker leads it.
+                // The internal topic has no leaders yet. From outside, this is permanent if broker 3 leads the group's
+                // partition.
                 assert_eq!(found.error_code, 15);
                 if listener == "outside" {
                     return;
@@ -120,7 +122,8 @@ async fn a_client_is_told_of_addresses_of_the_listener_that_it_came_in_by() {
     }
 }
 
-/// A partition's leadership goes to the broker that outside nobody reaches, and to one that everybody does.
+/// Moves the leadership to the broker without an outside listener and then to one with it, and checks the responses on
+/// both listeners.
 async fn only_what_is_reached_leads_outside(three: &Three) {
     for to in [3_usize, 1] {
         lead(three, to).await;
@@ -153,7 +156,7 @@ async fn only_what_is_reached_leads_outside(three: &Three) {
     }
 }
 
-/// Has that broker lead partition 0 of `t`, and waits until the second one knows.
+/// Transfers partition 0 of `t` to broker `to`, and waits until broker 2 knows the new leader.
 async fn lead(three: &Three, to: usize) {
     let to_node = Some(u32::try_from(to).unwrap());
     let mut inside = three.connect(2, "inside").await;

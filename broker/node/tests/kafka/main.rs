@@ -1,5 +1,5 @@
-//! The Kafka listener over a real socket, byte by byte: what well-behaved clients rely on, what others may do without
-//! harm, and every answer in every version read to its last byte.
+//! The Kafka API over real sockets: the behaviour that clients rely on, harmless handling of bad input, and complete
+//! decoding of every response in every version.
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
 mod acls;

@@ -1,4 +1,4 @@
-//! Partitions that are moved from broker to broker by a Kafka client, and led by whom it wants.
+//! Partition reassignments and leader elections through the Kafka API, and related admin APIs.
 
 use crate::client::{Connection, Lone, name, text};
 use crate::common::{PATIENCE, create};
@@ -19,7 +19,7 @@ use raftline_proto::api::PrioritizeBrokerRequest;
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn unregister_broker() {
+async fn unregister_broker_rejects_unknown_brokers_and_brokers_with_replicas() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::UnregisterBroker).await {
@@ -33,7 +33,7 @@ async fn unregister_broker() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn elect_leaders() {
+async fn elect_leaders_works_in_every_version() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::ElectLeaders).await {
@@ -73,7 +73,7 @@ async fn elect_leaders() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn alter_partition_reassignments() {
+async fn alter_partition_reassignments_validates_each_partition() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let brokers = |numbers: &[i32]| Some(numbers.iter().copied().map(BrokerId).collect::<Vec<_>>());
@@ -115,7 +115,7 @@ async fn alter_partition_reassignments() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn list_partition_reassignments() {
+async fn list_partition_reassignments_is_empty_without_reassignments() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     for version in served(&mut connection, ApiKey::ListPartitionReassignments).await {
@@ -126,11 +126,12 @@ async fn list_partition_reassignments() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn describe_topic_partitions() {
+async fn describe_topic_partitions_paginates() {
     let lone = Lone::with_topic("t", 3).await;
     create(&mut lone.broker.client.clone(), "u", 1, &[]).await;
     let mut connection = lone.connect().await;
-    // The names, the limit and the cursor; then each topic's error and partitions, and the next cursor.
+    // Each case is the request's names, limit and cursor, then each topic's expected error and partitions, and the next
+    // cursor.
     let cases = [
         (vec![], 2000, None, "t 0 [0, 1, 2], u 0 [0]", None),
         (vec!["u", "t", "u"], 2, None, "t 0 [0, 1]", Some(("t", 2))),
@@ -167,7 +168,7 @@ async fn describe_topic_partitions() {
     lone.stop().await;
 }
 
-/// Moves all partitions of the topic to these brokers; returns when they are there.
+/// Reassigns all partitions of a topic to these brokers, and waits until the reassignment completes.
 async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, replicas: &[i32]) {
     let wanted: Vec<BrokerId> = replicas.iter().copied().map(BrokerId).collect();
     let to = |index| {
@@ -196,7 +197,7 @@ async fn move_to(connection: &mut Connection, topic: &str, partitions: i32, repl
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_preferred_replica_leads_by_hand_and_the_replicas_move() {
+async fn elect_leaders_picks_the_preferred_replica_after_each_reassignment() {
     let directory = tempfile::tempdir().unwrap();
     let three = Three::start(directory.path()).await;
     create(&mut three.brokers[0].client.clone(), "t", 1, &[]).await;
@@ -204,7 +205,7 @@ async fn the_preferred_replica_leads_by_hand_and_the_replicas_move() {
     let mut connection = three.connect(leader).await;
     let others: Vec<i32> = (1..=3).filter(|node| *node != leader).collect();
 
-    // Who leads comes last, and then goes: another one leads before it does.
+    // The first leader moves to the end of the list and is then removed, so another replica must take over first.
     for replicas in [vec![others[0], others[1], leader], vec![others[1], others[0]], vec![others[0]]] {
         move_to(&mut connection, "t", 1, &replicas).await;
         let topic = TopicPartitions::default().with_topic(name("t")).with_partitions(vec![0]);
@@ -213,7 +214,7 @@ async fn the_preferred_replica_leads_by_hand_and_the_replicas_move() {
             loop {
                 let answer = connection.ask(2, &request).await;
                 let error = answer.replica_election_results[0].partition_result[0].error_code;
-                // 80: it lags behind for a moment, or nobody leads.
+                // `PREFERRED_LEADER_NOT_AVAILABLE` (80): the replica lags briefly, or there is no leader.
                 assert!(matches!(error, 0 | 80 | 84), "{answer:?}");
                 if error == 84 {
                     return;
@@ -227,7 +228,7 @@ async fn the_preferred_replica_leads_by_hand_and_the_replicas_move() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_that_is_never_to_lead_is_not_elected_by_hand() {
+async fn elect_leaders_skips_a_broker_with_leader_priority_zero() {
     let directory = tempfile::tempdir().unwrap();
     let three = Three::start(directory.path()).await;
     let mut client = three.brokers[0].client.clone();
@@ -250,7 +251,7 @@ async fn a_broker_that_is_never_to_lead_is_not_elected_by_hand() {
     three.stop().await;
 }
 
-/// Who coordinates the group, once somebody does.
+/// Waits until the group has a coordinator, and returns its broker id.
 async fn coordinator(connection: &mut Connection, group: &str) -> i32 {
     let request = FindCoordinatorRequest::default().with_key(text(group));
     let found = async {
@@ -266,7 +267,7 @@ async fn coordinator(connection: &mut Connection, group: &str) -> i32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn groups_move_with_the_partition_that_they_are_kept_in() {
+async fn group_coordinator_moves_with_its_offsets_partition() {
     const GROUP: &str = "g";
     let directory = tempfile::tempdir().unwrap();
     let three = Three::start(directory.path()).await;
@@ -290,7 +291,7 @@ async fn groups_move_with_the_partition_that_they_are_kept_in() {
             loop {
                 match committed(&mut there, GROUP).await {
                     Ok(found) => return found,
-                    // Loading, or not yet sure that it leads.
+                    // The coordinator is loading, or has not confirmed its leadership yet.
                     Err(error) => assert!(matches!(error, 14..=16), "{error}"),
                 }
             }

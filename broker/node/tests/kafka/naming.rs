@@ -1,4 +1,4 @@
-//! Names: which topics Metadata makes, which it refuses, and what has no coordinator.
+//! Topic names in Metadata (validation, auto-creation and lookup by id), and unsupported coordinator types.
 
 use crate::client::{Connection, Lone, name, text};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -6,7 +6,7 @@ use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest};
 use raftline_kafka::uuid::Uuid;
 
-/// What Metadata says of one topic, which it may make.
+/// Returns the Metadata of one topic, with auto-creation allowed.
 async fn ask(connection: &mut Connection, version: i16, topic: &str) -> MetadataResponseTopic {
     let wanted = MetadataRequestTopic::default().with_name(Some(name(topic)));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
@@ -14,7 +14,7 @@ async fn ask(connection: &mut Connection, version: i16, topic: &str) -> Metadata
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn names_that_no_topic_may_have_are_refused_in_every_version() {
+async fn invalid_topic_names_are_rejected_in_every_version() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let long = "x".repeat(250);
@@ -30,7 +30,7 @@ async fn names_that_no_topic_may_have_are_refused_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_topic_without_a_name_is_asked_for_from_version_12_on() {
+async fn lookup_by_id_alone_needs_version_12() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let id = connection.topic_id("t").await;
@@ -46,7 +46,7 @@ async fn a_topic_without_a_name_is_asked_for_from_version_12_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unknown_topic_is_made_when_it_is_named() {
+async fn metadata_auto_creates_an_unknown_topic() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     for version in 0..=13 {
@@ -54,7 +54,7 @@ async fn an_unknown_topic_is_made_when_it_is_named() {
         let mut tries = 0;
         let found = loop {
             let found = ask(&mut connection, version, &topic).await;
-            // Once made it may have no leader yet.
+            // A new topic may have no leader yet.
             if found.error_code == 0 && found.partitions.iter().all(|partition| partition.error_code == 0) {
                 break found;
             }

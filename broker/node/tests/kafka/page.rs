@@ -5,7 +5,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest};
 
 const PAGE: &str = include_str!("../../../../docs/kafka.md");
 
-/// The cells of the tables of one part of the page, without their heads.
+/// Returns the table rows under one heading of the page, without the header row.
 fn rows(heading: &str) -> Vec<Vec<&'static str>> {
     let part = PAGE.split("\n## ").find(|part| part.starts_with(heading)).unwrap();
     let lines = part.lines().filter(|line| line.starts_with('|') && !line.starts_with("| ---"));
@@ -13,7 +13,7 @@ fn rows(heading: &str) -> Vec<Vec<&'static str>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_page_says_what_is_advertised() {
+async fn documented_apis_match_the_advertised_ones() {
     let lone = Lone::start().await;
     let answer = lone.connect().await.ask(0, &ApiVersionsRequest::default()).await;
     let advertised = answer.api_keys.iter().map(|line| {
@@ -25,7 +25,7 @@ async fn the_page_says_what_is_advertised() {
     });
     let said = rows("APIs").into_iter().map(|cells| {
         assert_eq!(cells.len(), 3, "{cells:?}");
-        assert!(!cells[2].is_empty(), "{}: what is different from Kafka, or –", cells[0]);
+        assert!(!cells[2].is_empty(), "{}: list the differences from Kafka, or –", cells[0]);
         (cells[0].to_owned(), cells[1].to_owned())
     });
     assert_eq!(said.collect::<Vec<_>>(), advertised.collect::<Vec<_>>());

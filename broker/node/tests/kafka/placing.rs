@@ -1,4 +1,4 @@
-//! Topics whose maker says where the replicas are to be.
+//! Creating topics and partitions with an explicit replica assignment.
 
 use crate::client::{Lone, name};
 use kafka_protocol::messages::create_partitions_request::{
@@ -7,7 +7,7 @@ use kafka_protocol::messages::create_partitions_request::{
 use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic};
 use kafka_protocol::messages::{BrokerId, CreatePartitionsRequest, CreateTopicsRequest};
 
-/// Partitions, each with its brokers.
+/// A replica assignment: each partition's index and brokers.
 type Placed<'a> = &'a [(i32, &'a [i32])];
 
 fn topic(called: &str, counts: (i32, i16), partitions: Placed<'_>) -> CreateTopicsRequest {
@@ -25,7 +25,7 @@ fn topic(called: &str, counts: (i32, i16), partitions: Placed<'_>) -> CreateTopi
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replicas_are_where_they_are_wanted() {
+async fn replica_assignments_are_validated_and_applied() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     let none = (-1, -1);

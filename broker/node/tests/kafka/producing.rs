@@ -1,4 +1,4 @@
-//! Produce: what is acknowledged and how, and what is refused with which code while the broker goes on.
+//! Produce: acknowledgements, and the error code for each kind of invalid request.
 
 use crate::client::{Connection, Lone, batches, only_produced, produce, text};
 use crate::common::{batch, create};
@@ -11,7 +11,7 @@ use raftline_proto::ids::ProducerId;
 use raftline_proto::time::Timestamp;
 use std::time::Duration;
 
-/// A batch whose bytes at these places are others, under a checksum that is right again.
+/// Overwrites bytes of a batch at the given positions, and recomputes the checksum.
 fn changed(batch: &Bytes, changes: &[(usize, &[u8])]) -> Bytes {
     let mut batch = batch.to_vec();
     for (at, bytes) in changes {
@@ -22,7 +22,7 @@ fn changed(batch: &Bytes, changes: &[(usize, &[u8])]) -> Bytes {
     batch.into()
 }
 
-/// What a batch for partition 0 of topic `t` is answered; a refusal says why, where the version lets it.
+/// Produces a batch to partition 0 of `t`, and returns the error code. Asserts that an error has a message.
 async fn answer(connection: &mut Connection, batch: Bytes) -> i16 {
     let produced = connection.produce(9, "t", 0, batch).await;
     let is_refused = produced.error_code != 0;
@@ -36,7 +36,7 @@ async fn end(connection: &mut Connection) -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_acknowledgement_there_is_no_answer_and_a_failure_closes() {
+async fn acks_0_gets_no_response_and_a_failure_closes_the_connection() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for _ in 0..3 {
@@ -62,7 +62,7 @@ async fn without_acknowledgement_there_is_no_answer_and_a_failure_closes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn other_acknowledgements_than_these_three_are_refused() {
+async fn invalid_acks_values_are_rejected() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for acks in [2, -2, i16::MAX] {
@@ -74,7 +74,7 @@ async fn other_acknowledgements_than_these_three_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_batch_is_refused_and_the_broker_goes_on() {
+async fn malformed_batches_are_rejected_and_nothing_is_appended() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let good = batch(1_000, &["one", "two", "three"]);
@@ -116,7 +116,7 @@ async fn what_is_no_batch_is_refused_and_the_broker_goes_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_batch_over_the_topics_bound_is_too_large() {
+async fn batch_over_max_message_bytes_is_rejected() {
     let mut lone = Lone::start().await;
     create(&mut lone.broker.client, "t", 1, &[("max.message.bytes", "1000")]).await;
     let mut connection = lone.connect().await;
@@ -127,7 +127,7 @@ async fn a_batch_over_the_topics_bound_is_too_large() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn zstd_is_for_clients_that_know_it() {
+async fn zstd_needs_produce_version_7() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     for codec in [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
@@ -141,8 +141,8 @@ async fn zstd_is_for_clients_that_know_it() {
             assert_eq!(produced.error_code, expected, "{codec:?}, version {version}");
         }
     }
-    // Kafka's brokers refuse old Fetch only where the topic's config says zstd, which none does here. There are consumers
-    // that know zstd and ask by version 4 (aiokafka, rskafka).
+    // Kafka rejects old Fetch versions only if the topic's config specifies zstd, which no topic does here. Some
+    // consumers support zstd but use version 4 (aiokafka, rskafka).
     for version in [4, 9, 10] {
         let found = connection.fetch(version, "t", 0, 7).await;
         assert_eq!((found.error_code, batches(&found)), (0, vec![(7, 1), (8, 1)]), "version {version}");
@@ -150,7 +150,7 @@ async fn zstd_is_for_clients_that_know_it() {
     lone.stop().await;
 }
 
-/// A batch of an idempotent producer.
+/// Builds a batch of an idempotent producer.
 fn idempotent(producer_id: i64, epoch: u16, base_sequence: u32, values: &[&str]) -> Bytes {
     let mut builder = Builder::new(Codec::None);
     let id = ProducerId(u64::try_from(producer_id).unwrap());
@@ -162,7 +162,7 @@ fn idempotent(producer_id: i64, epoch: u16, base_sequence: u32, values: &[&str])
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_idempotent_producer_is_answered_the_same_again() {
+async fn idempotent_retry_gets_the_original_offset_after_a_restart() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let request = InitProducerIdRequest::default().with_transactional_id(None::<TransactionalId>);
@@ -188,7 +188,7 @@ async fn an_idempotent_producer_is_answered_the_same_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitions_of_one_request_are_answered_each_for_itself() {
+async fn each_partition_of_a_request_gets_its_own_result() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let mut request = produce(-1, "t", 0, batch(0, &["a"]));
@@ -207,11 +207,12 @@ async fn partitions_of_one_request_are_answered_each_for_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_record_that_is_to_blame_is_named() {
+async fn response_identifies_the_invalid_record() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let good = batch(1_000, &["one", "two", "three"]);
-    // The second record's offset delta: behind the header, a record of 10 bytes and its size, then attributes and time.
+    // The second record's offset delta follows the header, the 10-byte first record, and its own size, attributes and
+    // timestamp.
     let at = 61 + 10 + 3;
     assert_eq!(good[at], 2, "the delta 1, as a varint");
     let bad = changed(&good, &[(at, &[8])]);
@@ -229,7 +230,7 @@ async fn the_record_that_is_to_blame_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_of_a_compacted_topic_have_keys() {
+async fn compacted_topic_rejects_records_without_a_key() {
     let mut lone = Lone::start().await;
     create(&mut lone.broker.client, "t", 1, &[("cleanup.policy", "compact")]).await;
     let mut connection = lone.connect().await;
@@ -257,11 +258,11 @@ async fn records_of_a_compacted_topic_have_keys() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_the_last_sequence_comes_zero() {
+async fn sequence_numbers_wrap_around_to_zero() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let last = u32::try_from(i32::MAX).unwrap();
-    // A producer that is not known (any more) may begin anywhere (KIP-360); this one is about to come round.
+    // An unknown producer may start at any sequence (KIP-360). This one starts just before the wraparound.
     for (sequence, values, offset) in
         [(last - 1, &["a"][..], 0), (last, &["b", "c", "d"], 1), (2, &["e"], 4), (last, &["b", "c", "d"], 1)]
     {
@@ -274,7 +275,7 @@ async fn after_the_last_sequence_comes_zero() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_of_transactions_are_refused() {
+async fn transactional_produce_is_rejected() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let request = produce(-1, "t", 0, batch(0, &["a"]));

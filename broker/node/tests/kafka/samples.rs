@@ -1,4 +1,5 @@
-//! A request of every API in every version, about the topic `t` and the group `g`. What would delete either names `gone`.
+//! A sample request for every API and version, about topic `t` and group `g`. Requests that would delete a topic or
+//! group name `gone` instead.
 
 use crate::client::{Connection, decode, fetch, fetch_by_id, frame, name, produce, produce_by_id, text};
 use crate::common::batch;
@@ -36,7 +37,7 @@ pub struct Sample {
 }
 
 impl Sample {
-    /// The answer as a text; `None` if the connection is closed instead.
+    /// Sends the request and returns the response's debug text, or `None` if the connection is closed instead.
     pub async fn ask(&self, connection: &mut Connection) -> Option<String> {
         connection.send_bytes(&self.frame).await;
         Some((self.read)(self.version, connection.frame().await?))
@@ -52,7 +53,7 @@ fn sample<R: Request<Response: Debug>>(request: impl Fn(i16) -> R) -> Vec<Sample
         .collect()
 }
 
-/// `id` is that of `t`.
+/// Builds all samples. `id` is the id of topic `t`.
 pub fn samples(id: Uuid) -> Vec<Sample> {
     let (topic, group) = (|| name("t"), || GroupId(text("g")));
     let all = [

@@ -1,4 +1,4 @@
-//! A broker that is secured, on all its doors.
+//! Security tests, and the fixture for them: a broker with authentication and ACLs on all its APIs.
 
 mod administering;
 mod auditing;
@@ -23,8 +23,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::net::TcpStream;
 
-/// Enforces ACLs, but for `root`. gRPC, HTTP and the Kafka listener `sasl` want a login; there are `open`, `tls`, `mtls` and `optional` too.
-/// It has the topic `t`, and the user `ann` with the password `pencil`. Anybody else can be had by a token.
+/// A broker that enforces ACLs for everyone except `root`. gRPC, HTTP and the Kafka listener `sasl` require a login.
+/// The other Kafka listeners are `open`, `tls`, `mtls` and `optional`.
+///
+/// The broker has the topic `t`, and the user `ann` with the password `pencil`. Any other user can log in with a token.
 pub struct Secured {
     pub broker: Running,
     pub issuer: TokenIssuer,
@@ -32,7 +34,8 @@ pub struct Secured {
 }
 
 impl Secured {
-    /// A flag stands instead of the usual one of its name; `@` is the directory.
+    /// Starts the broker. Each of `flags` replaces the default flag of the same name, and `@` stands for the test's
+    /// directory.
     pub async fn start(flags: &str) -> Self {
         let (directory, issuer) = (tempfile::tempdir().unwrap(), TokenIssuer::new("k"));
         certificates(directory.path(), 365);
@@ -57,7 +60,7 @@ impl Secured {
         std::fs::read_to_string(self.path(&format!("data/kafka-{listener}.addr"))).unwrap().trim().to_owned()
     }
 
-    /// A header `Authorization`, good for an hour.
+    /// Returns an `Authorization` header value that is valid for an hour.
     pub fn bearer(&self, user: &str) -> String {
         bearer(&self.issuer, user, 3600.0)
     }
@@ -76,7 +79,8 @@ impl Secured {
         connection
     }
 
-    /// `METHOD PATH`, with that header `Authorization` unless it is empty: the whole answer.
+    /// Sends the request `METHOD PATH`, with an `Authorization` header unless that is empty. Returns the whole
+    /// response.
     pub async fn http(&self, authorization: &str, line: &str, body: &str) -> String {
         let header = if authorization.is_empty() {
             String::new()
@@ -117,7 +121,7 @@ impl Secured {
         assert_eq!(self.grpc().set_user(self.by("root", request)).await.unwrap().into_inner().error, None);
     }
 
-    /// Rights are written `read topic:t, alter cluster`.
+    /// Creates ACLs for `user`. `rights` has the form `read topic:t, alter cluster`.
     pub async fn grant(&self, permission: Permission, user: &str, rights: &str) {
         let create = rights.split_terminator(", ").map(|right| {
             let (operation, resource) = right.split_once(' ').unwrap();
@@ -139,7 +143,7 @@ impl Secured {
 }
 
 impl Connection {
-    /// From another address of the loopback network.
+    /// Connects from another loopback address.
     pub async fn open_from(ip: &str, address: &str) -> Self {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind(format!("{ip}:0").parse().unwrap()).unwrap();
@@ -168,7 +172,7 @@ impl Connection {
         self.authenticate(2, &format!("\0{user}\0{password}")).await
     }
 
-    /// Whether Metadata is answered at all.
+    /// Returns true if a Metadata request gets any response.
     pub async fn is_served(&mut self) -> bool {
         self.send(9, &kafka_protocol::messages::MetadataRequest::default()).await;
         self.frame().await.is_some()
@@ -204,7 +208,7 @@ pub fn with_header<T>(authorization: &str, message: T) -> tonic::Request<T> {
     request
 }
 
-/// Asks again and again until there is an answer.
+/// Polls `ask` until it returns a value.
 pub async fn until<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
     let (began, mut ticks) = (tokio::time::Instant::now(), tokio::time::interval(Duration::from_millis(20)));
     loop {
@@ -212,6 +216,6 @@ pub async fn until<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
             return answer;
         }
         ticks.tick().await;
-        assert!(began.elapsed() < PATIENCE, "it does not come about");
+        assert!(began.elapsed() < PATIENCE, "the condition was not met in time");
     }
 }

@@ -1,4 +1,4 @@
-//! Fetch sessions (KIP-227), byte by byte: what a consumer need not say again, and what it is not told again.
+//! Fetch sessions (KIP-227) on the wire: the partitions that requests and responses may omit.
 
 use crate::client::{Connection, Lone, batches, fetch, fetch_by_id, name};
 use crate::common::batch;
@@ -6,7 +6,7 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, Forgot
 use kafka_protocol::messages::{DeleteTopicsRequest, FetchRequest, FetchResponse};
 use std::time::Duration;
 
-/// What is told: of each partition its number, its error and the base offsets of its batches.
+/// Returns each partition's index, error code and batch base offsets.
 fn found(answer: &FetchResponse) -> Vec<(i32, i16, Vec<u64>)> {
     let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
     let mut found: Vec<_> = partitions
@@ -19,7 +19,7 @@ fn found(answer: &FetchResponse) -> Vec<(i32, i16, Vec<u64>)> {
     found
 }
 
-/// A request that goes on with a session, and says that nothing changed.
+/// Builds an incremental fetch that changes nothing in its session.
 fn same(session_id: i32, session_epoch: i32) -> FetchRequest {
     FetchRequest::default()
         .with_max_wait_ms(0)
@@ -29,13 +29,13 @@ fn same(session_id: i32, session_epoch: i32) -> FetchRequest {
         .with_session_epoch(session_epoch)
 }
 
-/// Partitions of topic `t`, from the beginning.
+/// Builds a fetch of these partitions of topic `t`, from offset 0.
 fn all(partitions: &[i32]) -> FetchRequest {
     let partitions: Vec<_> = partitions.iter().map(|index| (*index, 0, i32::MAX)).collect();
     fetch("t", &partitions).with_max_wait_ms(0)
 }
 
-/// Begins a session; returns its id.
+/// Starts a session, and returns its id.
 async fn begin(connection: &mut Connection, partitions: &[i32]) -> i32 {
     let answer = connection.ask(12, &all(partitions).with_session_epoch(0)).await;
     assert_eq!((answer.error_code, found(&answer).len()), (0, partitions.len()));
@@ -44,7 +44,7 @@ async fn begin(connection: &mut Connection, partitions: &[i32]) -> i32 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_is_told_only_what_changed_in_every_version() {
+async fn session_returns_only_changes_in_every_version() {
     let lone = Lone::with_topic("t", 3).await;
     let mut connection = lone.connect().await;
     let id = connection.topic_id("t").await;
@@ -57,7 +57,7 @@ async fn a_session_is_told_only_what_changed_in_every_version() {
         let session = answer.session_id;
         assert!(session > 0, "version {version}");
 
-        // From the end on there is nothing, and nothing is told.
+        // There are no records at the end offset, so the response is empty.
         let partition = FetchPartition::default()
             .with_partition(1)
             .with_fetch_offset(i64::try_from(end).unwrap())
@@ -68,14 +68,14 @@ async fn a_session_is_told_only_what_changed_in_every_version() {
         assert_eq!((answer.error_code, answer.session_id), (0, session), "version {version}");
         assert_eq!(answer.responses, [], "version {version}");
 
-        // It waits for all of its partitions, though it names none.
+        // The fetch waits on all of the session's partitions, although it names none.
         let number = connection.send(version, &same(session, 2).with_max_wait_ms(60_000)).await;
         assert!(connection.is_silent_for(Duration::from_millis(20)).await, "version {version}");
         lone.connect().await.produce(9, "t", 1, batch(0, &["a"])).await;
         let answer = connection.answer::<FetchRequest>(version, number).await;
         assert_eq!(found(&answer), [(1, 0, vec![end])], "version {version}: what is new");
 
-        // What is forgotten is told of no more.
+        // Forgotten partitions are no longer returned.
         let gone =
             ForgottenTopic::default().with_topic(name("t")).with_topic_id(id).with_partitions(vec![1, 2]);
         let request = same(session, 3).with_forgotten_topics_data(vec![gone]);
@@ -91,7 +91,7 @@ async fn a_session_is_told_only_what_changed_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_out_of_its_session_is_told_why() {
+async fn request_that_does_not_match_its_session_gets_an_error() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let topic_id = connection.topic_id("t").await;
@@ -107,26 +107,26 @@ async fn a_request_out_of_its_session_is_told_why() {
         let answer = connection.ask(version, &request).await;
         assert_eq!((answer.error_code, answer.responses.len()), (expected, 0), "{request:?}");
     }
-    // None of them did it any harm; and a session belongs to no connection, as in Kafka.
+    // The failed requests did not harm the session. As in Kafka, a session is not tied to a connection.
     let mut other = lone.connect().await;
     assert_eq!(other.ask(12, &same(session, 1)).await.session_id, session);
-    assert_eq!(connection.ask(12, &same(session, 1)).await.error_code, 71, "that one was answered");
+    assert_eq!(connection.ask(12, &same(session, 1)).await.error_code, 71, "that epoch was already used");
     let by_id = fetch_by_id(all(&[0]), topic_id).with_session_id(session).with_session_epoch(0);
     let next = connection.ask(13, &by_id).await;
     assert!(next.error_code == 0 && next.session_id > 0 && next.session_id != session);
-    assert_eq!(connection.ask(12, &same(session, 2)).await.error_code, 70, "another one took its place");
+    assert_eq!(connection.ask(12, &same(session, 2)).await.error_code, 70, "a new session replaced it");
     assert_eq!(connection.ask(12, &same(next.session_id, 1)).await.error_code, 106);
     assert_eq!(connection.ask(13, &same(next.session_id, 1)).await.error_code, 0);
     lone.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_tells_of_errors_until_they_are_over() {
+async fn session_repeats_partition_errors_until_they_end() {
     let lone = Lone::with_topic("t", 2).await;
     let mut connection = lone.connect().await;
     let session = begin(&mut connection, &[0, 1, 7]).await;
     for epoch in 1..4 {
-        // However long it would wait for records.
+        // The error is returned at once, despite the long maximum wait.
         let answer = connection.ask(12, &same(session, epoch).with_max_wait_ms(60_000)).await;
         assert_eq!(found(&answer), [(7, 3, vec![])]);
     }
@@ -138,19 +138,19 @@ async fn a_session_tells_of_errors_until_they_are_over() {
     let mut client = lone.broker.client.clone();
     crate::common::create(&mut client, "t", 8, &[]).await;
     let answer = connection.ask(12, &same(session, 5)).await;
-    assert_eq!(found(&answer), [(0, 0, vec![]), (1, 0, vec![]), (7, 0, vec![])], "that it is over is news");
+    assert_eq!(found(&answer), [(0, 0, vec![]), (1, 0, vec![]), (7, 0, vec![])], "the errors have ended");
     assert_eq!(connection.ask(12, &same(session, 6)).await.responses, []);
     lone.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn partitions_of_a_session_take_turns_where_an_answer_cannot_hold_all() {
+async fn session_rotates_partitions_when_a_response_cannot_hold_all() {
     let lone = Lone::with_topic("t", 3).await;
     let mut connection = lone.connect().await;
     for partition in 0..3 {
         connection.produce(9, "t", partition, batch(0, &["a"])).await;
     }
-    // Each answer holds one batch; the consumer asks for the same again.
+    // Each response holds one batch, and the consumer never advances its offsets.
     let first = connection.ask(12, &all(&[0, 1, 2]).with_max_bytes(1).with_session_epoch(0)).await;
     assert_eq!(found(&first), [(0, 0, vec![0]), (1, 0, vec![]), (2, 0, vec![])]);
     for (epoch, turn) in (1..).zip([1, 2, 0, 1, 2, 0]) {
@@ -161,7 +161,7 @@ async fn partitions_of_a_session_take_turns_where_an_answer_cannot_hold_all() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_wants_no_session_or_too_large_a_one_is_answered_without() {
+async fn sessionless_and_oversized_fetches_get_no_session() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     connection.produce(9, "t", 0, batch(0, &["a"])).await;
@@ -171,7 +171,8 @@ async fn who_wants_no_session_or_too_large_a_one_is_answered_without() {
     let answer = connection.ask(12, &all(&many).with_session_epoch(0)).await;
     assert_eq!((answer.error_code, answer.session_id, found(&answer).len()), (0, 0, many.len()));
 
-    // Sessions without end from one connection: it keeps the last few, and others are not disturbed.
+    // A connection that keeps starting sessions retains only the last few, and does not evict those of other
+    // connections.
     let mut other = lone.connect().await;
     let kept = begin(&mut other, &[0]).await;
     let mut sessions = Vec::new();

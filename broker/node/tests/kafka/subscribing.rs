@@ -16,24 +16,24 @@ use tokio::time::timeout;
 
 const VERSION: i16 = 1;
 
-/// One member of a group of its own.
+/// The only member of its group.
 struct Member {
     connection: Connection,
     group: GroupId,
     epoch: i32,
-    /// What it was told last to own.
+    /// The member's latest assignment.
     owned: BTreeMap<Uuid, Vec<i32>>,
 }
 
 impl Member {
-    /// A member that has yet to join.
+    /// Creates a member that has not joined yet.
     async fn of(lone: &Lone, group: &str) -> Self {
         Self::over(lone.connect().await, group).await
     }
 
     async fn over(mut connection: Connection, group: &str) -> Self {
         let group = GroupId(text(group));
-        // Which makes the topic that groups are kept in.
+        // This creates the offsets topic.
         let request = FindCoordinatorRequest::default().with_coordinator_keys(vec![group.0.clone()]);
         let found = async { while connection.ask(4, &request).await.coordinators[0].error_code == 15 {} };
         timeout(PATIENCE, found).await.expect("the group gets a coordinator");
@@ -51,7 +51,7 @@ impl Member {
             .with_topic_partitions(Some(owned.collect()))
     }
 
-    /// A request that says all that a member says when it joins.
+    /// Builds a heartbeat with all the fields that a joining member sends.
     fn joining(&self, names: &[&str], regex: Option<&str>) -> ConsumerGroupHeartbeatRequest {
         self.request()
             .with_rebalance_timeout_ms(10_000)
@@ -59,7 +59,7 @@ impl Member {
             .with_subscribed_topic_regex(regex.map(text))
     }
 
-    /// One heartbeat; an answer that is none yet is asked for again.
+    /// Sends a heartbeat, and retries while the coordinator is unavailable.
     async fn ask(&mut self, request: &ConsumerGroupHeartbeatRequest) -> ConsumerGroupHeartbeatResponse {
         let connection = &mut self.connection;
         let answered = async {
@@ -70,10 +70,10 @@ impl Member {
                 }
             }
         };
-        timeout(PATIENCE, answered).await.expect("the coordinator has begun")
+        timeout(PATIENCE, answered).await.expect("the coordinator becomes available")
     }
 
-    /// One heartbeat that is accepted.
+    /// Sends a heartbeat that must succeed, and applies its response.
     async fn say(&mut self, request: &ConsumerGroupHeartbeatRequest) {
         let answer = self.ask(request).await;
         assert_eq!(answer.error_code, 0, "{:?}", answer.error_message);
@@ -84,7 +84,7 @@ impl Member {
         }
     }
 
-    /// Heartbeats until it owns partitions of just these topics: how many of each.
+    /// Sends heartbeats until the member owns exactly the expected number of partitions of each topic.
     async fn owns(&mut self, expected: &[(&str, usize)]) {
         let expected: BTreeMap<String, usize> =
             expected.iter().map(|(topic, count)| ((*topic).to_owned(), *count)).collect();
@@ -100,7 +100,7 @@ impl Member {
         timeout(PATIENCE, owned).await.expect("the member gets what it is subscribed to");
     }
 
-    /// How many partitions it owns of each topic.
+    /// Returns the number of partitions that the member owns, by topic name.
     async fn named(&mut self) -> BTreeMap<String, usize> {
         let request = MetadataRequest::default().with_topics(None);
         let topics = self.connection.ask(12, &request).await.topics;
@@ -111,7 +111,7 @@ impl Member {
         self.owned.iter().map(|(id, partitions)| (name(id), partitions.len())).collect()
     }
 
-    /// What ConsumerGroupDescribe says that it is subscribed to.
+    /// Returns the member's subscribed topics and regex, from ConsumerGroupDescribe.
     async fn described(&mut self) -> (Vec<String>, Option<String>) {
         let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![self.group.clone()]);
         let mut answer = self.connection.ask(1, &request).await;
@@ -130,7 +130,7 @@ async fn world() -> Lone {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_reads_what_its_expression_matches_as_topics_come_and_go() {
+async fn regex_subscription_follows_topic_creation_and_deletion() {
     let mut lone = world().await;
     let mut member = Member::of(&lone, "g").await;
     let joining = member.joining(&[], Some("orders.*"));
@@ -148,7 +148,7 @@ async fn a_member_reads_what_its_expression_matches_as_topics_come_and_go() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn names_and_an_expression_count_together_until_an_empty_one_comes() {
+async fn names_and_regex_are_combined_until_the_regex_is_cleared() {
     let lone = world().await;
     let mut member = Member::of(&lone, "g").await;
     let joining = member.joining(&["reorders"], Some("orders-.*"));
@@ -156,7 +156,7 @@ async fn names_and_an_expression_count_together_until_an_empty_one_comes() {
     assert_eq!(member.named().await, [("reorders".to_owned(), 1)].into(), "names come first");
     member.owns(&[("reorders", 1), ("orders-v2", 1)]).await;
     assert_eq!(member.described().await, (vec!["reorders".to_owned()], Some("orders-.*".to_owned())));
-    // Other names, and nothing of the expression: it stays.
+    // Changing the names without sending a regex keeps the regex.
     let renaming = member.request().with_subscribed_topic_names(Some(vec![name("orders")]));
     member.say(&renaming).await;
     member.owns(&[("orders", 2), ("orders-v2", 1)]).await;
@@ -168,7 +168,7 @@ async fn names_and_an_expression_count_together_until_an_empty_one_comes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expression_outlives_the_coordinator() {
+async fn regex_subscription_survives_a_coordinator_restart() {
     let lone = world().await;
     let mut member = Member::of(&lone, "g").await;
     let joining = member.joining(&[], Some("re.*|orders-.*"));
@@ -183,7 +183,7 @@ async fn an_expression_outlives_the_coordinator() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn internal_topics_are_matched_by_expressions_as_in_kafka() {
+async fn regex_matches_internal_topics_as_in_kafka() {
     let lone = world().await;
     let mut member = Member::of(&lone, "g").await;
     let joining = member.joining(&[], Some(".*_offsets|reorders"));
@@ -195,7 +195,7 @@ async fn internal_topics_are_matched_by_expressions_as_in_kafka() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_no_expression_is_refused_with_the_reason() {
+async fn invalid_regex_is_rejected_with_the_reason() {
     let lone = world().await;
     let mut member = Member::of(&lone, "g").await;
     for (regex, reason) in [
@@ -222,7 +222,7 @@ async fn what_is_no_expression_is_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_expression_gains_and_loses_topics_as_permissions_change() {
+async fn regex_subscription_follows_permission_changes() {
     let secured = Secured::start("").await;
     secured.create("t2").await;
     secured.grant(Permission::Allow, "ann", "read group:g, read topic:t").await;

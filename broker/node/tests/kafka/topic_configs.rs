@@ -1,5 +1,5 @@
-//! Topic configs: described with type, source and default, sent back as they came, refused by name, and what the
-//! broker makes of them where clients see it.
+//! Topic configs through the Kafka API: their types, sources and defaults, round trips, validation errors, and the
+//! effects that clients can see.
 
 use crate::client::{Connection, Lone, text};
 use crate::common::{Producing, batch, create};
@@ -23,7 +23,7 @@ use serde_json::json;
 
 const TOPIC: i8 = 2;
 
-/// Kafka's words, and the names that there are.
+/// Returns the expected error for an unknown config: Kafka's text, followed by the valid names.
 fn unknown(name: &str) -> String {
     let names: Vec<&str> = CONFIG_KEYS.iter().map(|key| key.name).collect();
     format!("Unknown topic config name: {name}. There are {}", names.join(", "))
@@ -41,14 +41,14 @@ async fn described(connection: &mut Connection) -> Vec<DescribeConfigsResourceRe
     connection.ask(4, &request).await.results.remove(0).configs
 }
 
-/// Value, source and type of one config of topic `t`.
+/// Returns the value, source and type of one config of topic `t`.
 async fn value(connection: &mut Connection, name: &str) -> (String, i8, i8) {
     let configs = described(connection).await;
     let config = configs.into_iter().find(|config| &*config.name == name).unwrap();
     (config.value.unwrap().to_string(), config.config_source, config.config_type)
 }
 
-/// Sets all configs of topic `t` to these; says what was wrong with them, if anything.
+/// Replaces all configs of topic `t`. Returns the error message, if any.
 async fn alter(connection: &mut Connection, configs: &[(String, String)]) -> Option<String> {
     let configs = configs
         .iter()
@@ -67,7 +67,7 @@ async fn alter(connection: &mut Connection, configs: &[(String, String)]) -> Opt
         assert_eq!(answer.error_code == 0, answer.error_message.is_none());
         said.push(answer.error_message.map(|why| why.to_string()));
     }
-    assert_eq!(said[0], said[1], "asking first says the same");
+    assert_eq!(said[0], said[1], "validate_only gives the same result");
     said.pop().unwrap()
 }
 
@@ -87,7 +87,7 @@ async fn set(connection: &mut Connection, operation: i8, name: &str, value: &str
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_described_can_be_sent_back() {
+async fn described_configs_can_be_written_back() {
     let mut lone = Lone::start().await;
     create(&mut lone.broker.client, "t", 1, &[("retention.ms", "5000"), ("raftline.durability", "leader")])
         .await;
@@ -115,7 +115,7 @@ async fn what_is_described_can_be_sent_back() {
         let (value, source, kind) = value(&mut connection, name).await;
         assert_eq!((value.as_str(), source, kind), expected, "{name}");
     }
-    // Read, change one, write all: as clients did before KIP-339.
+    // Read all configs, change one and write all back, as clients did before KIP-339.
     let mut all: Vec<(String, String)> = before
         .iter()
         .map(|config| (config.name.to_string(), config.value.as_ref().unwrap().to_string()))
@@ -137,7 +137,7 @@ async fn what_is_described_can_be_sent_back() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_would_be_a_lie_is_refused_by_name() {
+async fn unsupported_configs_are_rejected_with_the_reason() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let unknown = unknown("no.such.thing");
@@ -184,7 +184,7 @@ async fn what_would_be_a_lie_is_refused_by_name() {
             assert_eq!((answer.error_code, answer.error_message.as_deref()), (40, Some(why)));
         }
     }
-    // Lists are changed word by word.
+    // APPEND and SUBTRACT change single items of a list.
     const APPEND: i8 = 2;
     const SUBTRACT: i8 = 3;
     assert_eq!(set(&mut connection, APPEND, "cleanup.policy", "delete").await, None);
@@ -199,14 +199,14 @@ async fn what_would_be_a_lie_is_refused_by_name() {
         Some("Can't APPEND to key retention.ms because its type is not LIST.")
     );
     assert_eq!(set(&mut connection, APPEND, "no.such.thing", "1").await.as_deref(), Some(unknown.as_str()));
-    // Kafka's brokers take it that what does not exist is as it is by default.
+    // As in Kafka, deleting an unknown config succeeds.
     const DELETE: i8 = 1;
     assert_eq!(set(&mut connection, DELETE, "no.such.thing", "").await, None);
     assert_eq!(value(&mut connection, "cleanup.policy").await, ("delete".to_owned(), 1, 7));
     lone.stop().await;
 }
 
-/// The times of all records of partition 0 of topic `t`, batch by batch.
+/// Returns the timestamps of all records in partition 0 of topic `t`, grouped by batch.
 async fn times(connection: &mut Connection) -> Vec<Vec<i64>> {
     let mut rest = connection.fetch(11, "t", 0, 0).await.records.unwrap();
     let mut times = Vec::new();
@@ -228,16 +228,16 @@ fn idempotent(sequence: u32) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_have_the_time_of_append_where_the_topic_says_so() {
+async fn log_append_time_topic_stamps_records_with_the_append_time() {
     let mut lone = Lone::start().await;
     create(&mut lone.broker.client, "t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;
     let mut connection = lone.connect().await;
     let plain = connection.produce(9, "t", 0, batch(5, &["a", "b"])).await;
     assert_eq!(plain.error_code, 0, "{plain:?}");
     let packed = connection.produce(9, "t", 0, idempotent(0)).await;
-    // The native API stamps alike.
+    // The gRPC API stamps records in the same way.
     Producing::open(&mut lone.broker.client).await.produce("t", 0, batch(9, &["c"])).await;
-    // A retry is told the time that is in the log, however much later it comes.
+    // A retry gets the timestamp that is in the log, however late it arrives.
     let again = connection.produce(9, "t", 0, idempotent(0)).await;
     assert_eq!((again.base_offset, again.log_append_time_ms), (2, packed.log_append_time_ms));
     let stamped = times(&mut connection).await;
@@ -245,7 +245,7 @@ async fn records_have_the_time_of_append_where_the_topic_says_so() {
     let native = stamped[2][0];
     assert!(1_600_000_000_000 < first && first <= second && second <= native, "{stamped:?}");
     assert_eq!(stamped, [vec![first; 2], vec![second; 2], vec![native]]);
-    // From now on the producer's word counts; what is stamped stays so.
+    // New records keep the producer's timestamps. Existing records are unchanged.
     assert_eq!(set(&mut connection, 0, "message.timestamp.type", "CreateTime").await, None);
     let own = connection.produce(9, "t", 0, batch(5, &["d", "e"])).await;
     assert_eq!((own.error_code, own.log_append_time_ms), (0, -1));
@@ -255,7 +255,7 @@ async fn records_have_the_time_of_append_where_the_topic_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_durability_is_answered() {
+async fn produce_succeeds_with_every_topic_durability() {
     for durability in ["quorum", "memory", "leader", "none"] {
         let mut lone = Lone::start().await;
         create(&mut lone.broker.client, "t", 1, &[("raftline.durability", durability)]).await;
@@ -267,7 +267,7 @@ async fn every_durability_is_answered() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_brokers_configs_are_documented() {
+async fn broker_configs_have_sources_and_documentation() {
     let lone = Lone::start().await;
     let mut connection = lone.connect().await;
     for with_documentation in [true, false] {
@@ -280,7 +280,7 @@ async fn a_brokers_configs_are_documented() {
             .with_include_documentation(with_documentation);
         let configs = connection.ask(4, &request).await.results.remove(0).configs;
         assert!(configs.windows(2).all(|pair| pair[0].name < pair[1].name), "each once");
-        // Given at its start, or built in.
+        // Kafka's source codes for a startup setting and for a built-in default.
         let (given, built_in) = (4, 5);
         for (wanted, source) in [
             ("advertised.listeners", given),
@@ -306,7 +306,7 @@ async fn a_brokers_configs_are_documented() {
     lone.stop().await;
 }
 
-/// A batch of records with these values, and the key `k`.
+/// Builds a batch of records with these values and the key `k`. An empty value becomes null.
 fn written(values: &[&[u8]], codec: Codec) -> Bytes {
     let mut builder = Builder::new(codec);
     for value in values {
@@ -316,9 +316,10 @@ fn written(values: &[&[u8]], codec: Codec) -> Bytes {
     builder.build()
 }
 
-/// Records are taken that are written by schemas of the topic's subject, in each way to name subjects, and by either door.
+/// A record is accepted only if its schema belongs to the topic's subject. Covers each subject name strategy, and both
+/// the Kafka and gRPC APIs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn records_are_written_by_schemas_that_the_topic_wants() {
+async fn schema_validation_accepts_only_schemas_of_the_topics_subject() {
     let mut lone = Lone::with_topic("t", 1).await;
     let registry = lone.broker.http.clone().unwrap();
     let register = async |subject: &str, schema: serde_json::Value| {
@@ -340,7 +341,7 @@ async fn records_are_written_by_schemas_that_the_topic_wants() {
     };
     let (a, b, unknown) = (&[0, 0, 0, 0, 1, 9][..], &[0, 0, 0, 0, 2, 9][..], &[0, 0, 0, 0, 77][..]);
     let taken = (0, vec![], String::new());
-    assert_eq!(produce(&mut connection, &[b"anything"], Codec::None).await, taken, "nobody wants schemas");
+    assert_eq!(produce(&mut connection, &[b"anything"], Codec::None).await, taken, "validation is off");
     assert_eq!(set(&mut connection, 0, "confluent.value.schema.validation", "true").await, None);
     for codec in [Codec::None, Codec::Zstd] {
         assert_eq!(produce(&mut connection, &[a, b"", a], codec).await, taken, "{codec}");
@@ -372,7 +373,7 @@ async fn records_are_written_by_schemas_that_the_topic_wants() {
         87,
         "the other message of the file"
     );
-    // What was marked as deleted is wanted no more.
+    // A soft-deleted schema is no longer accepted.
     assert_eq!(registry.ask("DELETE", "/subjects/t-shop.D", "").await.status, 200);
     assert_eq!(produce(&mut connection, &[second], Codec::None).await.0, 87);
     lone.stop().await;

@@ -1,4 +1,4 @@
-//! Topic ids (KIP-516): one for each topic that ever was, the same after a restart, and never another's.
+//! Topic ids (KIP-516): each topic has its own id, which survives restarts and is never reused.
 
 use crate::client::{
     Connection, Lone, batches, fetch, fetch_by_id, name, only_fetched, only_produced, produce, produce_by_id,
@@ -9,7 +9,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DeleteTopicsRequest, MetadataRequest};
 use raftline_kafka::uuid::Uuid;
 
-/// Deletes by id; returns the error and the topic's name.
+/// Deletes a topic by id. Returns the error code and the topic's name.
 async fn delete(connection: &mut Connection, id: Uuid) -> (i16, Option<String>) {
     let topic = DeleteTopicState::default().with_name(None).with_topic_id(id);
     let request = DeleteTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(10_000);
@@ -18,7 +18,7 @@ async fn delete(connection: &mut Connection, id: Uuid) -> (i16, Option<String>) 
     (answer.error_code, answer.name.map(|name| name.to_string()))
 }
 
-/// What Metadata finds under an id: the error, the name and the id.
+/// Looks up an id with Metadata. Returns the error code, the name and the id.
 async fn lookup(connection: &mut Connection, version: i16, id: Uuid) -> (i16, Option<String>, Uuid) {
     let topic = MetadataRequestTopic::default().with_name(None).with_topic_id(id);
     let request = MetadataRequest::default().with_topics(Some(vec![topic]));
@@ -27,7 +27,7 @@ async fn lookup(connection: &mut Connection, version: i16, id: Uuid) -> (i16, Op
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_id_outlives_a_restart_and_is_found_again() {
+async fn topic_id_survives_a_restart_and_can_be_looked_up() {
     let lone = Lone::with_topic("t", 1).await;
     let mut connection = lone.connect().await;
     let id = connection.topic_id("t").await;
@@ -46,7 +46,7 @@ async fn an_id_outlives_a_restart_and_is_found_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_id_is_never_used_again() {
+async fn topic_id_is_never_reused() {
     let lone = Lone::with_topic("t", 1).await;
     let mut client = lone.broker.client.clone();
     let mut connection = lone.connect().await;
@@ -59,7 +59,7 @@ async fn an_id_is_never_used_again() {
         create(&mut client, "t", 1, &[]).await;
         old.push(id);
     }
-    // Whoever still means one of the former topics does not reach the one of the same name.
+    // The id of a deleted topic does not reach the new topic of the same name.
     let id = connection.topic_id("t").await;
     for former in old {
         assert_eq!(delete(&mut connection, former).await, (100, None));

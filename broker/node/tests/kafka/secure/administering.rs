@@ -17,7 +17,7 @@ use raftline_security::Secret;
 use raftline_security::scram::salted_password;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn acls_are_made_found_and_deleted_in_every_version() {
+async fn acls_are_created_described_and_deleted_in_every_version() {
     let secured = Secured::start("").await;
     let mut root = secured.connect("root").await;
     let asked = [
@@ -143,7 +143,8 @@ async fn credentials_are_set_described_and_deleted() {
     secured.stop().await;
 }
 
-/// The entity is written `user=ann,client-id`: without a name the default. A rate of 0 takes the quota away.
+/// Builds a quota change. The entity has the form `user=ann,client-id`, where a missing name means the default. A rate
+/// of 0 removes the quota.
 pub fn quota(entity: &str, key: &str, rate: f64) -> AlterClientQuotasRequest {
     let parts = entity.split(',').map(|part| {
         let mut words = part.split('=').map(text);
@@ -155,7 +156,7 @@ pub fn quota(entity: &str, key: &str, rate: f64) -> AlterClientQuotasRequest {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quotas_are_set_and_found_in_every_version() {
+async fn quotas_are_set_and_described_in_every_version() {
     const KEY: &str = "producer_byte_rate";
     let secured = Secured::start("").await;
     let mut root = secured.connect("root").await;
@@ -209,7 +210,7 @@ async fn quotas_are_set_and_found_in_every_version() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_api_describes_itself_to_who_may_describe_the_cluster() {
+async fn grpc_reflection_needs_describe_on_the_cluster() {
     use tonic_reflection::pb::v1::server_reflection_request::MessageRequest::ListServices;
     use tonic_reflection::pb::v1::{
         ServerReflectionRequest, server_reflection_client::ServerReflectionClient,

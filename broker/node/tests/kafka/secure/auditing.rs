@@ -1,4 +1,4 @@
-//! What stands in `__audit`.
+//! The events in the `__audit` topic.
 
 use super::administering::quota;
 use super::{Secured, until};
@@ -11,7 +11,7 @@ use raftline_proto::access::Permission::Allow;
 use raftline_proto::api;
 use serde_json::Value;
 
-/// All that has happened so far: events are written in order, and this makes one more.
+/// Returns all events so far. It causes one more event and waits for that, because events are written in order.
 async fn events(secured: &Secured) -> Vec<Value> {
     secured.grant(Allow, "auditor", "read topic:__audit").await;
     let request = api::FetchRequest {
@@ -34,7 +34,7 @@ fn line(event: &Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn changes_by_every_door_are_written_down_and_no_client_writes_there() {
+async fn changes_through_every_api_are_audited_and_clients_cannot_write_the_log() {
     let secured = Secured::start("").await;
     let (mut root, mut grpc) = (secured.connect("root").await, secured.grpc());
     for sample in
@@ -104,7 +104,7 @@ async fn changes_by_every_door_are_written_down_and_no_client_writes_there() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn refusals_are_written_down_and_bounded() {
+async fn denials_are_audited_and_rate_limited() {
     for (mode, code, outcome) in [("enforce", 29, "denied"), ("log", 0, "would-be-denied")] {
         let secured = Secured::start(&format!("--acls={mode}")).await;
         for user in ["ann", "planted"] {
@@ -127,7 +127,7 @@ async fn refusals_are_written_down_and_bounded() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failures_are_bounded_too() {
+async fn failed_changes_are_rate_limited_in_the_audit_log() {
     let secured = Secured::start("").await;
     for nth in 0..200 {
         let request = api::DeleteTopicRequest { name: format!("gone{nth}"), id: String::new() };
@@ -139,7 +139,7 @@ async fn failures_are_bounded_too() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_cluster_leaves_neither_the_audit_log_nor_the_super_users_open() {
+async fn allow_everyone_does_not_expose_the_audit_log_or_super_users() {
     let secured = Secured::start("--allow-everyone-if-no-acl-found").await;
     let erase = async || {
         let request = api::AlterTopicRequest { name: "__audit".into(), ..<_>::default() };

@@ -1,4 +1,5 @@
-//! SASL and its counterparts on the other doors: done right, skipped, repeated, changed halfway, and kept up too long.
+//! Authentication with SASL, and its equivalents on gRPC and HTTP: successful, skipped, repeated, altered midway and
+//! expired logins.
 
 use super::{Secured, bearer, until, with_header};
 use crate::client::{Connection, frame, produce, sized, text};
@@ -18,7 +19,7 @@ async fn stranger(secured: &Secured) -> Connection {
     Connection::open(&secured.kafka("sasl")).await
 }
 
-/// The error is what the client is told.
+/// Logs in with SCRAM. On failure, returns the response that the client received.
 pub async fn scram(
     connection: &mut Connection,
     version: i16,
@@ -35,7 +36,7 @@ pub async fn scram(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_mechanism_logs_in_in_every_version() {
+async fn every_mechanism_logs_in_with_every_version() {
     let secured = Secured::start("").await;
     secured.grant(Allow, "ann", "describe topic:t").await;
     for version in 0..=2 {
@@ -56,11 +57,11 @@ async fn every_mechanism_logs_in_in_every_version() {
     secured.stop().await;
 }
 
-/// ann:pencil
+/// The Basic credentials `ann:pencil`.
 const ANN: &str = "Basic YW5uOnBlbmNpbA==";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_passwords_and_unknown_users_fail_alike_slowly_and_are_counted() {
+async fn wrong_password_and_unknown_user_get_the_same_delayed_failure() {
     let secured = Secured::start("").await;
     assert_eq!(stranger(&secured).await.show_password("ann", "pencil").await.error_code, 0);
     let (began, mut told) = (Instant::now(), Vec::new());
@@ -116,7 +117,7 @@ async fn nothing_reaches_a_handler_before_the_login_is_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_connection_keeps_its_user() {
+async fn connection_cannot_change_its_user() {
     let secured = Secured::start("").await;
     let (mut ann, mut open, mut optional) = (
         stranger(&secured).await,
@@ -146,7 +147,7 @@ async fn a_connection_keeps_its_user() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_ends_unless_it_is_renewed() {
+async fn login_expires_unless_it_is_renewed() {
     let secured = Secured::start("--sasl-session-max-ms=600000").await;
     assert!(
         (500_000..=600_000)
@@ -183,7 +184,7 @@ async fn a_login_ends_unless_it_is_renewed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_ticket_is_its_users_and_ends_with_the_password() {
+async fn ticket_identifies_its_user_until_the_password_changes() {
     let secured = Secured::start("").await;
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", secured.broker.address))
         .unwrap()
@@ -228,7 +229,7 @@ async fn a_ticket_is_its_users_and_ends_with_the_password() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_have_little_time_and_are_read_little_of() {
+async fn unauthenticated_connections_have_a_time_and_byte_limit() {
     let secured = Secured::start("--login-timeout-ms=4000").await;
     let mut known = secured.connect("ann").await;
     let (grpc, mut waiting) = (&secured.broker.address, Vec::new());
@@ -243,7 +244,7 @@ async fn strangers_have_little_time_and_are_read_little_of() {
         waiting.push(TcpStream::connect(address).await.unwrap());
         waiting.last_mut().unwrap().write_all(sent).await.unwrap();
     }
-    // Frames of an unknown type, which HTTP/2 passes over, and then a ping, which it would answer.
+    // Frames of an unknown type, which HTTP/2 ignores, followed by a ping, which it would answer.
     let unknown = [&[0, 0x40, 0, 0xee, 0, 0, 0, 0, 0][..], &[0; 0x4000]].concat();
     drop(waiting[3].write_all(&[&unknown.repeat(20)[..], b"\0\0\x08\x06\0\0\0\0\0too late"].concat()).await);
     for mut stream in waiting {
@@ -256,7 +257,7 @@ async fn strangers_have_little_time_and_are_read_little_of() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn keys_are_fetched_from_the_issuer_when_a_token_has_a_new_one() {
+async fn token_with_an_unknown_key_triggers_a_jwks_fetch() {
     let (old, new, listener) =
         (TokenIssuer::new("old"), TokenIssuer::new("new"), TcpListener::bind("127.0.0.1:0").await.unwrap());
     let flags = format!("--oauth-jwks=http://{}/keys --grpc=# --acls=off", listener.local_addr().unwrap());

@@ -1,5 +1,6 @@
-//! Every API of every door: without a login, without rights, with exactly the rights that Kafka names, and with all rights but a denial
-//! of one of those. The APIs are taken from where they are served, so a new one fails here until it has a line.
+//! The permissions of every Kafka API, gRPC method and HTTP route. Each is tried without a login, without permissions,
+//! with exactly the permissions that Kafka specifies, and with all permissions but one required permission denied. The
+//! lists of APIs come from the server's own definitions, so a new API fails here until it has an entry.
 
 use super::{Secured, until};
 use crate::client::{Connection, fetch, name, only_fetched, produce, text};
@@ -16,7 +17,7 @@ use tower::ServiceExt;
 
 const SCHEMA: &str = r#"{"schema": "\"int\""}"#;
 
-/// With the group `g`, which has offsets of `t` and `hidden`, and the subject `t-value`.
+/// Starts a secured broker with the subject `t-value` and the group `g`, which has offsets for `t` and `hidden`.
 async fn furnished() -> Secured {
     let secured = Secured::start("--audit=false").await;
     secured.create("hidden").await;
@@ -25,7 +26,7 @@ async fn furnished() -> Secured {
         offsets: vec![offset("t"), offset("hidden")],
         ..<_>::default()
     };
-    // Once the coordinators have begun.
+    // Retry until the coordinators have started.
     until(async || {
         secured
             .grpc()
@@ -57,7 +58,8 @@ fn offset(topic: &str) -> pb::CommittedOffset {
     pb::CommittedOffset { topic: topic.into(), offset: Some(0), ..<_>::default() }
 }
 
-/// Users, each with the right that it is to be refused for, if any. `|` stands between rights of which one is enough.
+/// Creates the test users for `rights`. Returns each user with the permission that it lacks, if any. `|` separates
+/// permissions of which one is enough.
 async fn users<'a>(secured: &Secured, rights: &'a str) -> Vec<(String, Option<&'a str>)> {
     let mut users = vec![("nobody".to_owned(), rights.split_terminator(", ").next())];
     for enough in rights.split_terminator(" | ") {
@@ -112,7 +114,7 @@ const fn of_kafka(api: Api) -> &'static str {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_api_of_kafkas_protocol_needs_its_rights() {
+async fn every_kafka_api_requires_its_permissions() {
     let secured = furnished().await;
     let all = samples(secured.connect("root").await.topic_id("t").await);
     for versions in all.chunk_by(|one, next| one.api == next.api) {
@@ -146,7 +148,7 @@ async fn every_api_of_kafkas_protocol_needs_its_rights() {
     secured.stop().await;
 }
 
-/// The rights of a method, and a request.
+/// Returns the permissions that a gRPC method needs, and an encoded request for it.
 fn of_grpc(method: &str) -> (&'static str, Vec<u8>) {
     macro_rules! request {
         ($type:ident $(, $field:ident: $value:expr)*) => {{
@@ -213,11 +215,11 @@ fn of_grpc(method: &str) -> (&'static str, Vec<u8>) {
         "MovePartition" | "Transfer" | "TrustClock" | "FinalizeUpgrade" | "RemoveBroker" | "CountVoters"
         | "SnapshotMetadata" | "RecoverPartition" | "RecoverMetadata" | "SetUser" | "ReadDiagnostics"
         | "AlterAcls" => ("alter cluster", Vec::new()),
-        _ => panic!("say which rights {method} needs"),
+        _ => panic!("add the permissions that {method} needs"),
     }
 }
 
-/// The status if the call is refused at once, else the first reply.
+/// Calls a method. Returns the status code if the call fails at once, and otherwise the first reply.
 async fn call(
     secured: &Secured,
     user: Option<&str>,
@@ -241,7 +243,7 @@ async fn call(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_grpc_method_needs_its_rights() {
+async fn every_grpc_method_requires_its_permissions() {
     let secured = furnished().await;
     let health = ["Check", "Watch"].map(|method| format!("grpc.health.v1.Health/{method}"));
     for path in methods(include_str!("../../../../../proto/proto/api.proto")).iter().chain(&health) {
@@ -284,7 +286,7 @@ async fn every_grpc_method_needs_its_rights() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_right_makes_a_client_a_broker() {
+async fn no_permission_lets_a_client_call_peer_methods() {
     for flags in ["", "--peer-tls=plaintext --acls=off", "--peer-tls=optional --grpc=optional+sasl://#"] {
         let secured = Secured::start(flags).await;
         secured.grant(Allow, "*", "all cluster").await;
@@ -301,7 +303,8 @@ async fn no_right_makes_a_client_a_broker() {
     }
 }
 
-/// What the gate is told, a request, and its rights. A listing is refused by leaving `t-value` out.
+/// One line per route: its API name, a request, and the permissions that it needs. A denied listing omits `t-value`
+/// instead of failing.
 const OF_HTTP: &str = "\
 DescribeHealth GET /health/live
 DescribeHealth GET /health/ready
@@ -365,7 +368,7 @@ ResetMode DELETE /mode alter-configs cluster
 ResetMode DELETE /mode/t-value alter-configs topic:t";
 
 #[test]
-fn every_path_of_http_has_its_line() {
+fn permission_table_covers_every_http_route() {
     let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/src/doors/http")).unwrap();
     let sources: String =
         files.filter_map(|file| std::fs::read_to_string(file.unwrap().path()).ok()).collect();
@@ -375,13 +378,13 @@ fn every_path_of_http_has_its_line() {
     let mut lines: Vec<_> = OF_HTTP.lines().collect();
     for api in named {
         let at = lines.iter().position(|line| line.starts_with(&format!("{api} ")));
-        lines.remove(at.unwrap_or_else(|| panic!("say which rights each path of {api} needs")));
+        lines.remove(at.unwrap_or_else(|| panic!("add the permissions that each route of {api} needs")));
     }
-    assert_eq!(lines.len(), 6, "only those are served twice that have a subject or none: {lines:?}");
+    assert_eq!(lines.len(), 6, "only the routes with an optional subject have two lines: {lines:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_path_of_http_needs_its_rights() {
+async fn every_http_route_requires_its_permissions() {
     let secured = furnished().await;
     let registered = secured.http(&secured.bearer("root"), "POST /subjects/t-value/versions", SCHEMA).await;
     let table = OF_HTTP.replace("GUID", &registered.split_once(r#""guid":""#).unwrap().1[..36]);
@@ -410,7 +413,7 @@ async fn every_path_of_http_needs_its_rights() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_may_not_be_described_does_not_show() {
+async fn resources_without_describe_permission_are_hidden() {
     let secured = furnished().await;
     secured.grant(Allow, "ann", "write topic:t, describe group:g, describe topic:new").await;
     let (id, mut ann) =
@@ -505,7 +508,7 @@ async fn what_may_not_be_described_does_not_show() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_right_holds_from_its_hosts_and_until_it_is_taken_away() {
+async fn acl_applies_only_to_its_hosts_and_until_it_is_revoked() {
     let secured = Secured::start("").await;
     secured.grant(Allow, "ann", "read topic:t").await;
     let mut ann = secured.connect("ann").await;
@@ -523,7 +526,7 @@ async fn a_right_holds_from_its_hosts_and_until_it_is_taken_away() {
     assert_eq!(elsewhere.fetch(12, "t", 0, 0).await.error_code, 29);
 
     secured.grant(Deny, "*", "read topic:*").await;
-    // Before any new question, which has all answers forgotten anyway.
+    // Check this first: any new ACL query would clear the cached decisions anyway.
     assert_eq!(ann.fetch(12, "t", 0, 0).await.error_code, 29);
     secured.connect("root").await.produce(9, "t", 0, batch(0, &["a"])).await;
     let next = m::FetchRequest::default().with_session_id(session.session_id).with_session_epoch(1);
@@ -536,7 +539,7 @@ async fn a_right_holds_from_its_hosts_and_until_it_is_taken_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_no_acl_covers_may_be_open_but_not_the_audit_log() {
+async fn allow_everyone_opens_uncovered_resources_but_not_the_audit_log() {
     let secured = Secured::start("--allow-everyone-if-no-acl-found").await;
     let mut ann = secured.connect("ann").await;
     assert_eq!((ann.described("t").await.error_code, ann.described("__audit").await.error_code), (0, 29));

@@ -1,4 +1,5 @@
-//! That quotas hold clients up at all, and whom. How exactly is for `benches/security` to say.
+//! Quotas throttle the right clients, and connection limits apply. The accuracy of throttling is measured in
+//! `benches/security`.
 
 use super::administering::quota;
 use super::{Secured, until};
@@ -12,7 +13,7 @@ use tokio::time::timeout;
 const A_WHILE: Duration = Duration::from_millis(200);
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_is_over_a_quota_is_told_and_not_heard_on_any_connection() {
+async fn client_over_a_quota_is_throttled_on_every_connection() {
     let secured = Secured::start("--acls=off").await;
     let mut root = secured.connect("root").await;
     root.ask(1, &quota("user=writer", "producer_byte_rate", 100.0)).await;
@@ -65,7 +66,7 @@ async fn who_is_over_a_quota_is_told_and_not_heard_on_any_connection() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_are_bounded_by_listener_and_address() {
+async fn connections_are_limited_per_listener_and_address() {
     let secured = Secured::start("--max-connections=open=2 --max-connections-per-address=open=1").await;
     let served = async |ip, listener| {
         let mut connection = Connection::open_from(ip, &secured.kafka(listener)).await;
@@ -93,7 +94,7 @@ async fn connections_are_bounded_by_listener_and_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn strangers_spend_no_quota_and_who_has_no_right_little_memory() {
+async fn anonymous_probes_use_no_quota_and_unauthorized_requests_little_memory() {
     let secured = Secured::start("").await;
     let request = api::MetadataRequest { topics: vec!["a".repeat(5 << 20)], ..<_>::default() };
     let refusal = secured.grpc().metadata(secured.by("ann", request)).await.map(drop).unwrap_err();

@@ -1,4 +1,4 @@
-//! Certificates of listeners, clients and brokers.
+//! TLS certificates of listeners, clients and brokers.
 
 use super::{Secured, config, until};
 use crate::client::Connection;
@@ -13,7 +13,8 @@ use raftline_security::tls::{Duplex, client_config, connect};
 use std::os::unix::fs::PermissionsExt;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Trusts that authority, and shows that certificate and asks for that protocol unless they are empty.
+/// Opens a TLS connection that trusts `authority`. Presents the certificate `own` and requests the ALPN `protocol`,
+/// unless they are empty.
 async fn dial(
     secured: &Secured,
     address: &str,
@@ -28,7 +29,7 @@ async fn dial(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn each_listener_demands_what_its_scheme_says() {
+async fn each_listener_enforces_its_scheme() {
     let secured = Secured::start("--tls-principal-rules=RULE:CN=(A.*)/$1/L --http=sasl+tls://#").await;
     secured.grant(Allow, "ann", "describe topic:t").await;
     let open = async |listener, own| {
@@ -69,7 +70,7 @@ async fn each_listener_demands_what_its_scheme_says() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn certificates_are_replaced_while_connections_stay() {
+async fn certificates_are_reloaded_without_closing_connections() {
     let secured = Secured::start("").await;
     let (address, expiry) =
         (secured.kafka("optional"), r#"certificate_expiry_timestamp_seconds{file="server"}"#);
@@ -84,7 +85,10 @@ async fn certificates_are_replaced_while_connections_stay() {
     assert!(earlier.is_served().await);
     assert_eq!(((before - secured.metric(expiry).await) / 86_400.0).round(), 362.0);
     assert!(health().await.contains("node-1.pem expires within 3 days"));
-    assert!(!secured.http("", "GET /health/ready", "").await.contains("expires"), "a probe is not told");
+    assert!(
+        !secured.http("", "GET /health/ready", "").await.contains("expires"),
+        "an anonymous probe gets no details"
+    );
     secured.stop().await;
 }
 
@@ -103,7 +107,7 @@ async fn introduce_as_node_3(mut stream: Box<dyn Duplex>) -> PeerVerdict {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_is_believed_to_be_the_node_of_its_certificate_alone() {
+async fn peer_identity_comes_only_from_its_certificate() {
     let secured = Secured::start("--grpc=optional+sasl+tls://# --tls-client-ca=@/other/ca.pem").await;
     let address = &secured.broker.address;
     for (own, expected) in [
@@ -120,7 +124,7 @@ async fn a_broker_is_believed_to_be_the_node_of_its_certificate_alone() {
         ("node-3", "raftline-brokers", "Ok(Response"),
         ("Ann", "raftline-brokers", "Unauthenticated"),
         ("", "raftline-brokers", "Unauthenticated"),
-        // Who signs for clients makes no brokers.
+        // A certificate from the clients' CA cannot identify a broker.
         ("other/node-3", "h2", "Unauthenticated"),
         ("other/node-3", "raftline-brokers", "tonic::transport::Error"),
     ] {
@@ -154,7 +158,7 @@ async fn a_broker_is_believed_to_be_the_node_of_its_certificate_alone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broker_does_not_start_unsafely() {
+async fn unsafe_security_settings_prevent_startup() {
     let secured = Secured::start("").await;
     std::fs::set_permissions(secured.path("node-3.key"), PermissionsExt::from_mode(0o644)).unwrap();
     for (flags, expected) in [
@@ -162,7 +166,7 @@ async fn a_broker_does_not_start_unsafely() {
         ("--kafka=optional+mtls://0.0.0.0:0 --advertise-kafka=a:1", "--insecure-listen"),
         ("--grpc=tls://0.0.0.0:0 --advertise-grpc=a:1 --acls=log", "--insecure-listen"),
         ("--http=tls://0.0.0.0:0 --allow-everyone-if-no-acl-found", "--insecure-listen"),
-        // These get as far as the directory, which the other broker has.
+        // These pass the security checks, and fail only because the other broker has locked the directory.
         ("--http=0.0.0.0:0 --insecure-listen", "/data"),
         ("--http=sasl+tls://0.0.0.0:0", "/data"),
         ("--tls-cert=@/node-3.pem --tls-key=@/node-3.key", "chmod 600"),
