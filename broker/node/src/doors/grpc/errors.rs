@@ -319,7 +319,7 @@ mod tests {
         ];
         for text in texts {
             assert!(
-                text.contains("ask for") || text.contains("Free disk space") || text.contains("raise"),
+                text.contains("must be from") || text.contains("Free disk space") || text.contains("raise"),
                 "{text}"
             );
         }
