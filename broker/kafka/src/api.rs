@@ -1,9 +1,9 @@
-//! The APIs that can be served: one table, from which requests are read and ApiVersions is answered.
+//! The table of supported Kafka APIs and versions, which drives request parsing and the ApiVersions response.
 
 use crate::wire::Encoding;
 use core::fmt;
 
-/// One API of Kafka's protocol.
+/// A request type of the Kafka protocol that the broker implements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Api {
@@ -54,19 +54,20 @@ pub enum Api {
     DescribeTopicPartitions,
 }
 
-/// What is known of an API.
+/// The key and the version ranges of one API.
 struct Row {
     api: Api,
     key: i16,
-    /// What is answered to ApiVersions as the lowest version, which may be refused all the same: clients infer a
-    /// broker's age from it. librdkafka 2.0 stops compressing unless Produce begins at 0.
+    /// The lowest version listed by ApiVersions. It may be below `first`, because clients infer a broker's release from
+    /// it: librdkafka 2.0 disables compression unless Produce starts at version 0.
     advertised_min: i16,
-    /// The lowest and the highest version that are decoded and encoded.
+    /// The lowest and the highest version that can be decoded and encoded.
     first: i16,
     last: i16,
-    /// The highest version that a broker should advertise: a coherent set, from which clients infer a broker's age.
+    /// The highest version that a broker should advertise. Clients infer the broker's release from these versions, so
+    /// they must be consistent with each other.
     advised: i16,
-    /// The first version with varint sizes and tagged fields; `None` if there is none.
+    /// The first version with varint sizes and tagged fields, or `None` if no version is flexible.
     flexible_from: Option<i16>,
 }
 
@@ -119,7 +120,7 @@ const TABLE: [Row; 45] = [
     row(Api::DescribeTopicPartitions,  75, (0, 0, 0),   0, Some(0)),
 ];
 
-/// The versions are: advertised as the lowest, first served, last served.
+/// Builds a table row. The tuple holds the lowest advertised, the first served and the last served version.
 const fn row(
     api: Api,
     key: i16,
@@ -131,53 +132,53 @@ const fn row(
 }
 
 impl Api {
-    /// Every API that can be served, in the order of their keys.
+    /// Returns every supported API, ordered by key.
     pub fn all() -> impl Iterator<Item = Self> {
         TABLE.iter().map(|row| row.api)
     }
 
-    /// The API of that key, if it can be served.
+    /// Returns the API with this key, or `None` if it is unsupported.
     #[must_use]
     pub fn from_key(key: i16) -> Option<Self> {
         TABLE.binary_search_by_key(&key, |row| row.key).ok().map(|at| TABLE[at].api)
     }
 
-    /// Its number on the wire.
+    /// Returns the number that identifies the API on the wire.
     #[must_use]
     pub const fn key(self) -> i16 {
         self.row().key
     }
 
-    /// The lowest version that can be decoded.
+    /// Returns the lowest version that can be decoded.
     #[must_use]
     pub const fn first_version(self) -> i16 {
         self.row().first
     }
 
-    /// The highest version that can be decoded.
+    /// Returns the highest version that can be decoded.
     #[must_use]
     pub const fn last_version(self) -> i16 {
         self.row().last
     }
 
-    /// Serving this API in every version that a broker should advertise.
+    /// Selects all versions of this API that a broker should advertise.
     #[must_use]
     pub const fn advised(self) -> Serving {
         Serving { api: self, last: self.row().advised }
     }
 
-    /// Serving this API in no version after `last`.
+    /// Selects the versions of this API up to and including `last`.
     ///
     /// # Panics
-    /// If `last` is not one of the API's versions: a bug of the caller.
+    /// If `last` is not a supported version of the API.
     #[must_use]
     pub const fn up_to(self, last: i16) -> Serving {
         let row = self.row();
-        assert!(row.first <= last && last <= row.last, "only what can be decoded may be served");
+        assert!(row.first <= last && last <= row.last, "a served version must be one that can be decoded");
         Serving { api: self, last }
     }
 
-    /// How a body of that version is written, in both directions.
+    /// Returns the encoding of request and response bodies in `version`.
     #[must_use]
     pub const fn encoding(self, version: i16) -> Encoding {
         match self.row().flexible_from {
@@ -186,8 +187,8 @@ impl Api {
         }
     }
 
-    /// How the header of an answer of that version is written: as the body is, but for ApiVersions, whose answer
-    /// has to be understood by clients that do not know yet what the broker speaks (KIP-511).
+    /// Returns the encoding of the response header in `version`. It matches the body's, except for ApiVersions: clients
+    /// must parse that header before they know the broker's versions (KIP-511).
     #[must_use]
     pub const fn answer_header_encoding(self, version: i16) -> Encoding {
         match self {
@@ -207,24 +208,24 @@ impl fmt::Display for Api {
     }
 }
 
-/// An API that a broker serves, and up to which version.
+/// An API and the highest version in which a listener serves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Serving {
     api: Api,
     last: i16,
 }
 
-/// What a listener's dispatcher implements: what is advertised, and all that is let in.
+/// The APIs and versions that a listener implements. They are advertised, and all other requests are rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct Served {
     list: &'static [Serving],
 }
 
 impl Served {
-    /// Serves what the list says. Fit for a constant, so that a wrong list does not compile.
+    /// Validates the list. Call this in a constant, so that an invalid list fails to compile.
     ///
     /// # Panics
-    /// If an API stands there twice or out of the order of the keys, or ApiVersions is missing.
+    /// If the list is not sorted by key, has a duplicate, or lacks ApiVersions.
     #[must_use]
     pub const fn new(list: &'static [Serving]) -> Self {
         let mut at = 0;
@@ -232,16 +233,16 @@ impl Served {
         while at < list.len() {
             assert!(
                 at == 0 || list[at - 1].api.key() < list[at].api.key(),
-                "in the order of their keys, once each"
+                "APIs must be sorted by key, without duplicates"
             );
             handshake |= matches!(list[at].api, Api::ApiVersions);
             at += 1;
         }
-        assert!(handshake, "every client begins with ApiVersions");
+        assert!(handshake, "ApiVersions must be served: every client sends it first");
         Self { list }
     }
 
-    /// What ApiVersions tells of each API.
+    /// Returns the entries of the ApiVersions response.
     pub fn advertised(self) -> impl ExactSizeIterator<Item = Advertised> {
         self.list.iter().map(|serving| Advertised {
             key: serving.api.key(),
@@ -250,10 +251,10 @@ impl Served {
         })
     }
 
-    /// The API of that key, if it is served in that version.
+    /// Returns the API with this key, if `version` is served.
     ///
     /// # Errors
-    /// [`NotServed`] says which of both it is not.
+    /// [`NotServed`] says whether the key or the version is unsupported.
     pub fn find(self, key: i16, version: i16) -> Result<Api, NotServed> {
         let serving = self.list.iter().find(|serving| serving.api.key() == key);
         let serving = serving.ok_or(NotServed::Api { key, version })?;
@@ -266,7 +267,7 @@ impl Served {
     }
 }
 
-/// One line of the answer to ApiVersions.
+/// One API's entry in the ApiVersions response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Advertised {
     pub key: i16,
@@ -274,24 +275,24 @@ pub struct Advertised {
     pub max: i16,
 }
 
-/// Why a request is not let in. Kafka closes the connection, but for a version of ApiVersions that is too new:
-/// [`crate::api_versions::unsupported`] answers that.
+/// The reason why a request's API or version is rejected. Kafka closes the connection, unless the request is an
+/// ApiVersions that is too new: [`crate::api_versions::unsupported`] builds that response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NotServed {
-    /// No such API.
+    /// The API key is not served.
     Api {
         key: i16,
-        /// The version asked for.
+        /// The version in the request header.
         version: i16,
     },
-    /// Another version than those served.
+    /// The API is served, but not in this version.
     Version {
         api: Api,
-        /// The version asked for.
+        /// The version in the request header.
         version: i16,
-        /// The lowest that is served.
+        /// The lowest served version.
         first: i16,
-        /// The highest that is served.
+        /// The highest served version.
         last: i16,
     },
 }
@@ -327,19 +328,19 @@ mod tests {
     }
 
     #[test]
-    fn the_table_is_in_order_and_holds_kafkas_names() {
+    fn table_is_sorted_and_uses_kafkas_api_names() {
         for (at, row) in TABLE.iter().enumerate() {
-            assert_eq!(row.api as usize, at, "the enum and the table have one order");
+            assert_eq!(row.api as usize, at, "the enum and the table have the same order");
             assert_eq!(Api::from_key(row.key), Some(row.api));
             assert_eq!(row.api.to_string(), format!("{:?}", theirs(row.api)));
             assert!(row.advertised_min <= row.first && row.first <= row.advised && row.advised <= row.last);
         }
-        assert!(TABLE.is_sorted_by_key(|row| row.key), "looked up by halves");
-        assert_eq!(Api::from_key(4), None, "nothing that is between brokers");
+        assert!(TABLE.is_sorted_by_key(|row| row.key), "lookups use binary search");
+        assert_eq!(Api::from_key(4), None, "inter-broker APIs are not supported");
     }
 
     #[test]
-    fn versions_and_headers_are_those_of_the_messages() {
+    fn version_ranges_and_header_encodings_match_kafka_protocol() {
         for api in Api::all() {
             let range = theirs(api).valid_versions();
             // ApiVersions is decoded by hand, so it may be ahead of the crate.
@@ -355,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn old_clients_are_shown_the_versions_that_they_look_for() {
+    fn old_minimum_versions_are_advertised_for_old_clients() {
         for api in [
             Api::Produce,
             Api::JoinGroup,
@@ -372,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_served_is_let_in() {
+    fn only_served_apis_and_versions_are_accepted() {
         const SERVED: Served =
             Served::new(&[Api::Produce.advised(), Api::Fetch.up_to(11), Api::ApiVersions.advised()]);
         assert_eq!(SERVED.find(1, 11), Ok(Api::Fetch));

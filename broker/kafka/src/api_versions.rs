@@ -1,4 +1,4 @@
-//! The handshake: which APIs a broker serves, in which versions (KIP-35, KIP-511).
+//! The ApiVersions handshake, which tells a client the supported APIs and versions (KIP-35, KIP-511).
 
 use crate::api::{Advertised, Api, Served};
 use crate::error::ErrorCode;
@@ -9,7 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 /// The Kafka release whose client protocol the broker serves, as `inter.broker.protocol.version` spells it.
 pub const KAFKA_VERSION: &str = "4.1-IV1";
 
-/// The features that are reported, each with its level. `metadata.version` 27 is [`KAFKA_VERSION`].
+/// The reported features and their levels. `metadata.version` 27 corresponds to [`KAFKA_VERSION`].
 const FEATURES: [(&str, i16); 2] = [("group.version", 1), ("metadata.version", 27)];
 
 /// An ApiVersions request. It is decoded by hand because the `kafka-protocol` crate lacks version 5.
@@ -24,10 +24,10 @@ pub struct ApiVersionsRequest {
 }
 
 impl ApiVersionsRequest {
-    /// Decodes the body of a request of a served version. Bytes after it are ignored, as Kafka does.
+    /// Decodes a request body of a served version. Trailing bytes are ignored, as in Kafka.
     ///
     /// # Errors
-    /// [`WireError`]: close the connection.
+    /// [`WireError`] if the body is malformed. The caller must close the connection.
     pub fn decode(version: i16, body: &Bytes) -> Result<Self, WireError> {
         let mut input = Input::new(body, Api::ApiVersions.encoding(version), 0);
         let mut request = Self { version, ..Self::default() };
@@ -78,14 +78,15 @@ impl ApiVersionsRequest {
         output.finish(0)
     }
 
-    /// Features are tagged fields, which librdkafka before 2.2 cannot skip. It uses version 3, under many software names.
+    /// Returns whether the client can parse features. They are tagged fields, which librdkafka before 2.2 cannot skip.
+    /// It sends version 3, under many different software names.
     fn reads_features(&self) -> bool {
         self.version > SOFTWARE_FROM || &*self.software_name == "apache-kafka-java"
     }
 }
 
-/// The whole answer to a version that is not served: in version 0, which every client reads, with the versions of
-/// ApiVersions itself and nothing else. The client asks again.
+/// Builds the response frame for an unsupported ApiVersions version. It uses version 0, which every client can read,
+/// and lists only the versions of ApiVersions itself, so that the client can retry.
 #[must_use]
 pub fn unsupported(correlation_id: i32, served: Served) -> Bytes {
     let own = served.advertised().find(|line| line.key == Api::ApiVersions.key());
@@ -135,7 +136,7 @@ fn encode(
     output
 }
 
-/// Kafka's pattern: a letter or digit at both ends, `-` and `.` within as well.
+/// Checks Kafka's pattern: letters, digits, `-` and `.`, with a letter or digit at both ends.
 fn is_software_name(name: &str) -> bool {
     let ends = [name.bytes().next(), name.bytes().next_back()];
     ends.iter().all(|end| end.is_some_and(|byte| byte.is_ascii_alphanumeric()))
@@ -145,7 +146,7 @@ fn is_software_name(name: &str) -> bool {
 const THROTTLE_FROM: i16 = 1;
 const SOFTWARE_FROM: i16 = 3;
 const TARGET_FROM: i16 = 5;
-/// Some thirty lines of seven bytes.
+/// The initial buffer size: about thirty entries of seven bytes.
 const BYTES_HINT: usize = 256;
 
 #[cfg(test)]
@@ -158,7 +159,7 @@ mod tests {
     const SERVED: Served =
         Served::new(&[Api::Produce.advised(), Api::Fetch.up_to(11), Api::ApiVersions.advised()]);
 
-    /// What a client makes of an answer to its request number 7.
+    /// Decodes the response to correlation id 7, as a client would.
     fn read(mut answer: Bytes, version: i16) -> ApiVersionsResponse {
         let size = answer.get_i32();
         assert_eq!(size, i32::try_from(answer.len()).expect("small"));
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn clients_of_every_version_read_the_answer() {
+    fn response_decodes_in_every_version() {
         for version in 0..=4 {
             let response =
                 read(request(version, "librdkafka").answer(7, ErrorCode::None, 0, SERVED), version);
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn java_clients_are_told_the_metadata_version() {
+    fn java_clients_receive_the_metadata_version() {
         for version in [3, 4] {
             let response =
                 read(request(version, "apache-kafka-java").answer(7, ErrorCode::None, 0, SERVED), version);
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_from_the_future_is_answered_in_version_0() {
+    fn unsupported_version_gets_a_version_0_response() {
         let response = read(unsupported(7, SERVED), 0);
         assert_eq!((response.error_code, lines(&response)), (35, vec![(18, 0, 5)]));
         assert_eq!(
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_clients_are_looked_at_from_version_3_on() {
+    fn software_name_is_validated_from_version_3() {
         for name in ["librdkafka", "apache-kafka.java", "x"] {
             assert_eq!(request(3, name).check("", 1), ErrorCode::None, "{name}");
         }

@@ -1,12 +1,12 @@
-//! When a producer's batch is refused, and what is answered then.
+//! Kafka error codes for produced batches that fail validation.
 
 use crate::error::ErrorCode;
 use raftline_proto::batch::{BatchError, Codec, RecordError};
 
-/// Kafka's code for what [`raftline_proto::batch::validate`] found.
+/// Maps an error of [`raftline_proto::batch::validate`] to Kafka's error code.
 ///
-/// Clients send a `CORRUPT_MESSAGE` again; `MESSAGE_TOO_LARGE` makes Java split the batch; the others are final, and
-/// the answer should carry the error's text as its message (Produce v8).
+/// Clients retry after `CORRUPT_MESSAGE`, and the Java client splits the batch after `MESSAGE_TOO_LARGE`. The other
+/// codes are final, so the response should include the error text (Produce v8 and later).
 #[must_use]
 pub const fn error_code(error: &BatchError) -> ErrorCode {
     match error {
@@ -19,7 +19,7 @@ pub const fn error_code(error: &BatchError) -> ErrorCode {
         BatchError::Record { reason: RecordError::TimestampRefused { .. }, .. } => {
             ErrorCode::InvalidTimestamp
         }
-        // A second batch behind the first, an old record format and the like: sent like this on purpose.
+        // The client built the batch this way (a second batch, an old record format), so a retry cannot help.
         BatchError::Trailing { .. }
         | BatchError::Magic { .. }
         | BatchError::BaseOffset { .. }
@@ -33,8 +33,7 @@ pub const fn error_code(error: &BatchError) -> ErrorCode {
     }
 }
 
-/// Whether a Produce request of that version may use the codec: a client that packs by zstd in an older version than
-/// 7 has not looked at what is served (KIP-110).
+/// Checks that a Produce request of `version` may use `codec`. Zstandard requires version 7 or later (KIP-110).
 #[must_use]
 pub const fn check_codec(version: i16, codec: Codec) -> ErrorCode {
     match codec {
@@ -57,7 +56,7 @@ mod tests {
         builder.build().to_vec()
     }
 
-    /// What a batch is answered whose byte `at` is changed to `byte`.
+    /// Returns the error code for a batch whose byte at `at` is replaced by `byte`.
     fn answer(at: usize, byte: u8) -> ErrorCode {
         let mut batch = batch();
         batch[at] = byte;
@@ -65,14 +64,14 @@ mod tests {
     }
 
     #[test]
-    fn zstd_needs_a_version_that_knows_it() {
+    fn zstd_requires_produce_version_7() {
         assert_eq!(check_codec(6, Codec::Zstd), ErrorCode::UnsupportedCompressionType);
         assert_eq!(check_codec(7, Codec::Zstd), ErrorCode::None);
         assert_eq!(check_codec(3, Codec::Lz4), ErrorCode::None);
     }
 
     #[test]
-    fn damage_may_be_sent_again_and_refusals_are_final() {
+    fn corruption_is_retriable_and_invalid_batches_are_not() {
         assert_eq!(answer(61, 99), ErrorCode::CorruptMessage, "the bytes under the checksum");
         assert_eq!(answer(16, 1), ErrorCode::InvalidRecord, "magic 1");
         assert_eq!(answer(7, 1), ErrorCode::InvalidRecord, "a base offset from a client");

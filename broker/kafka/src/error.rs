@@ -1,19 +1,19 @@
-//! Kafka's error codes, as far as they are answered here.
+//! The Kafka error codes that the broker uses.
 
 use core::fmt;
 
-/// Whether a client may send the same request again and hope.
+/// Whether resending the same request can succeed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
-    /// It may: the error passes by itself or with fresher metadata.
+    /// The error is transient, or a metadata refresh resolves it.
     Allowed,
-    /// It may not: the request as it is will never succeed.
+    /// The unchanged request will never succeed.
     Useless,
 }
 
 macro_rules! error_codes {
     ($($(#[doc = $doc:literal])+ $variant:ident = $code:literal, $name:literal, $retry:ident;)+) => {
-        /// One code of Kafka's protocol. Each API has a closed set of codes that its clients know how to take.
+        /// An error code of the Kafka protocol. Clients handle only a fixed set of codes for each API.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ErrorCode {
@@ -21,10 +21,10 @@ macro_rules! error_codes {
         }
 
         impl ErrorCode {
-            /// Every code that is answered, in the order of their numbers.
+            /// Every variant, in ascending order of its code.
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
-            /// Kafka's name, as operators know it from clients' logs.
+            /// Returns Kafka's name for the error, as it appears in client logs.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -32,7 +32,7 @@ macro_rules! error_codes {
                 }
             }
 
-            /// Whether clients try again by themselves.
+            /// Returns whether clients retry automatically.
             #[must_use]
             pub const fn retry(self) -> Retry {
                 match self {
@@ -44,213 +44,213 @@ macro_rules! error_codes {
 }
 
 error_codes! {
-    /// Nobody knows. Poison for idempotent Java producers (KAFKA-14034): never answer it to Produce.
+    /// An unexpected error. Never return it for Produce: it breaks idempotent Java producers (KAFKA-14034).
     UnknownServerError = -1, "UNKNOWN_SERVER_ERROR", Useless;
     /// Success.
     None = 0, "NONE", Useless;
-    /// The offset is above the log's end or below its start.
+    /// The offset is before the start or after the end of the log.
     OffsetOutOfRange = 1, "OFFSET_OUT_OF_RANGE", Useless;
     /// The batch's checksum does not match its bytes.
     CorruptMessage = 2, "CORRUPT_MESSAGE", Allowed;
-    /// No such topic, or no such partition of it.
+    /// The topic or the partition does not exist.
     UnknownTopicOrPartition = 3, "UNKNOWN_TOPIC_OR_PARTITION", Allowed;
-    /// Nobody leads the partition at present.
+    /// The partition currently has no leader.
     LeaderNotAvailable = 5, "LEADER_NOT_AVAILABLE", Allowed;
     /// Another broker leads the partition.
     NotLeaderOrFollower = 6, "NOT_LEADER_OR_FOLLOWER", Allowed;
-    /// Not done within the request's time. Never an answer to Fetch.
+    /// The request's timeout expired. Never returned for Fetch.
     RequestTimedOut = 7, "REQUEST_TIMED_OUT", Allowed;
-    /// The replica is not here.
+    /// This broker has no available replica of the partition.
     ReplicaNotAvailable = 9, "REPLICA_NOT_AVAILABLE", Allowed;
-    /// The batch is over the topic's `max.message.bytes`: Java splits it and sends the halves.
+    /// The batch exceeds the topic's `max.message.bytes`. The Java client splits it and retries.
     MessageTooLarge = 10, "MESSAGE_TOO_LARGE", Useless;
     /// The metadata committed with an offset is too long.
     OffsetMetadataTooLarge = 12, "OFFSET_METADATA_TOO_LARGE", Useless;
-    /// The connection was lost: what clients tell themselves.
+    /// The connection was lost. Clients generate this error locally.
     NetworkException = 13, "NETWORK_EXCEPTION", Allowed;
-    /// The group's coordinator is still reading its state.
+    /// The group coordinator is still loading its state.
     CoordinatorLoadInProgress = 14, "COORDINATOR_LOAD_IN_PROGRESS", Allowed;
-    /// The group has no coordinator at present.
+    /// The group currently has no coordinator.
     CoordinatorNotAvailable = 15, "COORDINATOR_NOT_AVAILABLE", Allowed;
     /// Another broker coordinates the group.
     NotCoordinator = 16, "NOT_COORDINATOR", Allowed;
-    /// No topic may have that name.
+    /// The topic name is invalid.
     InvalidTopicException = 17, "INVALID_TOPIC_EXCEPTION", Useless;
     /// The batch is larger than a segment.
     RecordListTooLarge = 18, "RECORD_LIST_TOO_LARGE", Useless;
     /// Too few replicas are in sync to append.
     NotEnoughReplicas = 19, "NOT_ENOUGH_REPLICAS", Allowed;
-    /// Appended, but too few replicas have it.
+    /// The batch was appended, but too few replicas have it.
     NotEnoughReplicasAfterAppend = 20, "NOT_ENOUGH_REPLICAS_AFTER_APPEND", Allowed;
-    /// `acks` is none of -1, 0 and 1.
+    /// `acks` is not -1, 0 or 1.
     InvalidRequiredAcks = 21, "INVALID_REQUIRED_ACKS", Useless;
-    /// The member's generation is over.
+    /// The member's generation is not the group's current one.
     IllegalGeneration = 22, "ILLEGAL_GENERATION", Useless;
     /// The member has no protocol in common with its group.
     InconsistentGroupProtocol = 23, "INCONSISTENT_GROUP_PROTOCOL", Useless;
-    /// No group may have that id.
+    /// The group id is invalid.
     InvalidGroupId = 24, "INVALID_GROUP_ID", Useless;
     /// The group has no such member.
     UnknownMemberId = 25, "UNKNOWN_MEMBER_ID", Useless;
-    /// The session timeout is out of the configured bounds.
+    /// The session timeout is outside the configured range.
     InvalidSessionTimeout = 26, "INVALID_SESSION_TIMEOUT", Useless;
-    /// The group rebalances: join again.
+    /// The group is rebalancing, and the member must rejoin.
     RebalanceInProgress = 27, "REBALANCE_IN_PROGRESS", Useless;
-    /// The principal may not use the topic.
+    /// The principal lacks a permission on the topic.
     TopicAuthorizationFailed = 29, "TOPIC_AUTHORIZATION_FAILED", Useless;
-    /// The principal may not use the group.
+    /// The principal lacks a permission on the group.
     GroupAuthorizationFailed = 30, "GROUP_AUTHORIZATION_FAILED", Useless;
-    /// The principal may not do this to the cluster.
+    /// The principal lacks a permission on the cluster.
     ClusterAuthorizationFailed = 31, "CLUSTER_AUTHORIZATION_FAILED", Useless;
-    /// A record's timestamp is out of the topic's bounds.
+    /// A record's timestamp is outside the range that the topic accepts.
     InvalidTimestamp = 32, "INVALID_TIMESTAMP", Useless;
-    /// That way of authenticating is not offered.
+    /// The SASL mechanism is not enabled.
     UnsupportedSaslMechanism = 33, "UNSUPPORTED_SASL_MECHANISM", Useless;
-    /// Not now, while authenticating.
+    /// The request is invalid at this stage of authentication.
     IllegalSaslState = 34, "ILLEGAL_SASL_STATE", Useless;
-    /// The API is not served in that version.
+    /// The broker does not support this version of the API.
     UnsupportedVersion = 35, "UNSUPPORTED_VERSION", Useless;
-    /// The topic exists.
+    /// A topic with this name already exists.
     TopicAlreadyExists = 36, "TOPIC_ALREADY_EXISTS", Useless;
-    /// No topic may have so many partitions.
+    /// The partition count is invalid.
     InvalidPartitions = 37, "INVALID_PARTITIONS", Useless;
-    /// There are not that many brokers.
+    /// The replication factor is invalid, for example above the number of brokers.
     InvalidReplicationFactor = 38, "INVALID_REPLICATION_FACTOR", Useless;
-    /// Those brokers cannot have those partitions.
+    /// The requested assignment of replicas to brokers is invalid.
     InvalidReplicaAssignment = 39, "INVALID_REPLICA_ASSIGNMENT", Useless;
-    /// No such config, or not with that value.
+    /// The config key is unknown, or its value is invalid.
     InvalidConfig = 40, "INVALID_CONFIG", Useless;
     /// Another broker is the controller.
     NotController = 41, "NOT_CONTROLLER", Allowed;
-    /// Well-formed, but it makes no sense.
+    /// The request is well-formed but semantically invalid.
     InvalidRequest = 42, "INVALID_REQUEST", Useless;
-    /// The batch asks for what its format, or this broker, cannot do.
+    /// The batch uses a feature that its format or this broker does not support.
     UnsupportedForMessageFormat = 43, "UNSUPPORTED_FOR_MESSAGE_FORMAT", Useless;
-    /// A policy forbids it.
+    /// The request violates a configured policy.
     PolicyViolation = 44, "POLICY_VIOLATION", Useless;
     /// Batches of an idempotent producer are missing before this one.
     OutOfOrderSequenceNumber = 45, "OUT_OF_ORDER_SEQUENCE_NUMBER", Useless;
-    /// The batch was appended before, too long ago to say where.
+    /// The batch is a duplicate, and its original offset is no longer known.
     DuplicateSequenceNumber = 46, "DUPLICATE_SEQUENCE_NUMBER", Useless;
-    /// A later instance of the producer has begun.
+    /// A newer instance of the producer has started.
     InvalidProducerEpoch = 47, "INVALID_PRODUCER_EPOCH", Useless;
-    /// Not in that state of the transaction.
+    /// The operation is invalid in the transaction's current state.
     InvalidTxnState = 48, "INVALID_TXN_STATE", Useless;
-    /// The producer id is another than the transactional id's.
+    /// The producer id does not belong to the transactional id.
     InvalidProducerIdMapping = 49, "INVALID_PRODUCER_ID_MAPPING", Useless;
-    /// The transaction timeout is over the configured bound.
+    /// The transaction timeout exceeds the configured maximum.
     InvalidTransactionTimeout = 50, "INVALID_TRANSACTION_TIMEOUT", Useless;
-    /// The producer's last transaction is still being ended.
+    /// The producer's previous transaction is still completing.
     ConcurrentTransactions = 51, "CONCURRENT_TRANSACTIONS", Allowed;
-    /// The principal may not use the transactional id.
+    /// The principal lacks a permission on the transactional id.
     TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", Useless;
-    /// There is no authorizer, and so nothing that could be allowed or denied.
+    /// Authorisation is disabled, so ACLs cannot be managed.
     SecurityDisabled = 54, "SECURITY_DISABLED", Useless;
-    /// Not tried, as another part of the request failed.
+    /// The operation was skipped because another part of the request failed.
     OperationNotAttempted = 55, "OPERATION_NOT_ATTEMPTED", Useless;
-    /// The disk failed.
+    /// A disk operation failed.
     KafkaStorageError = 56, "KAFKA_STORAGE_ERROR", Allowed;
-    /// No such log directory.
+    /// The log directory does not exist.
     LogDirNotFound = 57, "LOG_DIR_NOT_FOUND", Useless;
     /// The credentials were not accepted.
     SaslAuthenticationFailed = 58, "SASL_AUTHENTICATION_FAILED", Useless;
-    /// The partition has forgotten the producer.
+    /// The partition no longer has state for the producer.
     UnknownProducerId = 59, "UNKNOWN_PRODUCER_ID", Useless;
-    /// The group has members.
+    /// The group still has members.
     NonEmptyGroup = 68, "NON_EMPTY_GROUP", Useless;
-    /// No such group.
+    /// The group does not exist.
     GroupIdNotFound = 69, "GROUP_ID_NOT_FOUND", Useless;
-    /// No such fetch session: begin a new one.
+    /// The fetch session does not exist. The client must start a new one.
     FetchSessionIdNotFound = 70, "FETCH_SESSION_ID_NOT_FOUND", Allowed;
-    /// The fetch session is at another epoch: begin a new one.
+    /// The fetch session has a different epoch. The client must start a new session.
     InvalidFetchSessionEpoch = 71, "INVALID_FETCH_SESSION_EPOCH", Allowed;
     /// The partition's leader has no listener of that name.
     ListenerNotFound = 72, "LISTENER_NOT_FOUND", Allowed;
-    /// Deleting topics is switched off.
+    /// Topic deletion is disabled.
     TopicDeletionDisabled = 73, "TOPIC_DELETION_DISABLED", Useless;
-    /// The client knows an older leader than we do.
+    /// The client's leader epoch is older than the broker's.
     FencedLeaderEpoch = 74, "FENCED_LEADER_EPOCH", Allowed;
-    /// The client knows a later leader than we do.
+    /// The client's leader epoch is newer than the broker's.
     UnknownLeaderEpoch = 75, "UNKNOWN_LEADER_EPOCH", Allowed;
-    /// No such codec, or not in this version of Produce.
+    /// The codec is unknown, or not allowed in this version of Produce.
     UnsupportedCompressionType = 76, "UNSUPPORTED_COMPRESSION_TYPE", Useless;
-    /// The new leader has not committed yet what the offset asks for.
+    /// The new leader's high watermark has not caught up yet.
     OffsetNotAvailable = 78, "OFFSET_NOT_AVAILABLE", Allowed;
-    /// Join again with the member id that this answer gives.
+    /// The member must join again with the member id from this response.
     MemberIdRequired = 79, "MEMBER_ID_REQUIRED", Useless;
-    /// The preferred replica cannot lead.
+    /// The preferred replica is unable to lead.
     PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", Allowed;
-    /// The group has as many members as it may.
+    /// The group has the maximum number of members.
     GroupMaxSizeReached = 81, "GROUP_MAX_SIZE_REACHED", Useless;
     /// Another member has taken over the instance id.
     FencedInstanceId = 82, "FENCED_INSTANCE_ID", Useless;
-    /// No replica that is up could lead without losing records.
+    /// No live replica could lead without losing records.
     EligibleLeadersNotAvailable = 83, "ELIGIBLE_LEADERS_NOT_AVAILABLE", Allowed;
-    /// The preferred replica leads already.
+    /// The preferred replica is already the leader.
     ElectionNotNeeded = 84, "ELECTION_NOT_NEEDED", Allowed;
     /// The partition's replicas are not being moved.
     NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS", Useless;
-    /// The group reads the topic: its offset cannot be deleted.
+    /// The offset cannot be deleted, because the group subscribes to the topic.
     GroupSubscribedToTopic = 86, "GROUP_SUBSCRIBED_TO_TOPIC", Useless;
-    /// A record, or the batch around it, is not as it has to be.
+    /// A record or its batch failed validation.
     InvalidRecord = 87, "INVALID_RECORD", Useless;
-    /// A transaction that commits the offset has not ended.
+    /// An open transaction has a pending commit for the offset.
     UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", Allowed;
-    /// Over a quota: try again after the throttle time.
+    /// A quota is exceeded. The client may retry after the throttle time.
     ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", Allowed;
-    /// A later instance of the producer has begun.
+    /// A newer instance of the producer has started.
     ProducerFenced = 90, "PRODUCER_FENCED", Useless;
-    /// No such thing.
+    /// The resource does not exist.
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", Useless;
-    /// The same thing twice in one request.
+    /// The request names the same resource twice.
     DuplicateResource = 92, "DUPLICATE_RESOURCE", Useless;
-    /// No credential of SCRAM can be like that.
+    /// The SCRAM credential is invalid.
     UnacceptableCredential = 93, "UNACCEPTABLE_CREDENTIAL", Useless;
-    /// The topic id is unknown here.
+    /// This broker does not know the topic id.
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", Allowed;
-    /// There is no such broker.
+    /// The broker id is not registered.
     BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED", Useless;
-    /// The topic's id is another than the one in the log.
+    /// The topic id in the request differs from the log's.
     InconsistentTopicId = 103, "INCONSISTENT_TOPIC_ID", Allowed;
-    /// No such transactional id.
+    /// The transactional id does not exist.
     TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", Useless;
-    /// The fetch session mixes topic ids and names: begin a new one.
+    /// The fetch session mixes topic ids and names. The client must start a new session.
     FetchSessionTopicIdError = 106, "FETCH_SESSION_TOPIC_ID_ERROR", Allowed;
-    /// The member's epoch is over (KIP-848): join again.
+    /// The member's epoch is fenced (KIP-848), and the member must rejoin.
     FencedMemberEpoch = 110, "FENCED_MEMBER_EPOCH", Useless;
     /// Another member still holds the instance id.
     UnreleasedInstanceId = 111, "UNRELEASED_INSTANCE_ID", Useless;
-    /// The group's assignor is not offered.
+    /// The broker does not provide the requested assignor.
     UnsupportedAssignor = 112, "UNSUPPORTED_ASSIGNOR", Useless;
-    /// The member's epoch is behind: heartbeat first.
+    /// The member's epoch is stale. The member must retry after its next heartbeat.
     StaleMemberEpoch = 113, "STALE_MEMBER_EPOCH", Useless;
-    /// Brokers were asked for at a controller, or the reverse.
+    /// The request asked a controller for broker endpoints, or the reverse.
     MismatchedEndpointType = 114, "MISMATCHED_ENDPOINT_TYPE", Useless;
-    /// No such kind of endpoint.
+    /// The endpoint type is unknown.
     UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE", Useless;
-    /// The transaction has to be aborted, and the producer may go on.
+    /// The transaction must be aborted, after which the producer may continue.
     TransactionAbortable = 120, "TRANSACTION_ABORTABLE", Useless;
-    /// The subscription's regular expression is none.
+    /// The subscription's regular expression is invalid.
     InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", Useless;
-    /// The client knows another cluster's brokers: begin again from the configured ones.
+    /// The client's metadata is stale. It must reconnect to its bootstrap servers.
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", Useless;
 }
 
 impl ErrorCode {
-    /// The number on the wire.
+    /// Returns the number that identifies the error on the wire.
     #[must_use]
     pub const fn code(self) -> i16 {
         self as i16
     }
 
-    /// The error of that number, if it is one that is answered here.
+    /// Returns the error with this number, or `None` if the broker never uses it.
     #[must_use]
     pub fn from_code(code: i16) -> Option<Self> {
         Self::ALL.binary_search_by_key(&code, |error| error.code()).ok().map(|at| Self::ALL[at])
     }
 
-    /// Whether it may stand at a partition of a Fetch answer. At any other code the Java consumer throws an
-    /// `IllegalStateException` and dies.
+    /// Returns whether a partition in a Fetch response may carry this error. The Java consumer throws an
+    /// `IllegalStateException` on any other code.
     #[must_use]
     pub fn fetch_allowed(self) -> bool {
         FETCH_ALLOWED.contains(&self)
@@ -263,7 +263,7 @@ impl fmt::Display for ErrorCode {
     }
 }
 
-/// What the Java consumer knows how to take at a partition.
+/// The partition errors that the Java consumer can handle.
 const FETCH_ALLOWED: [ErrorCode; 14] = [
     ErrorCode::None,
     ErrorCode::OffsetOutOfRange,
@@ -286,7 +286,7 @@ mod tests {
     use super::*;
     use kafka_protocol::ResponseError;
 
-    /// `NotLeaderOrFollower` as `NOT_LEADER_OR_FOLLOWER`.
+    /// Converts `NotLeaderOrFollower` to `NOT_LEADER_OR_FOLLOWER`.
     fn screaming(name: &str) -> String {
         let mut screaming = String::new();
         for letter in name.chars() {
@@ -299,10 +299,10 @@ mod tests {
     }
 
     #[test]
-    fn numbers_names_and_retries_are_kafkas() {
+    fn codes_names_and_retriability_match_kafka() {
         for error in ErrorCode::ALL.iter().filter(|error| **error != ErrorCode::None) {
             let theirs = ResponseError::try_from_code(error.code()).expect("a code of Kafka's");
-            // Every client waits for its last transaction to end, though the crate's table calls the error final.
+            // All clients retry this error, although the crate's table marks it as not retriable.
             let retriable = theirs.is_retriable() || *error == ErrorCode::ConcurrentTransactions;
             assert_eq!(error.retry() == Retry::Allowed, retriable, "{error}");
             assert_eq!(error.name(), screaming(&format!("{error:?}")));
@@ -312,8 +312,8 @@ mod tests {
     }
 
     #[test]
-    fn numbers_lead_back_to_their_errors() {
-        assert!(ErrorCode::ALL.is_sorted(), "looked up by halves");
+    fn from_code_finds_every_error() {
+        assert!(ErrorCode::ALL.is_sorted(), "lookups use binary search");
         for code in i16::MIN..=i16::MAX {
             let found = ErrorCode::from_code(code);
             assert_eq!(found, ErrorCode::ALL.iter().copied().find(|error| error.code() == code));
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fetch_never_times_out() {
+    fn request_timed_out_is_not_allowed_in_fetch() {
         assert!(!ErrorCode::RequestTimedOut.fetch_allowed());
         assert!(ErrorCode::None.fetch_allowed());
     }

@@ -1,8 +1,8 @@
-//! Fetch, by hand: its records are never copied.
+//! The Fetch request and response. The codec is hand-written so that records are never copied.
 //!
-//! Versions 4 to 18: 5 adds the log start offset, 7 sessions (KIP-227), 9 the leader epoch, 11 the rack, 12 is
-//! flexible and tells of divergence, 13 names topics by id, 15 moves the replica's id, which consumers do not send,
-//! 16 tells where leaders are (KIP-951), 17 and 18 are between replicas.
+//! Versions 4 to 18 are supported. Version 5 adds the log start offset, 7 sessions (KIP-227), 9 the leader epoch and 11
+//! the rack. Version 12 is flexible and reports divergence, 13 uses topic ids, 15 moves the replica id, and 16 reports
+//! leader endpoints (KIP-951). Versions 17 and 18 affect only replicas.
 
 use crate::api::Api;
 use crate::limits::REQUEST_ELEMENTS_MAX;
@@ -16,79 +16,78 @@ mod answer;
 
 pub use answer::{AbortedTransaction, EpochEnd, FetchAnswer, FetchPartitionAnswer, FetchTopicAnswer};
 
-/// A request for records. Fields that say something about a replica are read over: brokers fetch otherwise here.
+/// A decoded Fetch request. Fields for follower fetches are skipped, because replication uses Raft instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchRequest {
-    /// How long to wait for [`FetchRequest::bytes_min`], in milliseconds, as sent.
+    /// The longest time to wait for [`FetchRequest::bytes_min`], in milliseconds. Not validated.
     pub wait_ms_max: i32,
-    /// How many bytes make an answer before that time, as sent.
+    /// The number of bytes that completes the request before its deadline. Not validated.
     pub bytes_min: i32,
-    /// How many bytes to answer at most, but for the first batch; as sent.
+    /// The response size limit, which the first batch may exceed. Not validated.
     pub bytes_max: i32,
-    /// Which records to answer.
     pub isolation: Isolation,
-    /// The session; 0 for none.
+    /// The fetch session, or 0 for none.
     pub session_id: i32,
-    /// The session's epoch: 0 begins a session, -1 is none or ends one.
+    /// The session's epoch: 0 starts a session, and -1 closes it or uses none.
     pub session_epoch: i32,
-    /// What to fetch; within a session, what changes. At most [`REQUEST_ELEMENTS_MAX`] topics, partitions and
-    /// forgotten partitions in all.
+    /// The topics to fetch; within a session, only the changes. Topics, partitions and forgotten partitions together
+    /// number at most [`REQUEST_ELEMENTS_MAX`].
     pub topics: Vec<FetchTopic>,
-    /// What to fetch no more in this session.
+    /// The partitions to remove from the session.
     pub forgotten: Vec<ForgottenTopic>,
-    /// Where the client is; empty if it does not say.
+    /// The client's rack, or empty if it sent none.
     pub rack_id: StrBytes,
 }
 
-/// Which records a consumer wants to see.
+/// The consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// All below the high watermark.
+    /// All records below the high watermark.
     ReadUncommitted,
-    /// Those below the last stable offset.
+    /// Only the records below the last stable offset.
     ReadCommitted,
 }
 
-/// The partitions that a Fetch request names of one topic.
+/// The partitions to fetch from one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchTopic {
-    /// Its name; empty from version 13 on.
+    /// The topic name. Empty from version 13.
     pub name: StrBytes,
-    /// Its id; nil before version 13.
+    /// The topic id. Nil before version 13.
     pub id: Uuid,
     pub partitions: Vec<FetchPartition>,
 }
 
-/// From where on a Fetch request wants records, and how many bytes of them.
+/// The start offset and size limit for one partition of a Fetch request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchPartition {
-    /// Which, as sent.
+    /// The partition number. Not validated.
     pub index: i32,
-    /// The leader epoch that the client knows, if it says so.
+    /// The leader epoch known to the client, if it sent one.
     pub current_leader_epoch: Option<i32>,
-    /// The first record wanted. `None` for a negative one, which is out of range.
+    /// The first offset to return. `None` if the client sent a negative offset, which is out of range.
     pub fetch_offset: Option<Offset>,
-    /// The leader epoch of the last record that the client has, if it says so.
+    /// The leader epoch of the last record that the client fetched, if it sent one.
     pub last_fetched_epoch: Option<i32>,
-    /// How many bytes to answer at most, but for the first batch; as sent.
+    /// The size limit for this partition, which the first batch may exceed. Not validated.
     pub bytes_max: i32,
 }
 
-/// What to fetch no more of one topic.
+/// The partitions of one topic to remove from a fetch session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForgottenTopic {
-    /// Its name; empty from version 13 on.
+    /// The topic name. Empty from version 13.
     pub name: StrBytes,
-    /// Its id; nil before version 13.
+    /// The topic id. Nil before version 13.
     pub id: Uuid,
     pub partitions: Vec<i32>,
 }
 
 impl FetchRequest {
-    /// Decodes the body of a request of a served version.
+    /// Decodes a request body of a served version.
     ///
     /// # Errors
-    /// [`WireError`]: close the connection.
+    /// [`WireError`] if the body is malformed. The caller must close the connection.
     pub fn decode(version: i16, body: &Bytes) -> Result<Self, WireError> {
         let encoding = Api::Fetch.encoding(version);
         let mut input = Input::new(body, encoding, REQUEST_ELEMENTS_MAX);
@@ -147,7 +146,7 @@ fn decode_partition(input: &mut Input<'_>, version: i16) -> Result<FetchPartitio
     let fetch_offset = u64::try_from(input.i64()?).ok().map(Offset);
     let last_fetched_epoch = if version >= DIVERGENCE_FROM { input.epoch()? } else { None };
     if version >= LOG_START_FROM {
-        // A replica's own log start; consumers have none.
+        // Skips the follower's log start offset, which consumers do not set.
         input.i64()?;
     }
     let bytes_max = input.i32()?;
@@ -175,7 +174,7 @@ fn decode_all<'a, T>(
     Ok(elements)
 }
 
-/// The least that a topic takes: no name, no partitions.
+/// Returns the smallest encoded size of a topic: an empty name and no partitions.
 const fn topic_bytes_min(encoding: Encoding) -> usize {
     match encoding {
         Encoding::Fixed => size_of::<i16>() + size_of::<i32>(),
@@ -183,7 +182,7 @@ const fn topic_bytes_min(encoding: Encoding) -> usize {
     }
 }
 
-/// The least that a partition takes in any version: index, offset and bound.
+/// The smallest encoded size of a partition in any version: its index, offset and size limit.
 const PARTITION_BYTES_MIN: usize = size_of::<i32>() + size_of::<i64>() + size_of::<i32>();
 
 const LOG_START_FROM: i16 = 5;

@@ -1,32 +1,33 @@
-//! Frames: what stands between two sizes on a connection.
+//! Splits a connection's byte stream into size-prefixed frames.
 
 use crate::limits::FRAME_RESERVE_BYTES_MIN;
 use crate::wire::SIZE_BYTES;
 use bytes::{Buf, Bytes, BytesMut};
 use core::fmt;
 
-/// Takes frames off the front of what a connection has received.
+/// A parser that removes complete frames from the front of a receive buffer.
 ///
-/// Memory follows what has arrived, never what was announced: room is made for as much again as is there, and at
-/// least for [`FRAME_RESERVE_BYTES_MIN`]. So a peer that announces 100 MiB and sends nothing costs 64 KiB.
+/// Memory use depends on the bytes received, not on the announced size. Each step reserves as many bytes as have
+/// arrived, and at least [`FRAME_RESERVE_BYTES_MIN`]. A client that announces 100 MiB and sends nothing costs 64 KiB.
 #[derive(Clone, Copy, Debug)]
 pub struct Splitter {
     bytes_max: u32,
 }
 
 impl Splitter {
-    /// Takes frames of up to `bytes_max` bytes, their sizes aside: [`crate::limits::FRAME_BYTES_MAX`], unless
-    /// configured to less.
+    /// Creates a splitter for frames of at most `bytes_max` bytes, excluding the size prefix. The limit is
+    /// [`crate::limits::FRAME_BYTES_MAX`] unless it is configured lower.
     #[must_use]
     pub const fn new(bytes_max: u32) -> Self {
         Self { bytes_max }
     }
 
-    /// The next frame without its size, sharing the buffer's memory; `None` until all of it has arrived. After
-    /// `None` there is room for more at the end of `received`.
+    /// Returns the next frame without its size prefix, sharing the buffer's memory. If the frame is incomplete, returns
+    /// `None` and reserves spare capacity in `received`.
     ///
     /// # Errors
-    /// [`FrameError`] if no frame has such a size. Nothing after it can be made sense of: close the connection.
+    /// [`FrameError`] if the size is negative or too large. The stream cannot be parsed further, so the caller must
+    /// close the connection.
     pub fn next(self, received: &mut BytesMut) -> Result<Option<Bytes>, FrameError> {
         let Some(size) = received.first_chunk::<SIZE_BYTES>() else {
             received.reserve(FRAME_RESERVE_BYTES_MIN);
@@ -45,10 +46,10 @@ impl Splitter {
     }
 }
 
-/// A size that no frame may have.
+/// A frame size that is negative or above the limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameError {
-    /// The size, in bytes.
+    /// The announced size, in bytes.
     pub found: i32,
     pub max: u32,
 }
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_come_whole_whatever_the_pieces() {
+    fn frames_are_reassembled_from_chunks_of_any_size() {
         let sent: &[u8] = &[0, 0, 0, 3, b'a', b'b', b'c', 0, 0, 0, 0, 0, 0, 0, 1, b'd'];
         for piece_bytes in 1..=sent.len() {
             let mut received = BytesMut::new();
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn a_size_out_of_bounds_is_refused_with_both_numbers() {
+    fn invalid_size_is_rejected_with_the_size_and_the_limit() {
         for found in [-1, i32::MIN, 101, i32::MAX] {
             let mut received = BytesMut::from(&found.to_be_bytes()[..]);
             assert_eq!(Splitter::new(100).next(&mut received), Err(FrameError { found, max: 100 }));
@@ -95,12 +96,12 @@ mod tests {
     }
 
     #[test]
-    fn memory_follows_what_has_arrived() {
+    fn buffer_grows_with_received_bytes_not_the_announced_size() {
         let mut received = BytesMut::from(&(100_i32 << 20).to_be_bytes()[..]);
         for arrived in [0, 1 << 10, 1 << 18, 1 << 20] {
             received.resize(SIZE_BYTES + arrived, 0);
             assert_eq!(Splitter::new(100 << 20).next(&mut received), Ok(None));
-            // A buffer that has to grow doubles by itself.
+            // `BytesMut` doubles its capacity when it grows.
             let bound = 2 * (2 * arrived.max(FRAME_RESERVE_BYTES_MIN) + SIZE_BYTES);
             assert!(received.capacity() <= bound, "{} for {arrived}", received.capacity());
             assert!(received.capacity() > received.len());

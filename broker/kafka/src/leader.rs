@@ -1,30 +1,30 @@
-//! Who leads a partition, told with the error that says "not I" (KIP-951): saves the client a Metadata request.
+//! Leader hints that accompany `NOT_LEADER_OR_FOLLOWER` (KIP-951) and save the client a Metadata request.
 
 use crate::wire::FrameWriter;
 use kafka_protocol::protocol::StrBytes;
 
-/// A partition's leader, and since when.
+/// A partition's current leader and its epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Leader {
     pub id: i32,
-    /// Its term, on the wire the leader epoch; it never goes backwards.
+    /// The leader's Raft term, sent as the leader epoch. It never decreases.
     pub epoch: i32,
 }
 
-/// Where a broker is to be found.
+/// The advertised address of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeEndpoint {
     pub id: i32,
-    /// The host that its Kafka listener advertises.
+    /// The host that the broker's Kafka listener advertises.
     pub host: StrBytes,
-    /// The port that it advertises.
+    /// The port that the broker's Kafka listener advertises.
     pub port: i32,
-    /// The rack that it stands in, if configured.
+    /// The broker's rack, if configured.
     pub rack: Option<StrBytes>,
 }
 
 impl Leader {
-    /// As the value of a tagged field.
+    /// Encodes the leader as the value of a tagged field.
     pub(crate) fn encode(self) -> FrameWriter {
         FrameWriter::tag(|output| {
             output.i32(self.id);
@@ -35,7 +35,7 @@ impl Leader {
 }
 
 impl NodeEndpoint {
-    /// As the value of a tagged field.
+    /// Encodes the endpoints as the value of a tagged field.
     pub(crate) fn encode_all(endpoints: &[Self]) -> FrameWriter {
         FrameWriter::tag(|output| {
             output.size(Some(endpoints.len()));

@@ -1,21 +1,20 @@
 //! The Kafka wire protocol as functions over bytes.
 //!
-//! It never reads a socket or a clock, never decides what a request is answered, never panics at what a client sends
-//! and never allocates by a size that it has not checked. A listener drives it so:
+//! This crate uses no socket or clock, and does not decide how to respond to a request. It never panics on client
+//! input, and never allocates from an unchecked size. A listener uses it in four steps:
 //!
-//! 1. [`frame::Splitter`] takes frames off what a connection received;
-//! 2. [`request::open`] reads the header and lets in what [`api::Served`] lists;
-//! 3. [`messages::Body::decode`] screens and decodes the body; it shares the frame's memory;
-//! 4. the dispatcher finds an answer, and [`api_versions`], [`produce::ProduceAnswer::encode`],
-//!    [`fetch::FetchAnswer::encode`] or [`messages::encode`] makes a frame of it, size included; or the sender may not ask for
-//!    that, and [`refusals::refuse`] says so.
+//! 1. [`frame::Splitter`] splits the received bytes into frames.
+//! 2. [`request::open`] parses the header and accepts only the APIs in [`api::Served`].
+//! 3. [`messages::Body::decode`] prechecks and decodes the body, which shares the frame's memory.
+//! 4. The listener handles the request. [`api_versions`], [`produce::ProduceAnswer::encode`],
+//!    [`fetch::FetchAnswer::encode`] or [`messages::encode`] turns the response into a size-prefixed frame. If the
+//!    client is not authorised, [`refusals::refuse`] builds the response.
 //!
-//! What fails in 1 to 3 closes the connection, but for [`request::HeaderError::ApiVersions`]. A decoded request keeps
-//! its whole frame alive: copy what is to live longer, such as a group's id.
+//! An error in steps 1 to 3 closes the connection, except for [`request::HeaderError::ApiVersions`]. A decoded request
+//! keeps its whole frame allocated, so copy any value that outlives the request, such as a group id.
 //!
-//! In reading order: [`limits`], [`error`], [`api`], [`wire`], [`frame`], [`request`], [`api_versions`], [`screen`],
-//! `shapes`, [`messages`], [`leader`], [`produce`], [`fetch`], [`refusals`],
-//! [`batch`].
+//! Suggested reading order: [`limits`], [`error`], [`api`], [`wire`], [`frame`], [`request`], [`api_versions`],
+//! [`screen`], `shapes`, [`messages`], [`leader`], [`produce`], [`fetch`], [`refusals`], [`batch`].
 #![forbid(unsafe_code)]
 
 pub mod api;
@@ -35,6 +34,6 @@ pub mod screen;
 mod shapes;
 pub mod wire;
 
-/// The messages that are not written by hand, and their types, of the version that this crate's own functions take.
+/// The crate that defines the messages which are not hand-written, in the version that this crate's functions use.
 pub use kafka_protocol;
 pub use uuid;

@@ -1,7 +1,7 @@
-//! Requests and answers: bodies that were let in, decoded behind the screen, and answers as frames.
+//! Decodes request bodies after the precheck, and encodes responses as frames.
 //!
-//! Produce, Fetch and ApiVersions are written by hand, each in its own module. The other messages are the
-//! `kafka-protocol` crate's own types.
+//! Produce, Fetch and ApiVersions are hand-written, each in its own module. The other messages use the types of the
+//! `kafka-protocol` crate.
 
 use crate::api::Api;
 use crate::api_versions::ApiVersionsRequest;
@@ -36,7 +36,7 @@ macro_rules! tell_throttle {
 
 macro_rules! messages {
     ($($api:ident: $request:ident, $answer:ident, $shape:ident;)+) => {
-        /// The body of a request, decoded: one variant for each API that can be served.
+        /// A decoded request body, with one variant per supported API.
         #[derive(Clone, Debug, PartialEq)]
         pub enum Body {
             Produce(ProduceRequest),
@@ -46,10 +46,10 @@ macro_rules! messages {
         }
 
         impl Body {
-            /// Screens and decodes the body of a request that was let in. Texts and bytes are shared with the frame.
+            /// Prechecks and decodes the body of a request. Strings and byte fields share the frame's memory.
             ///
             /// # Errors
-            /// [`DecodeError`]: close the connection.
+            /// [`DecodeError`] if the body is malformed or over a limit. The caller must close the connection.
             pub fn decode(request: &Request) -> Result<Self, DecodeError> {
                 let (version, body) = (request.header.version, &request.body);
                 match request.header.api {
@@ -62,7 +62,7 @@ macro_rules! messages {
         }
 
         impl Body {
-            /// How long the client waits for the answer, as far as the request says so.
+            /// Returns the client's timeout, if the request has a positive one.
             #[must_use]
             pub fn patience(&self) -> Option<Duration> {
                 let millis = match self {
@@ -116,7 +116,7 @@ macro_rules! messages {
             }
         }
 
-        /// The shape of an API's requests; `None` for those that are decoded by hand, which need no screen.
+        /// Returns the layout of an API's requests, or `None` if a hand-written decoder validates them itself.
         #[must_use]
         pub const fn shape(api: Api) -> Option<&'static Shape> {
             match api {
@@ -189,20 +189,20 @@ messages! {
         DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, DESCRIBE_TOPIC_PARTITIONS;
 }
 
-/// An answer of one API.
+/// The response message of one API.
 pub trait Response: Encodable + MayFail {
-    /// Whose answer it is.
+    /// The API that this response belongs to.
     const API: Api;
 
-    /// Says for how long a quota holds the client up, in milliseconds. Early versions of some APIs do not tell it.
+    /// Sets the quota throttle time, in milliseconds. Early versions of some APIs do not encode it.
     fn tell_throttle(&mut self, millis: i32);
 }
 
-/// The whole answer to a request of that version and number, to be sent as it is.
+/// Encodes a complete response frame for the request with this version and correlation id.
 ///
 /// # Errors
-/// [`EncodeError`] if the message sets a field that the version does not have and that may not be left out: a bug of
-/// the dispatcher.
+/// [`EncodeError`] if the response sets a field that `version` lacks and that cannot be omitted. This is a bug in the
+/// caller.
 pub fn encode<A: Response>(version: i16, correlation_id: i32, answer: &A) -> Result<Bytes, EncodeError> {
     let api = A::API;
     let mut output = FrameWriter::frame(api.answer_header_encoding(version), BYTES_HINT);
@@ -216,11 +216,11 @@ pub fn encode<A: Response>(version: i16, correlation_id: i32, answer: &A) -> Res
     Ok(output.finish(0))
 }
 
-/// Walks over the body of a request without decoding it; what [`Body::decode`] does first. Produce and Fetch have no
-/// screen, and cost nothing here: their decoders count as they go.
+/// Prechecks a request body without decoding it, like the first step of [`Body::decode`]. Produce and Fetch report zero
+/// cost, because their decoders enforce the limits themselves.
 ///
 /// # Errors
-/// What [`Body::decode`] would say.
+/// The precheck error that [`Body::decode`] would return.
 pub fn cost(api: Api, version: i16, body: &Bytes) -> Result<Cost, DecodeError> {
     match shape(api) {
         Some(shape) => Ok(screen(shape, version, api.encoding(version), body)?),
@@ -239,18 +239,18 @@ fn decode<M: Decodable>(api: Api, shape: &Shape, version: i16, body: &Bytes) -> 
     Ok(message)
 }
 
-/// Why a body cannot be taken.
+/// The reason why a request body could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DecodeError {
-    /// Its sizes do not hold, or it is over a bound.
+    /// The body failed the precheck: a size is inconsistent, or a limit is exceeded.
     Screen(ScreenError),
-    /// It passed the screen, and its decoder refused it all the same. Never so, as long as the shape is the
-    /// decoder's: an alarm is due.
+    /// The body passed the precheck, but the decoder rejected it. This means that the shape does not match the decoder,
+    /// which is a bug and should raise an alarm.
     Refused {
         api: Api,
-        /// The version of the request.
+        /// The version in the request header.
         version: i16,
-        /// What its decoder said.
+        /// The decoder's error message.
         reason: String,
     },
     /// A malformed request of an API that is decoded by hand.
@@ -283,24 +283,24 @@ impl fmt::Display for DecodeError {
 
 impl core::error::Error for DecodeError {}
 
-/// An answer that its version has no place for.
+/// A response that cannot be encoded in the requested version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodeError {
     pub api: Api,
-    /// The version of the answer.
+    /// The version that the client requested.
     pub version: i16,
-    /// What its encoder said.
+    /// The encoder's error message.
     pub reason: String,
 }
 
 impl fmt::Display for EncodeError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { api, version, reason } = self;
-        write!(formatter, "no answer to {api} version {version}: {reason}")
+        write!(formatter, "failed to encode the response to {api} version {version}: {reason}")
     }
 }
 
 impl core::error::Error for EncodeError {}
 
-/// Most answers are small; others grow from here.
+/// The initial buffer size, enough for most responses.
 const BYTES_HINT: usize = 512;

@@ -1,10 +1,10 @@
-//! Whether an answer tells of an error, wherever its API has the codes.
+//! Detects whether a response contains an error code, at any nesting level.
 
 use kafka_protocol::messages as m;
 
-/// Every [`Response`](crate::messages::Response) has to say it.
+/// Error detection, required of every [`Response`](crate::messages::Response).
 pub trait MayFail {
-    /// For the whole request, or for anything that it names.
+    /// Returns whether the request as a whole, or any resource in it, failed.
     fn has_error(&self) -> bool;
 }
 
@@ -13,7 +13,7 @@ macro_rules! has_error {
     ($part:expr; $list:ident $($inner:ident)*) => { $part.$list.iter().any(|part| has_error!(part; $($inner)*)) };
 }
 
-/// For each answer, the lists that lead to its codes.
+/// Implements `MayFail`. Each bracket is a path of nested lists that ends at an `error_code`; `[]` is the top level.
 macro_rules! codes {
     ($($answer:ident: $([$($list:ident)*])+;)+) => {
         $(impl MayFail for m::$answer {

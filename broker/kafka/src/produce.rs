@@ -1,7 +1,7 @@
-//! Produce, by hand: its records are never copied.
+//! The Produce request and response. The codec is hand-written so that records are never copied.
 //!
-//! Versions 3 to 13: 5 adds the log start offset, 8 the reasons of a refusal, 9 is flexible, 10 tells the leader
-//! (KIP-951), 13 names topics by id.
+//! Versions 3 to 13 are supported. Version 5 adds the log start offset, 8 adds error details, 9 is flexible, 10 reports
+//! the current leader (KIP-951), and 13 uses topic ids.
 
 use crate::api::Api;
 use crate::error::ErrorCode;
@@ -17,35 +17,34 @@ use uuid::Uuid;
 /// A request to append batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceRequest {
-    /// The transaction's id, if the producer has one.
+    /// The producer's `transactional.id`, if it has one.
     pub transactional_id: Option<StrBytes>,
-    /// When to answer.
     pub acks: Acks,
-    /// How long the answer may take, in milliseconds, as sent.
+    /// The time that the client waits for the response, in milliseconds. Not validated.
     pub timeout_ms: i32,
-    /// What to append. At most [`REQUEST_ELEMENTS_MAX`] topics and partitions in all.
+    /// The batches to append. Topics and partitions together number at most [`REQUEST_ELEMENTS_MAX`].
     pub topics: Vec<ProduceTopic>,
 }
 
-/// When a Produce request is answered.
+/// The point at which a Produce request is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acks {
-    /// `acks=-1`: once a majority has the records, as durably as the topic says.
+    /// `acks=-1`: when a majority has the records, with the durability that the topic is configured for.
     All,
-    /// `acks=0`: never. On an error the connection is closed.
+    /// `acks=0`: never. An error closes the connection.
     None,
-    /// `acks=1`: once the leader has them.
+    /// `acks=1`: when the leader has the records.
     Leader,
-    /// Anything else: answer every partition with `INVALID_REQUIRED_ACKS`.
+    /// Any other value. Every partition must fail with `INVALID_REQUIRED_ACKS`.
     Invalid(i16),
 }
 
 /// The batches for one topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProduceTopic {
-    /// Its name; empty from version 13 on.
+    /// The topic name. Empty from version 13.
     pub name: StrBytes,
-    /// Its id; nil before version 13.
+    /// The topic id. Nil before version 13.
     pub id: Uuid,
     pub partitions: Vec<ProducePartition>,
 }
@@ -53,17 +52,17 @@ pub struct ProduceTopic {
 /// The batch for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducePartition {
-    /// Which, as sent.
+    /// The partition number. Not validated.
     pub index: i32,
-    /// One record batch, to be validated; shared with the frame. `None` for null, which is no batch.
+    /// One record batch that is not validated yet and shares the frame's memory. `None` if the client sent null.
     pub records: Option<Bytes>,
 }
 
 impl ProduceRequest {
-    /// Decodes the body of a request of a served version.
+    /// Decodes a request body of a served version.
     ///
     /// # Errors
-    /// [`WireError`]: close the connection.
+    /// [`WireError`] if the body is malformed. The caller must close the connection.
     pub fn decode(version: i16, body: &Bytes) -> Result<Self, WireError> {
         let encoding = Api::Produce.encoding(version);
         let mut input = Input::new(body, encoding, REQUEST_ELEMENTS_MAX);
@@ -106,60 +105,60 @@ fn decode_topic(input: &mut Input<'_>, version: i16) -> Result<ProduceTopic, Wir
     Ok(ProduceTopic { name, id, partitions })
 }
 
-/// The answer to a Produce request. There is none to `acks=0`.
+/// The response to a Produce request. None is sent for `acks=0`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProduceAnswer {
-    /// In the order of the request.
+    /// The topics, in request order.
     pub topics: Vec<ProduceTopicAnswer>,
-    /// How long the client should wait before the next request, in milliseconds; 0 is always fine.
+    /// The time that the client should wait before its next request, in milliseconds. 0 is always valid.
     pub throttle_ms: i32,
-    /// Where the leaders named below are to be found. Told from version 10 on.
+    /// The addresses of the leaders named in `current_leader` fields. Sent from version 10.
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// The answer about one topic.
+/// One topic's part of a Produce response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProduceTopicAnswer {
-    /// As in the request: told before version 13.
+    /// The name from the request. Sent before version 13.
     pub name: StrBytes,
-    /// As in the request: told from version 13 on.
+    /// The id from the request. Sent from version 13.
     pub id: Uuid,
-    /// In the order of the request.
+    /// The partitions, in request order.
     pub partitions: Vec<ProducePartitionAnswer>,
 }
 
-/// The answer about one partition.
+/// One partition's part of a Produce response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducePartitionAnswer {
-    /// As in the request.
+    /// The partition number from the request.
     pub index: i32,
-    /// How it went. Never `UNKNOWN_SERVER_ERROR`, at which idempotent Java producers write twice (KAFKA-14034).
+    /// The result. Never `UNKNOWN_SERVER_ERROR`, which makes idempotent Java producers write duplicates (KAFKA-14034).
     pub error: ErrorCode,
-    /// The first record's offset, if appended now or before.
+    /// The first record's offset, if this request or an earlier attempt appended the batch.
     pub base_offset: Option<Offset>,
-    /// The time that all its records have, if the topic takes the time of append.
+    /// The timestamp assigned to all records, if the topic uses `LogAppendTime`.
     pub log_append_time: Option<Timestamp>,
-    /// The partition's first offset, if known. Told from version 5 on.
+    /// The partition's first offset, if known. Sent from version 5.
     pub log_start_offset: Option<Offset>,
-    /// The records that are to blame for a refusal. Told from version 8 on.
+    /// The records that caused the batch to be rejected. Sent from version 8.
     pub record_errors: Vec<RecordError>,
-    /// Why it was refused, for people. Told from version 8 on.
+    /// The human-readable reason for the error. Sent from version 8.
     pub message: Option<StrBytes>,
-    /// Who leads the partition, when we do not. Told from version 10 on.
+    /// The partition's leader, if it is another broker. Sent from version 10.
     pub current_leader: Option<Leader>,
 }
 
-/// A record that made its batch be refused.
+/// A record that caused its batch to be rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordError {
-    /// Its place in the batch, from 0.
+    /// The record's position in the batch, from 0.
     pub at: i32,
-    /// What is wrong with it, for people.
+    /// The human-readable reason for the error.
     pub message: Option<StrBytes>,
 }
 
 impl ProducePartitionAnswer {
-    /// Nothing but how it went.
+    /// Creates a result that has only an error code.
     #[must_use]
     pub const fn of_error(index: i32, error: ErrorCode) -> Self {
         Self {
@@ -176,7 +175,7 @@ impl ProducePartitionAnswer {
 }
 
 impl ProduceAnswer {
-    /// The whole answer, to be sent as it is.
+    /// Encodes the complete response frame.
     #[must_use]
     pub fn encode(&self, version: i16, correlation_id: i32) -> Bytes {
         let mut output = FrameWriter::frame(Api::Produce.encoding(version), BYTES_HINT);
@@ -224,7 +223,7 @@ fn encode_partition(output: &mut FrameWriter, version: i16, partition: &ProduceP
     }
 }
 
-/// The least that a topic takes: no name, no partitions.
+/// Returns the smallest encoded size of a topic: an empty name and no partitions.
 const fn topic_bytes_min(encoding: Encoding) -> usize {
     match encoding {
         Encoding::Fixed => size_of::<i16>() + size_of::<i32>(),
@@ -232,7 +231,7 @@ const fn topic_bytes_min(encoding: Encoding) -> usize {
     }
 }
 
-/// The least that a partition takes: null records.
+/// Returns the smallest encoded size of a partition, which has null records.
 const fn partition_bytes_min(encoding: Encoding) -> usize {
     match encoding {
         Encoding::Fixed => size_of::<i32>() * 2,
@@ -246,5 +245,5 @@ const LEADER_FROM: i16 = 10;
 const TOPIC_IDS_FROM: i16 = 13;
 const NODE_ENDPOINTS_TAG: u32 = 0;
 const CURRENT_LEADER_TAG: u32 = 0;
-/// One topic with a few partitions.
+/// The initial buffer size, enough for one topic with a few partitions.
 const BYTES_HINT: usize = 256;

@@ -1,5 +1,5 @@
-//! Answers to requests that their senders may not make: of each API, in the code that its clients know for it, for whatever
-//! the request names.
+//! Responses to unauthorised requests. Each one reports the authorisation error that clients expect for the API, on
+//! every resource that the request names.
 
 use crate::api::Served;
 use crate::error::ErrorCode;
@@ -14,11 +14,11 @@ const TOPIC: i16 = ErrorCode::TopicAuthorizationFailed.code();
 const GROUP: i16 = ErrorCode::GroupAuthorizationFailed.code();
 const CLUSTER: i16 = ErrorCode::ClusterAuthorizationFailed.code();
 
-/// The pieces of the answer to a request of that version and number. None for a Produce without acknowledgement: close the
-/// connection, so that its client hears of it.
+/// Encodes the authorisation failure for a request, as buffers to be sent in order. The list is empty for a Produce
+/// with `acks=0`: the caller must then close the connection, so that the client notices.
 ///
 /// # Errors
-/// [`EncodeError`], as of any answer.
+/// [`EncodeError`] if the response cannot be encoded in `version`.
 pub fn refuse(
     body: Body,
     version: i16,
@@ -113,7 +113,7 @@ impl Call {
     }
 }
 
-/// One thing for each of another kind.
+/// Maps each item of a request to an item of the response.
 fn each<T, U>(items: Vec<T>, refuse: impl FnMut(T) -> U) -> Vec<U> {
     items.into_iter().map(refuse).collect()
 }
@@ -135,7 +135,7 @@ fn fetch(body: FetchRequest) -> FetchAnswer {
         id: topic.id,
         partitions: each(topic.partitions, |partition| refused(partition.index)),
     });
-    // One that names nothing goes on in a session, which knows its topics.
+    // An incremental fetch may name no topics, so the error must be reported at the top level.
     let error = if topics.is_empty() { ErrorCode::TopicAuthorizationFailed } else { ErrorCode::None };
     FetchAnswer { throttle_ms: 0, error, session_id: 0, topics, node_endpoints: Vec::new() }
 }
@@ -177,7 +177,7 @@ fn delete_records(body: m::DeleteRecordsRequest) -> m::DeleteRecordsResponse {
     }))
 }
 
-/// Who asks for all topics is told of none, as nobody may know of them.
+/// Fails each named topic. A request for all topics gets an empty list, which reveals no names.
 fn metadata(body: m::MetadataRequest) -> m::MetadataResponse {
     use m::metadata_response::MetadataResponseTopic;
     let topics = each(body.topics.unwrap_or_default(), |topic| {
@@ -225,7 +225,7 @@ fn elect_leaders(version: i16, body: m::ElectLeadersRequest) -> m::ElectLeadersR
         let partitions = each(topic.partitions, refused);
         ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(partitions)
     });
-    // The first version says it of each partition alone.
+    // Version 0 has no top-level error code.
     let whole = if version >= 1 { CLUSTER } else { 0 };
     m::ElectLeadersResponse::default().with_error_code(whole).with_replica_election_results(topics)
 }
@@ -237,7 +237,7 @@ fn create_partitions(body: m::CreatePartitionsRequest) -> m::CreatePartitionsRes
     }))
 }
 
-/// What a resource of that type is refused with.
+/// Returns the authorisation error for a config resource type.
 const fn of_resource(resource_type: i8) -> i16 {
     const TOPIC_RESOURCE: i8 = 2;
     if resource_type == TOPIC_RESOURCE { TOPIC } else { CLUSTER }
@@ -291,7 +291,7 @@ fn offset_fetch(version: i16, body: m::OffsetFetchRequest) -> m::OffsetFetchResp
     };
     let response = m::OffsetFetchResponse::default();
     match version {
-        // Errors have a place with each partition only.
+        // These versions have only per-partition error codes.
         ..=1 => response.with_topics(each(body.topics.unwrap_or_default(), |topic| {
             let partitions = each(topic.partition_indexes, |index| {
                 OffsetFetchResponsePartition::default()
@@ -324,7 +324,7 @@ fn join_group(version: i16, body: m::JoinGroupRequest) -> m::JoinGroupResponse {
     m::JoinGroupResponse::default()
         .with_error_code(GROUP)
         .with_generation_id(-1)
-        // Before version 7 there has to be one.
+        // The protocol name is not nullable before version 7.
         .with_protocol_name((version < 7).then(StrBytes::new))
         .with_member_id(body.member_id)
 }
@@ -372,7 +372,7 @@ fn alter_client_quotas(body: m::AlterClientQuotasRequest) -> m::AlterClientQuota
         .with_entries(each(body.entries, |entry| quota_result(entry).with_error_code(CLUSTER)))
 }
 
-/// A result without an error that names the entity as it was asked for: clients find it by that.
+/// Builds a successful result that repeats the requested entity, because clients look up results by entity.
 #[must_use]
 pub fn quota_result(
     asked: m::alter_client_quotas_request::EntryData,

@@ -1,4 +1,4 @@
-//! The header of a request.
+//! Parses request headers and checks that the API and version are served.
 
 use crate::api::{Api, NotServed, Served};
 use crate::wire::{Encoding, Input, WireError};
@@ -6,32 +6,31 @@ use bytes::Bytes;
 use core::fmt;
 use kafka_protocol::protocol::StrBytes;
 
-/// What every request begins with.
+/// The fields that precede the body of every request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// What is asked for.
     pub api: Api,
-    /// In which version the body is written, and the answer is to be. Invariant: served.
+    /// The version of the body and of the response. Invariant: the listener serves it.
     pub version: i16,
-    /// The client's number of the request, which the answer repeats.
+    /// The client's number for the request, which the response repeats.
     pub correlation_id: i32,
-    /// What the client calls itself, for logs and quotas; up to 32,767 bytes of its choice.
+    /// The name that the client chose, used for logs and quotas. At most 32,767 bytes.
     pub client_id: Option<StrBytes>,
 }
 
-/// A frame that was let in.
+/// A frame with a valid header, for a served API and version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     pub header: Header,
-    /// What follows it, unread: for [`crate::messages::Body::decode`].
+    /// The undecoded bytes after the header, for [`crate::messages::Body::decode`].
     pub body: Bytes,
 }
 
-/// Reads the header of a frame (version 1, or 2 where the API's version is flexible; version 0 belonged to an API
-/// between brokers).
+/// Parses the header of a frame. The header has version 2 if the API version is flexible, and version 1 otherwise.
+/// Header version 0 was used only between Kafka brokers.
 ///
 /// # Errors
-/// [`HeaderError`]: close the connection, but for [`HeaderError::ApiVersions`].
+/// [`HeaderError`]. The caller must close the connection, except for [`HeaderError::ApiVersions`].
 pub fn open(frame: &Bytes, served: Served) -> Result<Request, HeaderError> {
     let mut input = Input::new(frame, Encoding::Fixed, 0);
     let key = input.i16()?;
@@ -44,27 +43,27 @@ pub fn open(frame: &Bytes, served: Served) -> Result<Request, HeaderError> {
         }
         Err(refused) => return Err(HeaderError::NotServed(refused)),
     };
-    // The client id has a fixed size even where nothing else has, so that any broker can read it.
+    // The client id has a fixed-width size even in flexible versions, so that any broker can read it.
     let client_id = input.optional_text()?;
     input.set_encoding(api.encoding(version));
     input.skip_tags()?;
     Ok(Request { header: Header { api, version, correlation_id, client_id }, body: input.rest() })
 }
 
-/// Why a frame is not let in.
+/// The reason why a request header was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderError {
-    /// ApiVersions in a version that is not served: answer [`crate::api_versions::unsupported`], and the client asks
-    /// again in an older one.
+    /// An unsupported version of ApiVersions. Respond with [`crate::api_versions::unsupported`], and the client retries
+    /// with an older version.
     ApiVersions {
-        /// The version asked for.
+        /// The version in the request header.
         version: i16,
-        /// The request's number.
+        /// The id that the response must repeat.
         correlation_id: i32,
     },
-    /// Another API, or in another version, than those served.
+    /// The API or its version is not served.
     NotServed(NotServed),
-    /// No header.
+    /// The frame does not start with a valid header.
     Malformed(WireError),
 }
 
@@ -78,10 +77,10 @@ impl fmt::Display for HeaderError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::ApiVersions { version, .. } => {
-                write!(formatter, "ApiVersions version {version} is not served")
+                write!(formatter, "ApiVersions version {version} is not supported")
             }
             Self::NotServed(refused) => write!(formatter, "{refused}"),
-            Self::Malformed(error) => write!(formatter, "no header of a Kafka request: {error}"),
+            Self::Malformed(error) => write!(formatter, "malformed Kafka request header: {error}"),
         }
     }
 }
@@ -94,7 +93,7 @@ mod tests {
 
     const SERVED: Served = Served::new(&[Api::Metadata.advised(), Api::ApiVersions.advised()]);
 
-    /// Key, version, correlation id 7, and what follows.
+    /// Builds a frame from the key, the version, correlation id 7 and `rest`.
     fn frame(key: i16, version: i16, rest: &[u8]) -> Bytes {
         let mut frame = [key.to_be_bytes(), version.to_be_bytes()].concat();
         frame.extend_from_slice(&7_i32.to_be_bytes());
@@ -103,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn headers_of_both_versions_are_read() {
+    fn header_versions_1_and_2_are_parsed() {
         let old = open(&frame(3, 8, &[0, 2, b'm', b'e', 1, 2]), SERVED).expect("version 1");
         let new =
             open(&frame(3, 9, &[0, 2, b'm', b'e', 1, 9, 1, 0, 1, 2]), SERVED).expect("version 2 and a tag");
@@ -117,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_is_cut_short_is_refused() {
+    fn truncated_header_is_rejected() {
         let whole = frame(3, 9, &[0, 2, b'm', b'e', 1, 9, 1, 0]);
         for bytes in 0..whole.len() {
             let cut = open(&whole.slice(..bytes), SERVED);
@@ -130,9 +129,9 @@ mod tests {
     }
 
     #[test]
-    fn tagged_fields_of_a_header_are_bounded() {
+    fn tagged_fields_in_a_header_are_limited() {
         let header = |tags: u8| {
-            // No client id, a varint of two bytes, then tagged fields without a value.
+            // A null client id, a two-byte varint count, then empty tagged fields.
             let rest = [&[0xff, 0xff, tags | 0x80, 2][..], &[9, 0].repeat(256 + usize::from(tags))].concat();
             open(&frame(3, 9, &rest), SERVED)
         };
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_served_says_so_and_api_versions_can_be_answered() {
+    fn unsupported_requests_are_rejected_and_api_versions_keeps_its_correlation_id() {
         let unknown = open(&frame(999, 0, &[]), SERVED);
         assert_eq!(unknown, Err(HeaderError::NotServed(NotServed::Api { key: 999, version: 0 })));
         assert!(matches!(open(&frame(3, 14, &[]), SERVED), Err(HeaderError::NotServed(_))));

@@ -1,17 +1,15 @@
-//! The screen: a walk over a request's bytes that believes no size.
+//! The precheck, which validates every size in a request body before the body is decoded.
 //!
-//! The decoders of the `kafka-protocol` crate make room for as many elements as a request announces: twelve bytes are
-//! enough to ask for gigabytes, which aborts the process. So before they see a body it is walked by its [`Shape`]
-//! without allocating anything. What passes is decoded for certain, has the sizes that it states, and costs a
-//! known amount of memory once decoded:
+//! The decoders of the `kafka-protocol` crate allocate as many elements as a request announces. Twelve bytes can
+//! request gigabytes, which aborts the process. The precheck therefore walks the body by its [`Shape`] first, without
+//! allocating. A body that passes is guaranteed to decode, within a known amount of memory:
 //!
-//! 1. every array's count fits what is left of the body, by the least that its elements take;
-//! 2. every text and every run of bytes ends within the body, which is at most [`BODY_BYTES_MAX`], and texts are
-//!    UTF-8;
-//! 3. all arrays together have at most [`REQUEST_ELEMENTS_MAX`] elements and all structures at most
-//!    [`REQUEST_TAGS_MAX`] unknown tagged fields;
-//! 4. decoded, elements and tagged fields take at most [`DECODED_BYTES_MAX`], and the elements at most
-//!    [`crate::limits::DECODED_FACTOR_MAX`] bytes for each byte of the body. Texts and bytes are shared with the body.
+//! 1. Every array's count, multiplied by the smallest element size, fits in the rest of the body.
+//! 2. The body is at most [`BODY_BYTES_MAX`], every string and byte field ends within it, and strings are UTF-8.
+//! 3. The body has at most [`REQUEST_ELEMENTS_MAX`] array elements and [`REQUEST_TAGS_MAX`] unknown tagged fields.
+//! 4. Decoded elements and tagged fields use at most [`DECODED_BYTES_MAX`]. The elements use at most
+//!    [`crate::limits::DECODED_FACTOR_MAX`] bytes per byte of the body. Strings and byte fields share the body's
+//!    memory.
 
 use crate::limits::{
     BODY_BYTES_MAX, DECODED_BYTES_MAX, REQUEST_ELEMENTS_MAX, REQUEST_TAGS_MAX, TAG_DECODED_BYTES,
@@ -24,24 +22,24 @@ mod shape;
 
 pub use shape::{Element, Field, Kind, Null, Shape};
 
-/// What a body that passed costs once decoded.
+/// The resources needed to decode a body that passed the precheck.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// What the message takes of the body. Whatever follows is not looked at, as in Kafka: librdkafka 2.16 has three
-    /// bytes too many behind a Metadata request for all topics.
+    /// The encoded size of the message. Trailing bytes are ignored, as in Kafka: librdkafka 2.16 sends three extra
+    /// bytes after a Metadata request for all topics.
     pub body_bytes: usize,
-    /// Elements of all its arrays.
+    /// The total number of array elements.
     pub elements: usize,
-    /// Tagged fields that nobody here knows.
+    /// The number of unknown tagged fields.
     pub tags: usize,
-    /// Memory in bytes that the elements and tagged fields take at most.
+    /// An upper bound on the memory used by decoded elements and tagged fields.
     pub decoded_bytes: usize,
 }
 
-/// Walks over the body of a request of that version.
+/// Validates a request body against its shape, and returns the cost of decoding it.
 ///
 /// # Errors
-/// [`ScreenError`] at the first thing that is wrong: close the connection.
+/// [`ScreenError`] for the first invalid field. The caller must close the connection.
 pub fn screen(shape: &Shape, version: i16, encoding: Encoding, body: &[u8]) -> Result<Cost, ScreenError> {
     let mut walk = Walk { reader: Reader::new(body), version, encoding, cost: Cost::default() };
     let whole = |reason| ScreenError { structure: shape.name(), field: "", at: 0, reason };
@@ -59,7 +57,8 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// Errors count their place from the end, which is all that is known here.
+    /// Walks one structure. Error positions count from the end of the body, because the reader knows only the
+    /// remainder.
     fn structure(&mut self, shape: &Shape) -> Result<(), ScreenError> {
         for field in shape.fields(self.version) {
             let structure = self.field(field).map_err(|reason| self.error(shape, field.name(), reason))?;
@@ -76,7 +75,7 @@ impl Walk<'_> {
         ScreenError { structure: shape.name(), field, at: self.reader.remaining(), reason }
     }
 
-    /// Reads over a field, or over the count of an array of structures, which is then to be walked.
+    /// Skips a field. If the field contains structures, returns their shape and count for the caller to walk.
     fn field(&mut self, field: &Field) -> Result<Option<(&'static Shape, usize)>, WireError> {
         let size = match field.kind() {
             Kind::Fixed(bytes) => return self.reader.bytes(bytes).map(|_| None).map_err(WireError::from),
@@ -147,16 +146,15 @@ const fn bound(found: usize, max: usize) -> Result<(), WireError> {
     if found <= max { Ok(()) } else { Err(WireError::TooMany { found: found as u64, max: max as u64 }) }
 }
 
-/// Why a body is not given to its decoder.
+/// The location and cause of a failed precheck.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ScreenError {
-    /// The structure that is wrong.
+    /// The name of the invalid structure.
     pub structure: &'static str,
-    /// Its field, or nothing if the whole is meant.
+    /// The name of the invalid field, or empty if the error concerns the whole body.
     pub field: &'static str,
-    /// How many bytes into the body.
+    /// The byte position in the body.
     pub at: usize,
-    /// What is wrong.
     pub reason: WireError,
 }
 

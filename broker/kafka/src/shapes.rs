@@ -1,6 +1,6 @@
-//! The shapes of the requests that the `kafka-protocol` crate decodes, one constant a structure, in the order of the
-//! APIs' keys. Names are those of Kafka's schemas; that the shapes are the crate's own is proved in
-//! `tests/shapes.rs`, byte by byte.
+//! The wire layouts of the requests that the `kafka-protocol` crate decodes: one constant per structure, ordered by API
+//! key. The names come from Kafka's message schemas. `tests/shapes.rs` checks byte by byte that the layouts match the
+//! crate's decoders.
 
 use crate::screen::{Field, Shape};
 use kafka_protocol::messages as m;

@@ -1,8 +1,8 @@
-//! Kafka's primitive types: a reader that cannot pass its end, and a writer.
+//! A bounds-checked reader and a writer for Kafka's primitive types.
 //!
-//! All fixed integers are big-endian. A text has a 16-bit size, bytes and arrays a 32-bit one, and -1 is null; in
-//! the *flexible* versions of a message (KIP-482) all three have an unsigned varint of the size plus one, 0 is null,
-//! and every structure ends in a list of tagged fields.
+//! Fixed-width integers are big-endian. Strings have a 16-bit size, bytes and arrays have a 32-bit size, and -1 means
+//! null. In the *flexible* versions of a message (KIP-482), all three use an unsigned varint of the size plus one, 0
+//! means null, and every structure ends with a list of tagged fields.
 
 use crate::limits::{REQUEST_TAGS_MAX, TEXT_BYTES_MAX};
 use bytes::Bytes;
@@ -15,7 +15,7 @@ mod frame_writer;
 
 pub(crate) use frame_writer::FrameWriter;
 
-/// How sizes are written, which a message's version decides.
+/// The representation of sizes, which depends on the message version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
     /// Fixed sizes, no tagged fields.
@@ -24,34 +24,34 @@ pub enum Encoding {
     Flexible,
 }
 
-/// Why bytes are not what they should be.
+/// The reason why bytes could not be parsed as Kafka's primitive types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WireError {
-    /// The bytes end within a value.
+    /// The input ends in the middle of a value.
     Truncated {
-        /// Bytes that the value takes, as far as known.
+        /// The size of the value, as far as it is known.
         needed: u64,
-        /// Bytes that were left.
+        /// The number of bytes that remained.
         available: u64,
     },
-    /// A size below -1, or null where there has to be something.
+    /// A size below -1, or null in a field that is not nullable.
     Size {
-        /// The size; -1 is null.
+        /// The encoded size, where -1 means null.
         found: i64,
     },
-    /// More of something than the bound.
+    /// A count or size exceeds its limit.
     TooMany {
-        /// How many, or how much.
+        /// The count or size in the request.
         found: u64,
         max: u64,
     },
     /// An unsigned varint of more than 32 bits.
     Varint,
-    /// A text that is not UTF-8.
+    /// A string that is not valid UTF-8.
     Text,
-    /// A value that stands for nothing.
+    /// A number that is not a valid value of its field.
     Value { found: i64 },
-    /// Bytes after the end.
+    /// Unexpected bytes after the end of the message.
     Trailing { bytes: u64 },
 }
 
@@ -71,23 +71,23 @@ impl fmt::Display for WireError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Truncated { needed, available } => {
-                write!(formatter, "cut short: {needed} bytes needed, {available} there")
+                write!(formatter, "truncated: {needed} bytes needed, {available} available")
             }
-            Self::Size { found: -1 } => write!(formatter, "null, where a value is needed"),
-            Self::Size { found } => write!(formatter, "a size of {found}"),
-            Self::TooMany { found, max } => write!(formatter, "{found} is over the bound of {max}"),
-            Self::Varint => write!(formatter, "a variable-length integer does not fit 32 bits"),
-            Self::Text => write!(formatter, "a text is not UTF-8"),
-            Self::Value { found } => write!(formatter, "{found} is no value of this field"),
-            Self::Trailing { bytes } => write!(formatter, "{bytes} bytes follow the end"),
+            Self::Size { found: -1 } => write!(formatter, "null is not allowed"),
+            Self::Size { found } => write!(formatter, "invalid size {found}"),
+            Self::TooMany { found, max } => write!(formatter, "{found} exceeds the limit of {max}"),
+            Self::Varint => write!(formatter, "a variable-length integer does not fit in 32 bits"),
+            Self::Text => write!(formatter, "a string is not valid UTF-8"),
+            Self::Value { found } => write!(formatter, "{found} is not a valid value for this field"),
+            Self::Trailing { bytes } => write!(formatter, "{bytes} unexpected bytes follow the message"),
         }
     }
 }
 
 impl core::error::Error for WireError {}
 
-/// Reads from the front of a body. Texts and bytes are shared with the frame that they came in, not copied: what is
-/// to live longer than the request is to be copied by its keeper.
+/// A reader over a request. Strings and byte fields share the frame's memory, so the caller must copy any value that
+/// outlives the request.
 #[derive(Clone, Debug)]
 pub(crate) struct Input<'a> {
     whole: &'a Bytes,
@@ -98,12 +98,12 @@ pub(crate) struct Input<'a> {
 }
 
 impl<'a> Input<'a> {
-    /// Reads `whole`, whose arrays may have `elements_max` elements in all.
+    /// Creates a reader that accepts at most `elements_max` array elements in total.
     pub(crate) fn new(whole: &'a Bytes, encoding: Encoding, elements_max: usize) -> Self {
         Self { whole, reader: Reader::new(whole), encoding, elements_left: elements_max, elements_max }
     }
 
-    /// Goes on in another encoding: a header may differ from its body.
+    /// Switches the encoding, which may differ between a header and its body.
     pub(crate) const fn set_encoding(&mut self, encoding: Encoding) {
         self.encoding = encoding;
     }
@@ -128,7 +128,7 @@ impl<'a> Input<'a> {
         Ok(Uuid::from_bytes(self.reader.array()?))
     }
 
-    /// A text that may not be null.
+    /// Reads a string that must not be null.
     pub(crate) fn text(&mut self) -> Result<StrBytes, WireError> {
         self.optional_text()?.ok_or(WireError::Size { found: -1 })
     }
@@ -145,7 +145,7 @@ impl<'a> Input<'a> {
         Ok(Some(self.whole.slice_ref(bytes)))
     }
 
-    /// A topic's name, or its id in the versions that have it: the other of the two is empty or nil.
+    /// Reads a topic name, or a topic id from version `ids_from`. The other value is returned empty or nil.
     pub(crate) fn topic(&mut self, version: i16, ids_from: i16) -> Result<(StrBytes, Uuid), WireError> {
         if version >= ids_from {
             Ok((StrBytes::new(), self.uuid()?))
@@ -154,12 +154,12 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// A leader epoch, of which a negative one says that the client knows none.
+    /// Reads a leader epoch. A negative epoch means that the client does not know it.
     pub(crate) fn epoch(&mut self) -> Result<Option<i32>, WireError> {
         Ok(Some(self.i32()?).filter(|epoch| *epoch >= 0))
     }
 
-    /// How many elements follow, of at least `element_bytes_min` bytes each: so many can really be there.
+    /// Reads an array's length, and checks it against the element limit and the remaining bytes.
     pub(crate) fn count(&mut self, element_bytes_min: usize) -> Result<usize, WireError> {
         let count = long_size(&mut self.reader, self.encoding)?.ok_or(WireError::Size { found: -1 })?;
         fits(count, element_bytes_min, self.reader.remaining())?;
@@ -173,7 +173,7 @@ impl<'a> Input<'a> {
         Ok(count)
     }
 
-    /// Reads over the tagged fields at the end of a structure, if the encoding has them.
+    /// Skips the tagged fields at the end of a structure, if the encoding has them.
     pub(crate) fn skip_tags(&mut self) -> Result<(), WireError> {
         match self.encoding {
             Encoding::Fixed => Ok(()),
@@ -181,18 +181,18 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// Checks that all was read.
+    /// Checks that no bytes remain.
     pub(crate) fn finish(&self) -> Result<(), WireError> {
         Ok(self.reader.finish()?)
     }
 
-    /// What is left, shared with the whole.
+    /// Returns the unread bytes without copying them.
     pub(crate) fn rest(&self) -> Bytes {
         self.whole.slice_ref(self.reader.rest())
     }
 }
 
-/// Whether `count` elements of at least `element_bytes_min` bytes can be in `available` bytes.
+/// Checks that `count` elements of at least `element_bytes_min` bytes fit in `available` bytes.
 pub(crate) fn fits(count: usize, element_bytes_min: usize, available: usize) -> Result<(), WireError> {
     let needed = count.saturating_mul(element_bytes_min);
     if needed > available {
@@ -201,7 +201,7 @@ pub(crate) fn fits(count: usize, element_bytes_min: usize, available: usize) -> 
     Ok(())
 }
 
-/// An unsigned varint: seven bits a byte, the least significant first, 32 bits at most.
+/// Reads an unsigned varint of at most 32 bits: seven bits per byte, least significant first.
 pub(crate) fn varint(reader: &mut Reader<'_>) -> Result<u32, WireError> {
     let mut value: u32 = 0;
     for shift in [0, 7, 14, 21, 28] {
@@ -219,7 +219,7 @@ pub(crate) fn varint(reader: &mut Reader<'_>) -> Result<u32, WireError> {
     Err(WireError::Varint)
 }
 
-/// The size of a text, or `None` for null.
+/// Reads the size of a string. Returns `None` for null.
 pub(crate) fn text_size(reader: &mut Reader<'_>, encoding: Encoding) -> Result<Option<usize>, WireError> {
     let size = match encoding {
         Encoding::Fixed => signed_size(i16::from_be_bytes(reader.array()?).into())?,
@@ -233,7 +233,7 @@ pub(crate) fn text_size(reader: &mut Reader<'_>, encoding: Encoding) -> Result<O
     }
 }
 
-/// The size of bytes or of an array, or `None` for null.
+/// Reads the size of a byte field or an array. Returns `None` for null.
 pub(crate) fn long_size(reader: &mut Reader<'_>, encoding: Encoding) -> Result<Option<usize>, WireError> {
     match encoding {
         Encoding::Fixed => signed_size(i32::from_be_bytes(reader.array()?).into()),
@@ -241,7 +241,7 @@ pub(crate) fn long_size(reader: &mut Reader<'_>, encoding: Encoding) -> Result<O
     }
 }
 
-/// Reads over the tagged fields of one structure; returns how many there were.
+/// Skips the tagged fields of one structure, and returns their number.
 pub(crate) fn skip_tags(reader: &mut Reader<'_>) -> Result<usize, WireError> {
     let count = varint(reader)? as usize;
     if count > REQUEST_TAGS_MAX {
@@ -267,8 +267,8 @@ fn compact_size(reader: &mut Reader<'_>) -> Result<Option<usize>, WireError> {
     Ok(varint(reader)?.checked_sub(1).map(|size| size as usize))
 }
 
-/// The bytes before a frame that say how long it is.
+/// The length of a frame's size prefix.
 pub(crate) const SIZE_BYTES: usize = size_of::<i32>();
 
-/// A tag, and a size of 0.
+/// The smallest tagged field: a tag and a size of 0.
 pub(crate) const TAG_BYTES_MIN: usize = 2;

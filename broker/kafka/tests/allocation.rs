@@ -1,5 +1,5 @@
-//! What a client sends costs memory by what it sent, whatever it says. Alone in its process: the allocator counts
-//! for all threads.
+//! Checks that decoding allocates in proportion to the bytes received, whatever sizes they announce. This test has its
+//! own process, because the allocator counts all threads.
 
 mod support;
 
@@ -15,10 +15,10 @@ use support::{EVERYTHING, Random, frame, messages, mutate, sample};
 #[global_allocator]
 static MEMORY: PeakAlloc = PeakAlloc;
 
-/// An error's text, the decoded structure on the heap, rounding.
+/// The allowance for an error message, the decoded structure on the heap, and rounding.
 const SLACK_BYTES: usize = 1 << 10;
 
-/// Opens and decodes a frame; what it took at most, in bytes.
+/// Parses and decodes a frame. Returns the peak allocation in bytes, and whether decoding succeeded.
 fn peak(frame: &Bytes) -> (usize, bool) {
     MEMORY.reset_peak_usage();
     let before = MEMORY.current_usage();
@@ -49,16 +49,17 @@ fn every_version() -> impl Iterator<Item = (Api, i16)> {
     Api::all().flat_map(|api| (api.first_version()..=api.last_version()).map(move |version| (api, version)))
 }
 
-/// One test, so that nothing else allocates meanwhile.
+/// Runs all checks in one test, so that no other thread allocates concurrently.
 #[test]
-fn memory_follows_the_bytes_that_were_sent() {
+fn decoding_allocates_in_proportion_to_the_request_size() {
     let mut passed = 0;
     for seed in 0..150 {
         let mut rng = Random(seed);
         for (api, version) in every_version() {
             let whole = body(api, version, &mut rng);
             for body in [mutate(&whole, &mut rng), mutate(&whole, &mut rng), whole] {
-                // Counts as the screen does, and at most as much as it promises.
+                // The allocation must stay within the precheck's estimate, and the estimate within the documented
+                // limit.
                 let bound = match cost(api, version, &body) {
                     Ok(cost) if shape(api).is_some() => cost.decoded_bytes,
                     Ok(_) => DECODED_FACTOR_MAX * body.len(),
@@ -75,13 +76,13 @@ fn memory_follows_the_bytes_that_were_sent() {
             }
         }
     }
-    assert!(passed > 10_000, "only {passed} were decoded: nothing was tried");
+    assert!(passed > 10_000, "only {passed} bodies were decoded");
     announcements_cost_nothing();
     noise_costs_nothing();
     the_densest_requests_stay_within_the_factor();
 }
 
-/// The largest counts in every place where one may stand.
+/// Inserts huge counts at every position of a body, and checks that the allocation stays within the limit.
 fn announcements_cost_nothing() {
     let mut rng = Random(1);
     for (api, version) in every_version() {
@@ -98,7 +99,7 @@ fn announcements_cost_nothing() {
     }
 }
 
-/// Frames that are no requests at all.
+/// Checks the allocation for frames of random bytes.
 fn noise_costs_nothing() {
     for seed in 0..20_000 {
         let mut rng = Random(seed);
@@ -108,10 +109,10 @@ fn noise_costs_nothing() {
     }
 }
 
-/// Requests of the smallest elements that there are, as many as may be.
+/// Checks requests that consist of very many elements of the smallest encoded size.
 fn the_densest_requests_stay_within_the_factor() {
     let elements: u32 = 130_000;
-    // A varint of three bytes, one more than the count.
+    // A three-byte varint of the count plus one.
     let count = elements + 1;
     let [one, two, three, _] = [count & 0x7f | 0x80, count >> 7 & 0x7f | 0x80, count >> 14, 0];
     let count = [one, two, three].map(|byte| u8::try_from(byte).expect("a byte"));

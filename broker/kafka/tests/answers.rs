@@ -1,4 +1,4 @@
-//! Answers of the `kafka-protocol` crate's own types: the frame around them, in every version.
+//! Tests the framing of responses that the `kafka-protocol` crate encodes, in every version.
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages as m;
@@ -6,7 +6,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 use raftline_kafka::api::Api;
 use raftline_kafka::messages::{EncodeError, Response, encode};
 
-/// What a client that asked in that version makes of a frame for its request number 7.
+/// Decodes the response to correlation id 7, as a client of `version` would.
 fn read<A: Response + Decodable>(mut frame: Bytes, version: i16) -> A {
     let size = usize::try_from(frame.get_i32()).expect("a size");
     assert_eq!(size, frame.len());
@@ -19,7 +19,7 @@ fn read<A: Response + Decodable>(mut frame: Bytes, version: i16) -> A {
     answer
 }
 
-/// Writes an answer in every version, and reads it. Some have no default in some versions.
+/// Round-trips the default response in every version that can encode it, and returns the number of those versions.
 fn check<A: Response + Decodable + Default + PartialEq + core::fmt::Debug>() -> usize {
     let mut written = 0;
     for version in A::API.first_version()..=A::API.last_version() {
@@ -35,7 +35,7 @@ fn check<A: Response + Decodable + Default + PartialEq + core::fmt::Debug>() -> 
 }
 
 #[test]
-fn clients_of_every_version_read_the_answers() {
+fn every_response_round_trips_in_every_version() {
     let mut written = 0;
     macro_rules! check {
         ($($answer:ident)+) => {
@@ -73,18 +73,18 @@ fn clients_of_every_version_read_the_answers() {
 }
 
 #[test]
-fn an_answer_that_its_version_has_no_place_for_is_a_typed_error() {
+fn unencodable_response_returns_a_typed_error() {
     let answer = m::HeartbeatResponse::default().with_throttle_time_ms(5);
     assert!(encode(0, 7, &answer).is_ok(), "a throttle time may be left out");
     let too_long = "x".repeat(usize::from(u16::MAX));
     let answer = m::FindCoordinatorResponse::default().with_host(StrBytes::from_string(too_long));
-    let refused = encode(0, 7, &answer).expect_err("a host of 64 KiB has no place before version 3");
+    let refused = encode(0, 7, &answer).expect_err("a 64 KiB host does not fit before version 3");
     assert!(matches!(refused, EncodeError { api: Api::FindCoordinator, version: 0, .. }), "{refused}");
 }
 
-/// Nothing but the frame is ours: the crate writes the body.
+/// This crate writes only the size and the header.
 #[test]
-fn the_body_is_as_the_crate_writes_it() {
+fn response_body_is_encoded_by_kafka_protocol() {
     let answer = m::HeartbeatResponse::default().with_error_code(27);
     for (version, header_bytes) in [(3, 4), (4, 5)] {
         let frame = encode(version, 7, &answer).expect("an answer");

@@ -1,4 +1,4 @@
-//! Fetch by hand and by the `kafka-protocol` crate, in both directions and all versions.
+//! Compares the hand-written Fetch codec with the `kafka-protocol` crate, in both directions and all versions.
 
 mod support;
 
@@ -67,7 +67,7 @@ fn optional<T>(rng: &mut Random, some: impl FnOnce(&mut Random) -> T) -> Option<
     (!rng.one_in(3)).then(|| some(rng))
 }
 
-/// An answer with all that the version can tell.
+/// Generates a random response that uses every field of `version`.
 fn answer(rng: &mut Random, version: i16) -> FetchAnswer {
     let topics = rng.many(|rng| FetchTopicAnswer {
         name: if version < 13 { rng.str_bytes() } else { StrBytes::new() },
@@ -118,7 +118,7 @@ fn wire(offset: Option<Offset>) -> i64 {
     offset.map_or(-1, |offset| i64::try_from(offset.get()).expect("63 bits"))
 }
 
-/// The same answer as the crate has it.
+/// Converts a response to the type of the `kafka-protocol` crate.
 fn as_theirs(answer: &FetchAnswer) -> m::FetchResponse {
     let topics = answer.topics.iter().map(|topic| {
         theirs::FetchableTopicResponse::default()
@@ -172,7 +172,7 @@ fn partition_as_theirs(partition: &FetchPartitionAnswer) -> theirs::PartitionDat
     data
 }
 
-/// An answer's body, behind its size, the correlation id 7 and the tagged fields of its header.
+/// Checks the size, correlation id 7 and the header's tagged fields, and returns the response body.
 fn body(pieces: &[Bytes], version: i16) -> Bytes {
     assert!(pieces.iter().all(|piece| !piece.is_empty()), "sockets are not given empty pieces");
     let mut frame = Bytes::from(pieces.concat());
@@ -186,7 +186,7 @@ fn body(pieces: &[Bytes], version: i16) -> Bytes {
 
 proptest! {
     #[test]
-    fn requests_are_read_as_the_crate_writes_them(seed in any::<u64>()) {
+    fn fetch_requests_encoded_by_kafka_protocol_are_decoded(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for version in VERSIONS {
             let request = messages::fetch(&mut rng, version);
@@ -202,10 +202,10 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_of_damaged_requests_is_what_the_crate_reads(seed in any::<u64>()) {
+    fn corrupt_fetch_requests_decode_as_in_kafka_protocol(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for version in VERSIONS {
-            // Replicas' tagged fields are read over here, and the crate looks into them.
+            // We skip the tagged fields meant for replicas, while the crate parses them.
             let mut request = messages::fetch(&mut rng, version);
             request.cluster_id = None;
             request.replica_state = Default::default();
@@ -219,7 +219,7 @@ proptest! {
     }
 
     #[test]
-    fn answers_are_byte_for_byte_those_of_the_crate(seed in any::<u64>()) {
+    fn fetch_responses_match_kafka_protocol_byte_for_byte(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for version in VERSIONS {
             let answer = answer(&mut rng, version);
@@ -230,9 +230,9 @@ proptest! {
         }
     }
 
-    /// A dispatcher need not know what a version cannot tell.
+    /// The caller may set every field, regardless of the version.
     #[test]
-    fn what_a_version_cannot_tell_is_left_out(seed in any::<u64>()) {
+    fn fetch_response_omits_fields_of_newer_versions(seed in any::<u64>()) {
         let mut rng = Random(seed);
         let mut answer = answer(&mut rng, 18);
         for version in VERSIONS {
@@ -248,9 +248,9 @@ proptest! {
 }
 
 #[test]
-fn more_topics_than_the_bound_are_refused() {
+fn fetch_with_too_many_topics_is_rejected() {
     let request = |topics: usize| {
-        // Replica -1, three bounds and the isolation level, then topics without a name and without partitions.
+        // Replica id -1, three limits and the isolation level, then topics with no name and no partitions.
         let before = [&[0xff; 4][..], &[0; 13], &i32::try_from(topics).expect("few").to_be_bytes()];
         FetchRequest::decode(4, &[before.concat(), vec![0; 6 * topics]].concat().into())
     };
@@ -260,7 +260,7 @@ fn more_topics_than_the_bound_are_refused() {
 }
 
 #[test]
-fn records_are_sent_from_where_they_lie() {
+fn fetched_records_are_not_copied() {
     let records = [Bytes::from_static(b"first"), Bytes::from_static(b"second")];
     let mut partition = FetchPartitionAnswer::of_error(0, ErrorCode::None);
     partition.records = records.to_vec();
@@ -274,7 +274,7 @@ fn records_are_sent_from_where_they_lie() {
         node_endpoints: Vec::new(),
     };
     let pieces = answer.encode(12, 7);
-    assert_eq!(pieces.len(), 4, "what is before, two slices, what is behind");
+    assert_eq!(pieces.len(), 4, "a prefix, two record buffers and a suffix");
     for (piece, slice) in pieces[1..3].iter().zip(&records) {
         assert_eq!(piece.as_ptr(), slice.as_ptr(), "not copied");
     }

@@ -1,4 +1,4 @@
-//! Produce by hand and by the `kafka-protocol` crate, in both directions and all versions.
+//! Compares the hand-written Produce codec with the `kafka-protocol` crate, in both directions and all versions.
 
 mod support;
 
@@ -27,7 +27,7 @@ fn encode(message: &impl Encodable, version: i16) -> Bytes {
     output.freeze()
 }
 
-/// The number that clients send for it.
+/// Returns the number that clients send on the wire.
 fn acks(acks: Acks) -> i16 {
     match acks {
         Acks::All => -1,
@@ -51,7 +51,7 @@ fn assert_same(ours: &ProduceRequest, theirs: &m::ProduceRequest) {
     }
 }
 
-/// An answer with all that the version can tell.
+/// Generates a random response that uses every field of `version`.
 fn answer(rng: &mut Random, version: i16) -> ProduceAnswer {
     let topics = rng.many(|rng| ProduceTopicAnswer {
         name: if version < 13 { rng.str_bytes() } else { StrBytes::new() },
@@ -91,7 +91,7 @@ fn partition(rng: &mut Random, version: i16) -> ProducePartitionAnswer {
     answer
 }
 
-/// The same answer as the crate has it.
+/// Converts a response to the type of the `kafka-protocol` crate.
 fn as_theirs(answer: &ProduceAnswer) -> m::ProduceResponse {
     let offset =
         |offset: Option<Offset>| offset.map_or(-1, |offset| i64::try_from(offset.get()).expect("63 bits"));
@@ -135,7 +135,7 @@ fn as_theirs(answer: &ProduceAnswer) -> m::ProduceResponse {
         .with_node_endpoints(endpoints.collect())
 }
 
-/// An answer's body, behind its size, the correlation id 7 and the tagged fields of its header.
+/// Checks the size, correlation id 7 and the header's tagged fields, and returns the response body.
 fn body(mut frame: Bytes, version: i16) -> Bytes {
     let size = usize::try_from(frame.get_i32()).expect("a size");
     assert_eq!(size, frame.len());
@@ -147,7 +147,7 @@ fn body(mut frame: Bytes, version: i16) -> Bytes {
 
 proptest! {
     #[test]
-    fn requests_are_read_as_the_crate_writes_them(seed in any::<u64>()) {
+    fn produce_requests_encoded_by_kafka_protocol_are_decoded(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for version in VERSIONS {
             let request = messages::produce(&mut rng, version);
@@ -163,19 +163,19 @@ proptest! {
     }
 
     #[test]
-    fn what_is_read_of_damaged_requests_is_what_the_crate_reads(seed in any::<u64>()) {
+    fn corrupt_produce_requests_decode_as_in_kafka_protocol(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for version in VERSIONS {
             let body = mutate(&encode(&messages::produce(&mut rng, version), version), &mut rng);
             if let Ok(decoded) = ProduceRequest::decode(version, &body) {
-                let theirs = m::ProduceRequest::decode(&mut body.clone(), version).expect("ours is no laxer");
+                let theirs = m::ProduceRequest::decode(&mut body.clone(), version).expect("our decoder is at least as strict");
                 assert_same(&decoded, &theirs);
             }
         }
     }
 
     #[test]
-    fn answers_are_byte_for_byte_those_of_the_crate(seed in any::<u64>()) {
+    fn produce_responses_match_kafka_protocol_byte_for_byte(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for version in VERSIONS {
             let answer = answer(&mut rng, version);
@@ -186,9 +186,9 @@ proptest! {
         }
     }
 
-    /// A dispatcher need not know what a version cannot tell.
+    /// The caller may set every field, regardless of the version.
     #[test]
-    fn what_a_version_cannot_tell_is_left_out(seed in any::<u64>()) {
+    fn produce_response_omits_fields_of_newer_versions(seed in any::<u64>()) {
         let mut rng = Random(seed);
         let answer = answer(&mut rng, 12);
         for version in 3..=12 {
@@ -201,7 +201,7 @@ proptest! {
 }
 
 #[test]
-fn more_topics_and_partitions_than_the_bound_are_refused() {
+fn produce_with_too_many_topics_and_partitions_is_rejected() {
     let request = |topics: usize| {
         let before =
             [&[0xff, 0xff, 0, 1, 0, 0, 0, 0][..], &i32::try_from(topics).expect("few").to_be_bytes()];
@@ -215,7 +215,7 @@ fn more_topics_and_partitions_than_the_bound_are_refused() {
 }
 
 #[test]
-fn records_are_shared_with_the_frame() {
+fn produced_records_are_not_copied() {
     let mut rng = Random(3);
     let mut request = messages::produce(&mut rng, 9);
     request.topic_data = vec![m::produce_request::TopicProduceData::default().with_partition_data(vec![

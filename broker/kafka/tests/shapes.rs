@@ -1,4 +1,4 @@
-//! The shapes are those of the decoders that they stand guard for, in every version.
+//! Checks that the precheck's shapes match the decoders of the `kafka-protocol` crate, in every version.
 
 mod support;
 
@@ -21,7 +21,7 @@ fn decode(api: Api, version: i16, body: &[u8]) -> Result<Body, DecodeError> {
     Body::decode(&open(api, version, body))
 }
 
-/// What the crate's own encoder makes of it.
+/// Encodes a decoded body again with the `kafka-protocol` crate.
 fn encode(body: &Body, version: i16) -> Bytes {
     let mut output = BytesMut::new();
     macro_rules! encode {
@@ -52,9 +52,9 @@ fn encode(body: &Body, version: i16) -> Bytes {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 96, ..ProptestConfig::default() })]
 
-    /// A field more or less, or of another kind, would shift what follows it.
+    /// A missing, extra or mistyped field would shift all later bytes.
     #[test]
-    fn what_a_shape_writes_the_decoder_reads_to_the_same_bytes(seed in any::<u64>()) {
+    fn body_generated_from_a_shape_round_trips(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for (api, version, shape) in shaped() {
             let body = sample(shape, api, version, &mut rng);
@@ -65,7 +65,7 @@ proptest! {
     }
 
     #[test]
-    fn every_truncation_is_refused_and_what_follows_is_not_looked_at(seed in any::<u64>()) {
+    fn truncated_bodies_are_rejected_and_trailing_bytes_ignored(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for (api, version, shape) in shaped() {
             let body = sample(shape, api, version, &mut rng);
@@ -73,15 +73,15 @@ proptest! {
                 prop_assert!(cost(api, version, &body.slice(..bytes)).is_err(), "{} {}: {}", api, version, bytes);
             }
             let longer = [&body[..], &[0]].concat();
-            // As bytes: a quota may be NaN, which does not equal itself.
+            // Compares bytes, because a quota may be NaN, which does not equal itself.
             let again = decode(api, version, &longer).map(|decoded| encode(&decoded, version));
             prop_assert_eq!(again, Ok(body), "{} {}", api, version);
         }
     }
 
-    /// A shape that refuses a null which the decoder takes would shut out clients.
+    /// A shape that is stricter about null than the decoder would reject valid clients.
     #[test]
-    fn a_null_that_is_refused_is_refused_by_the_decoder_too(seed in any::<u64>()) {
+    fn null_rejected_by_the_precheck_is_also_rejected_by_the_decoder(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for (api, version, shape) in shaped() {
             let at = rng.below(8);
@@ -97,14 +97,14 @@ proptest! {
         }
     }
 
-    /// The other half of the guard: what passes is decoded.
+    /// The precheck must not be more lenient than the decoder either.
     #[test]
-    fn what_passes_the_screen_is_decoded(seed in any::<u64>()) {
+    fn body_that_passes_the_precheck_always_decodes(seed in any::<u64>()) {
         let mut rng = Random(seed);
         for (api, version, shape) in shaped() {
             let body = mutate(&sample(shape, api, version, &mut rng), &mut rng);
             match decode(api, version, &body) {
-                // Encoded again it may be shorter: truth as 1, the shortest varints, one field a tag.
+                // Re-encoding can shrink the body: it uses the shortest varints and one field per tag.
                 Ok(decoded) => prop_assert!(encode(&decoded, version).len() <= body.len()),
                 Err(DecodeError::Screen(_)) => {}
                 Err(error) => prop_assert!(false, "{} {}: {}", api, version, error),
@@ -113,8 +113,7 @@ proptest! {
     }
 }
 
-/// Whether the crate's decoder, without the screen, refuses the body or leaves a rest. Only for bodies whose counts
-/// are right.
+/// Returns whether the crate's decoder rejects the body without the precheck. The body's counts must be valid.
 fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
     use kafka_protocol::messages as m;
     use kafka_protocol::protocol::Decodable;
@@ -155,9 +154,9 @@ fn undecodable(api: Api, version: i16, body: &Bytes) -> bool {
 }
 
 #[test]
-fn twelve_bytes_that_ask_for_gigabytes_are_refused_with_both_numbers() {
+fn huge_count_in_a_tiny_body_is_rejected_with_both_sizes() {
     let body = [&[0x7f, 0xff, 0xff, 0xff][..], &[0; 8]].concat();
-    let refused = decode(Api::Metadata, 0, &body).expect_err("nobody has so many topics");
+    let refused = decode(Api::Metadata, 0, &body).expect_err("the topic count exceeds the body");
     let reason = WireError::Truncated { needed: u64::from(u32::MAX >> 1) * 2, available: 8 };
     assert_eq!(
         refused,
@@ -165,32 +164,32 @@ fn twelve_bytes_that_ask_for_gigabytes_are_refused_with_both_numbers() {
     );
     assert_eq!(
         refused.to_string(),
-        "malformed request: Metadata, topics: cut short: 4294967294 bytes needed, 8 there, at byte 4"
+        "malformed request: Metadata, topics: truncated: 4294967294 bytes needed, 8 available, at byte 4"
     );
 }
 
-/// What the screen says of a body that is over a bound.
+/// Returns the precheck's error message for a body that exceeds a limit.
 fn refusal(api: Api, version: i16, body: Vec<u8>) -> String {
     cost(api, version, &body.into()).expect_err("over a bound").to_string()
 }
 
 #[test]
-fn each_bound_refuses_with_both_numbers() {
+fn limit_errors_report_the_value_and_the_limit() {
     // A million topics without a name, two bytes each.
     let count: i32 = 1 << 20;
     let refused = refusal(Api::Metadata, 0, [&count.to_be_bytes()[..], &vec![0; 2 << 20]].concat());
-    assert!(refused.contains("1048576 is over the bound of 262144"), "{refused}");
-    // Fewer members than that, three bytes each, that decode to more than 100 bytes each.
+    assert!(refused.contains("1048576 exceeds the limit of 262144"), "{refused}");
+    // Fewer elements than the limit, but each three-byte member decodes to more than 100 bytes.
     let refused =
         refusal(Api::LeaveGroup, 4, [&[1, 0x81, 0x80, 0x0f][..], &[1, 0, 0].repeat(0x3c000)].concat());
-    assert!(refused.contains(&format!("is over the bound of {DECODED_BYTES_MAX}")), "{refused}");
+    assert!(refused.contains(&format!("exceeds the limit of {DECODED_BYTES_MAX}")), "{refused}");
     let refused = refusal(Api::Metadata, 0, vec![0; BODY_BYTES_MAX + 1]);
-    assert!(refused.contains("16777217 is over the bound of 16777216"), "{refused}");
+    assert!(refused.contains("16777217 exceeds the limit of 16777216"), "{refused}");
 }
 
-/// A text that is read in a flexible version can be repeated in any answer.
+/// A string from a flexible request must also fit in a response with 16-bit sizes.
 #[test]
-fn texts_are_no_longer_than_their_fixed_size_can_state() {
+fn strings_are_limited_to_32767_bytes_in_flexible_versions() {
     let group = |bytes: usize| {
         let size = bytes + 1;
         let size = [size & 0x7f | 0x80, size >> 7 & 0x7f | 0x80, size >> 14];
@@ -199,12 +198,12 @@ fn texts_are_no_longer_than_their_fixed_size_can_state() {
     };
     assert!(cost(Api::ConsumerGroupDescribe, 0, &group(32_767).into()).is_ok());
     let refused = refusal(Api::ConsumerGroupDescribe, 0, group(32_768));
-    assert!(refused.contains("32768 is over the bound of 32767"), "{refused}");
+    assert!(refused.contains("32768 exceeds the limit of 32767"), "{refused}");
 }
 
 #[test]
-fn tagged_fields_are_bounded_in_one_structure_and_in_all() {
-    // One truth value, then tagged fields without a value.
+fn tagged_fields_are_limited_per_structure_and_per_request() {
+    // One boolean, then empty tagged fields.
     let tagged = |count: usize| {
         let mut body = vec![0, u8::try_from(count & 0x7f).expect("seven bits") | 0x80];
         body.push(u8::try_from(count >> 7).expect("few"));
@@ -214,19 +213,19 @@ fn tagged_fields_are_bounded_in_one_structure_and_in_all() {
     let body = tagged(REQUEST_TAGS_MAX).into();
     assert_eq!(cost(Api::DescribeCluster, 0, &body).expect("just fits").tags, REQUEST_TAGS_MAX);
     let refused = refusal(Api::DescribeCluster, 0, tagged(REQUEST_TAGS_MAX + 1));
-    assert!(refused.contains("257 is over the bound of 256"), "{refused}");
-    // Two members with 200 each.
+    assert!(refused.contains("257 exceeds the limit of 256"), "{refused}");
+    // Two members with 200 tagged fields each.
     let member = [&[1, 0, 0xc8, 1][..], &[5, 0].repeat(200)].concat();
     let refused = refusal(Api::LeaveGroup, 4, [&[1, 3][..], &member, &member, &[0]].concat());
-    assert!(refused.contains("400 is over the bound of 256"), "{refused}");
+    assert!(refused.contains("400 exceeds the limit of 256"), "{refused}");
 }
 
 #[test]
-fn a_varint_that_does_not_fit_32_bits_is_no_size() {
-    // The crate's decoder would drop the bits at the top, and read a size of 0.
+fn varint_over_32_bits_is_rejected() {
+    // The crate's decoder would drop the high bits and read a size of 0.
     let refused = refusal(Api::ConsumerGroupDescribe, 0, vec![0x81, 0x80, 0x80, 0x80, 0x10, 0, 0]);
-    assert!(refused.contains("does not fit 32 bits"), "{refused}");
+    assert!(refused.contains("does not fit in 32 bits"), "{refused}");
     let longer = refusal(Api::ConsumerGroupDescribe, 0, vec![0x81, 0x80, 0x80, 0x80, 0x80, 0, 0, 0]);
-    assert!(longer.contains("does not fit 32 bits"), "{longer}");
+    assert!(longer.contains("does not fit in 32 bits"), "{longer}");
     assert!(cost(Api::ConsumerGroupDescribe, 0, &Bytes::from_static(&[0x81, 0x80, 0, 0, 0])).is_ok());
 }

@@ -1,5 +1,5 @@
-//! Produce and Fetch, which are decoded by hand: as the kafka-protocol crate reads them, or not at all. Both are
-//! answered in the version asked for.
+//! Fuzzes the hand-written Produce and Fetch decoders. A Produce request that decodes must match the result of the
+//! `kafka-protocol` crate. Both responses must encode in the requested version.
 #![no_main]
 
 use bytes::Bytes;
@@ -23,8 +23,8 @@ fn in_range(api: Api, version: u8) -> i16 {
 
 fn produce(version: i16, body: &Bytes) {
     let Ok(request) = ProduceRequest::decode(version, body) else { return };
-    // Counts were checked by now, so that their decoder is safe to ask.
-    let theirs = theirs::ProduceRequest::decode(&mut body.clone(), version).expect("ours is no laxer");
+    // Our decoder has validated the counts, so the crate's decoder cannot over-allocate.
+    let theirs = theirs::ProduceRequest::decode(&mut body.clone(), version).expect("our decoder is at least as strict");
     assert_eq!(request.timeout_ms, theirs.timeout_ms);
     assert_eq!(request.topics.len(), theirs.topic_data.len());
     for (topic, theirs) in request.topics.iter().zip(&theirs.topic_data) {

@@ -1,5 +1,5 @@
-//! What a connection receives, cut into frames and each frame read as a request: header, screen, decoder. The same
-//! bytes are also taken for the body of every API in turn, as few inputs would find all keys by themselves.
+//! Fuzzes the request path: frame splitting, header parsing, the precheck and the decoders. The input is also decoded
+//! directly as the body of one API, because random headers would rarely reach every API key.
 #![no_main]
 
 use bytes::{Bytes, BytesMut};
@@ -41,7 +41,7 @@ fn connection(bytes: &[u8]) {
     }
 }
 
-/// What passes the screen is decoded, and what does not is not.
+/// Checks that a body decodes if and only if it passes the precheck.
 fn decode(api: Api, version: i16, body: Bytes) {
     let cost = messages::cost(api, version, &body);
     let header = Header { api, version, correlation_id: 0, client_id: None };

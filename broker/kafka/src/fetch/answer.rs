@@ -1,4 +1,4 @@
-//! The answer to a Fetch request, as pieces: what is encoded here, and between it the records as they were given.
+//! The Fetch response. It is encoded as a list of buffers, so that record batches are sent without being copied.
 
 use super::{DIVERGENCE_FROM, LOG_START_FROM, NODE_ENDPOINTS_FROM, RACK_FROM, SESSIONS_FROM, TOPIC_IDS_FROM};
 use crate::api::Api;
@@ -10,63 +10,62 @@ use kafka_protocol::protocol::StrBytes;
 use raftline_proto::ids::Offset;
 use uuid::Uuid;
 
-/// The answer to a Fetch request.
+/// The response to a Fetch request, before encoding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchAnswer {
-    /// How long the client should wait before the next request, in milliseconds; 0 is always fine.
+    /// The time that the client should wait before its next request, in milliseconds. 0 is always valid.
     pub throttle_ms: i32,
-    /// How the request as a whole went: 0, or what is wrong with its session. Told from version 7 on.
+    /// The top-level error, which reports problems with the session. Sent from version 7.
     pub error: ErrorCode,
-    /// The session that the next request may go on with; 0 for none, which is always fine. Told from version 7 on.
+    /// The session that the next request may continue, or 0 for none, which is always valid. Sent from version 7.
     pub session_id: i32,
-    /// In the order of the request.
+    /// The topics, in request order.
     pub topics: Vec<FetchTopicAnswer>,
-    /// Where the leaders named below are to be found. Told from version 16 on.
+    /// The addresses of the leaders named in `current_leader` fields. Sent from version 16.
     pub node_endpoints: Vec<NodeEndpoint>,
 }
 
-/// The answer about one topic.
+/// One topic's part of a Fetch response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FetchTopicAnswer {
-    /// As in the request: told before version 13.
+    /// The name from the request. Sent before version 13.
     pub name: StrBytes,
-    /// As in the request: told from version 13 on.
+    /// The id from the request. Sent from version 13.
     pub id: Uuid,
-    /// In the order of the request.
+    /// The partitions, in request order.
     pub partitions: Vec<FetchPartitionAnswer>,
 }
 
-/// The answer about one partition.
+/// One partition's part of a Fetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchPartitionAnswer {
-    /// As in the request.
+    /// The partition number from the request.
     pub index: i32,
-    /// How it went. Invariant: [`ErrorCode::fetch_allowed`].
+    /// The result. Invariant: it satisfies [`ErrorCode::fetch_allowed`].
     pub error: ErrorCode,
     /// The offset after the last committed record, if known.
     pub high_watermark: Option<Offset>,
-    /// The offset below which no transaction is open, if known; the high watermark where there are none.
+    /// The offset below which no transaction is open, if known. Without open transactions, it is the high watermark.
     pub last_stable_offset: Option<Offset>,
-    /// The partition's first offset, if known. Told from version 5 on.
+    /// The partition's first offset, if known. Sent from version 5.
     pub log_start_offset: Option<Offset>,
-    /// The aborted transactions that overlap the records, for a consumer that reads committed records only; `None`
-    /// for one that reads all.
+    /// The aborted transactions that overlap the records. `None` unless the consumer uses `read_committed`.
     pub aborted_transactions: Option<Vec<AbortedTransaction>>,
-    /// The replica to fetch from instead, if there is a better one. Told from version 11 on.
+    /// A better replica to fetch from, if there is one. Sent from version 11.
     pub preferred_read_replica: Option<i32>,
-    /// Whole record batches, in the slices that they were read in; may be empty, and is never null.
+    /// Whole record batches, in the buffers that they were read into. May be empty, but is never encoded as null.
     pub records: Vec<Bytes>,
-    /// Where the client's log and ours part, if they do. Told from version 12 on.
+    /// The point at which the client's log diverges from the broker's, if it does. Sent from version 12.
     pub diverging_epoch: Option<EpochEnd>,
-    /// Who leads the partition, when we do not. Told from version 12 on.
+    /// The partition's leader, if it is another broker. Sent from version 12.
     pub current_leader: Option<Leader>,
 }
 
-/// A transaction whose records are to be skipped.
+/// A transaction whose records the consumer must skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AbortedTransaction {
     pub producer_id: i64,
-    /// From which record on.
+    /// The offset of the transaction's first record.
     pub first_offset: Offset,
 }
 
@@ -74,12 +73,12 @@ pub struct AbortedTransaction {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
     pub epoch: i32,
-    /// The offset after its last record.
+    /// The offset after the epoch's last record.
     pub end_offset: Offset,
 }
 
 impl FetchPartitionAnswer {
-    /// Nothing but how it went.
+    /// Creates a result that has only an error code.
     #[must_use]
     pub const fn of_error(index: i32, error: ErrorCode) -> Self {
         Self {
@@ -98,12 +97,12 @@ impl FetchPartitionAnswer {
 }
 
 impl FetchAnswer {
-    /// The whole answer, to be sent piece after piece. Pieces that hold records are those of the answer; none is
-    /// empty.
+    /// Encodes the response frame as non-empty buffers to be sent in order. Record buffers are included without
+    /// copying.
     ///
     /// # Panics
-    /// If the records exceed 2 GiB, which a frame's size cannot state: a client may ask for so much, and the
-    /// dispatcher is to answer less.
+    /// If the records exceed 2 GiB, the largest possible frame. A client may request that much, so the caller must
+    /// limit the response.
     #[must_use]
     pub fn encode(self, version: i16, correlation_id: i32) -> Vec<Bytes> {
         let mut encoder = Encoder {
@@ -122,7 +121,7 @@ impl FetchAnswer {
 struct Encoder {
     output: FrameWriter,
     version: i16,
-    /// The records, and before which byte of the output they go.
+    /// Each partition's records, with the position in `output` at which they are inserted.
     records: Vec<(usize, Vec<Bytes>)>,
     records_bytes: usize,
 }
@@ -152,7 +151,7 @@ impl Encoder {
     }
 
     fn partition(&mut self, partition: FetchPartitionAnswer) {
-        debug_assert!(partition.error.fetch_allowed(), "{} ends a Java consumer", partition.error);
+        debug_assert!(partition.error.fetch_allowed(), "{} would crash a Java consumer", partition.error);
         let output = &mut self.output;
         output.i32(partition.index);
         output.i16(partition.error.code());
@@ -198,7 +197,7 @@ impl Encoder {
 }
 
 impl EpochEnd {
-    /// As the value of a tagged field.
+    /// Encodes the epoch end as the value of a tagged field.
     fn encode(self) -> FrameWriter {
         FrameWriter::tag(|output| {
             output.i32(self.epoch);
@@ -211,5 +210,5 @@ impl EpochEnd {
 const NODE_ENDPOINTS_TAG: u32 = 0;
 const DIVERGING_EPOCH_TAG: u32 = 0;
 const CURRENT_LEADER_TAG: u32 = 1;
-/// A few partitions.
+/// The initial buffer size, enough for a few partitions.
 const BYTES_HINT: usize = 512;

@@ -1,34 +1,34 @@
-//! What requests look like: which fields, in which versions, written how.
+//! Types that describe a request's wire layout: its fields, their versions and their encodings.
 
 use crate::limits::{DECODED_FACTOR_MAX, NESTING_MAX};
 use crate::wire::Encoding;
 use kafka_protocol::protocol::StrBytes;
 
-/// What a structure consists of, in all its versions.
+/// The wire layout of one structure, in all its versions.
 #[derive(Debug)]
 pub struct Shape {
     name: &'static str,
-    /// In the order in which they are written.
+    /// The fields, in wire order.
     fields: &'static [Field],
-    /// What the decoded structure takes, without what it points to.
+    /// The size of the decoded structure, excluding heap allocations.
     decoded_bytes: usize,
 }
 
-/// One field of a structure.
+/// One member of a structure, with its type and version range.
 #[derive(Clone, Copy, Debug)]
 pub struct Field {
     name: &'static str,
-    /// The first and the last version that have it.
+    /// The first and the last version that contain the field.
     first: i16,
     last: i16,
     kind: Kind,
     null: Null,
 }
 
-/// How a field is written.
+/// The wire type of a field.
 #[derive(Clone, Copy, Debug)]
 pub enum Kind {
-    /// So many bytes.
+    /// A value of this many bytes.
     Fixed(usize),
     /// A 16-bit or varint size, then UTF-8.
     Text,
@@ -36,35 +36,32 @@ pub enum Kind {
     Bytes,
     /// A 32-bit or varint count, then elements.
     Array(Element),
-    /// A byte, and a structure if that is 1.
+    /// A marker byte, followed by a structure if the marker is 1.
     Optional(&'static Shape),
 }
 
-/// What an array consists of.
+/// The wire type of an array's items.
 #[derive(Clone, Copy, Debug)]
 pub enum Element {
-    /// Integers of so many bytes, decoded as on the wire.
+    /// An integer of this many bytes, both on the wire and in memory.
     Fixed(usize),
-    /// Texts, none of them null.
+    /// A string, which must not be null.
     Text,
-    /// Structures.
     Structure(&'static Shape),
 }
 
 /// Whether a field may be null.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Null {
-    /// It may.
     Allowed,
-    /// It may not.
     Refused,
 }
 
 impl Shape {
-    /// A structure that decodes to a `T`.
+    /// Describes a structure that decodes to a `T`.
     ///
     /// # Panics
-    /// At compile time, if it nests too deeply or an element multiplies what is sent by more than the bound.
+    /// At compile time, if the nesting exceeds `NESTING_MAX` or an array element can exceed `DECODED_FACTOR_MAX`.
     pub(crate) const fn of<T>(name: &'static str, fields: &'static [Field]) -> Self {
         let shape = Self { name, fields, decoded_bytes: size_of::<T>() };
         assert!(shape.nesting() <= NESTING_MAX);
@@ -76,13 +73,13 @@ impl Shape {
         shape
     }
 
-    /// The structure's name, as Kafka's schemas have it.
+    /// Returns the structure's name in Kafka's message schemas.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// The fields that a version has, in order.
+    /// Returns the fields that exist in `version`, in wire order.
     pub fn fields(&self, version: i16) -> impl Iterator<Item = &Field> + use<'_> {
         self.fields.iter().filter(move |field| field.is_in(version))
     }
@@ -101,7 +98,7 @@ impl Shape {
         deepest + 1
     }
 
-    /// The least that it takes on the wire.
+    /// Returns the smallest encoded size of the structure.
     const fn bytes_min(&self, version: i16, encoding: Encoding) -> usize {
         let mut bytes = match encoding {
             Encoding::Fixed => 0,
@@ -123,7 +120,7 @@ impl Field {
         Self { name, first: 0, last: i16::MAX, kind, null: Null::Refused }
     }
 
-    /// Eight bits, or a truth value.
+    /// Describes an 8-bit integer or a boolean.
     pub(crate) const fn i8(name: &'static str) -> Self {
         Self::new(name, Kind::Fixed(1))
     }
@@ -172,34 +169,34 @@ impl Field {
         Self::new(name, Kind::Optional(shape)).or_null()
     }
 
-    /// The field, which may be null.
+    /// Makes the field nullable.
     pub(crate) const fn or_null(self) -> Self {
         Self { null: Null::Allowed, ..self }
     }
 
-    /// The field, which no version before `first` has.
+    /// Restricts the field to version `first` and later.
     pub(crate) const fn since(self, first: i16) -> Self {
         Self { first, ..self }
     }
 
-    /// The field, which no version after `last` has.
+    /// Restricts the field to version `last` and earlier.
     pub(crate) const fn through(self, last: i16) -> Self {
         Self { last, ..self }
     }
 
-    /// Its name, as Kafka's schemas have it.
+    /// Returns the field's name in Kafka's message schemas.
     #[must_use]
     pub const fn name(&self) -> &'static str {
         self.name
     }
 
-    /// How it is written.
+    /// Returns the field's wire type.
     #[must_use]
     pub const fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Whether it may be null. Never, for what has a fixed size.
+    /// Returns whether the field is nullable. Fixed-size fields never are.
     #[must_use]
     pub const fn null(&self) -> Null {
         self.null
@@ -249,5 +246,5 @@ impl Element {
     }
 }
 
-/// No API of Kafka's has that many.
+/// An upper bound on the version number of any Kafka API.
 const VERSION_MAX: i16 = 32;

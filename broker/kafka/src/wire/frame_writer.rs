@@ -1,4 +1,4 @@
-//! The writer of frames.
+//! Encodes Kafka's primitive types into size-prefixed response frames.
 
 use super::{Encoding, SIZE_BYTES};
 use crate::limits::TEXT_BYTES_MAX;
@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftline_proto::ids::Offset;
 use uuid::Uuid;
 
-/// Writes to the end of a buffer.
+/// A growable buffer that encodes values in the fixed or the flexible encoding.
 #[derive(Debug)]
 pub(crate) struct FrameWriter {
     bytes: BytesMut,
@@ -14,14 +14,14 @@ pub(crate) struct FrameWriter {
 }
 
 impl FrameWriter {
-    /// An empty frame, whose size is filled in when it is finished.
+    /// Starts a frame with a placeholder for its size, which `finish` fills in.
     pub(crate) fn frame(encoding: Encoding, bytes_hint: usize) -> Self {
         let mut bytes = BytesMut::with_capacity(bytes_hint);
         bytes.put_i32(0);
         Self { bytes, encoding }
     }
 
-    /// Goes on in another encoding: the header of an answer may differ from its body.
+    /// Switches the encoding, which may differ between a response's header and its body.
     pub(crate) const fn set_encoding(&mut self, encoding: Encoding) {
         self.encoding = encoding;
     }
@@ -54,8 +54,8 @@ impl FrameWriter {
         self.bytes.put_u8(low_seven_bits(value));
     }
 
-    /// A text; one over the bound, such as an error that quotes too much, is cut before the character that does not
-    /// fit.
+    /// Writes a nullable string. A string over the limit, such as a long error message, is truncated at a character
+    /// boundary.
     pub(crate) fn optional_text(&mut self, text: Option<&str>) {
         let text = text.map(|text| &text[..text.floor_char_boundary(TEXT_BYTES_MAX)]);
         match self.encoding {
@@ -72,68 +72,70 @@ impl FrameWriter {
         self.optional_text(Some(text));
     }
 
-    /// A topic's name, or its id in the versions that have it.
+    /// Writes the topic name, or the topic id from version `ids_from`.
     pub(crate) fn topic(&mut self, version: i16, ids_from: i16, name: &str, id: Uuid) {
         if version >= ids_from { self.uuid(id) } else { self.text(name) }
     }
 
-    /// An offset, or -1 for none.
+    /// Writes an offset, or -1 for `None`.
     pub(crate) fn offset(&mut self, offset: Option<Offset>) {
         self.i64(offset.map_or(-1, |offset| i64::try_from(offset.get()).expect("an offset fits 63 bits")));
     }
 
-    /// How many elements or bytes follow.
+    /// Writes the length of an array or a byte field.
     pub(crate) fn size(&mut self, size: Option<usize>) {
         match self.encoding {
             Encoding::Flexible => self.compact_size(size),
             Encoding::Fixed => {
-                let size = size.map_or(-1, |size| i32::try_from(size).expect("an answer fits 31 bits"));
+                let size =
+                    size.map_or(-1, |size| i32::try_from(size).expect("a response's size fits in 31 bits"));
                 self.bytes.put_i32(size);
             }
         }
     }
 
-    /// No tagged fields, where the encoding has them.
+    /// Writes an empty list of tagged fields, if the encoding is flexible.
     pub(crate) fn no_tags(&mut self) {
         if self.encoding == Encoding::Flexible {
             self.varint(0);
         }
     }
 
-    /// The tagged fields that are there, in the order of their numbers; only where the encoding has them.
+    /// Writes the tagged fields that are `Some`. They must be sorted by tag, and the encoding must be flexible.
     pub(crate) fn tags(&mut self, tags: &[Option<(u32, Self)>]) {
-        debug_assert_eq!(self.encoding, Encoding::Flexible, "tagged fields are a part of flexible versions");
+        debug_assert_eq!(self.encoding, Encoding::Flexible, "only flexible versions have tagged fields");
         let present = tags.iter().flatten();
         self.varint(u32::try_from(present.clone().count()).expect("a handful"));
         for (tag, value) in present {
             self.varint(*tag);
-            self.varint(u32::try_from(value.bytes.len()).expect("an answer fits 31 bits"));
+            self.varint(u32::try_from(value.bytes.len()).expect("a response's size fits in 31 bits"));
             self.bytes.put_slice(&value.bytes);
         }
     }
 
-    /// The value of a tagged field, apart from its frame.
+    /// Encodes the value of a tagged field into a separate buffer.
     pub(crate) fn tag(write: impl FnOnce(&mut Self)) -> Self {
         let mut output = Self { bytes: BytesMut::new(), encoding: Encoding::Flexible };
         write(&mut output);
         output
     }
 
-    /// The buffer itself, for the messages that the `kafka-protocol` crate encodes.
+    /// Returns the underlying buffer, for messages that the `kafka-protocol` crate encodes.
     pub(crate) const fn buffer(&mut self) -> &mut BytesMut {
         &mut self.bytes
     }
 
-    /// The whole frame; `apart_bytes` follow in pieces of their own.
+    /// Fills in the size and returns the frame. The size includes `apart_bytes`, which the caller sends from other
+    /// buffers.
     pub(crate) fn finish(mut self, apart_bytes: usize) -> Bytes {
         let size = self.bytes.len() - SIZE_BYTES + apart_bytes;
-        let size = i32::try_from(size).expect("an answer fits 31 bits");
+        let size = i32::try_from(size).expect("a response's size fits in 31 bits");
         self.bytes[..SIZE_BYTES].copy_from_slice(&size.to_be_bytes());
         self.bytes.freeze()
     }
 
     fn compact_size(&mut self, size: Option<usize>) {
-        let raw = size.map_or(0, |size| u32::try_from(size).expect("an answer fits 31 bits") + 1);
+        let raw = size.map_or(0, |size| u32::try_from(size).expect("a response's size fits in 31 bits") + 1);
         self.varint(raw);
     }
 }

@@ -1,4 +1,4 @@
-//! Produce and Fetch requests as the `kafka-protocol` crate has them.
+//! Generates random Produce and Fetch requests with the types of the `kafka-protocol` crate.
 
 use super::Random;
 use bytes::Bytes;
@@ -34,7 +34,7 @@ impl Random {
         (0..self.below(4)).map(|_| one(self)).collect()
     }
 
-    /// Tagged fields that nobody knows, if the version has any.
+    /// Occasionally generates an unknown tagged field, if the version is flexible.
     pub fn tags(&mut self, is_flexible: bool) -> BTreeMap<i32, Bytes> {
         if is_flexible && self.one_in(4) {
             BTreeMap::from([(99, self.blob().into())])

@@ -1,4 +1,4 @@
-//! Bodies and frames to try decoders on, each made from a seed.
+//! Seeded generators of request bodies and frames for the decoder tests.
 
 #![allow(dead_code, reason = "each test takes what it needs")]
 
@@ -9,7 +9,7 @@ use raftline_kafka::wire::Encoding;
 
 pub mod messages;
 
-/// All that can be served.
+/// Every supported API, in all versions.
 pub const EVERYTHING: Served = Served::new(&[
     Api::Produce.up_to(13),
     Api::Fetch.up_to(18),
@@ -58,7 +58,7 @@ pub const EVERYTHING: Served = Served::new(&[
     Api::DescribeTopicPartitions.advised(),
 ]);
 
-/// Chance from a seed (SplitMix64).
+/// A seeded pseudo-random generator (SplitMix64).
 pub struct Random(pub u64);
 
 impl Random {
@@ -69,7 +69,7 @@ impl Random {
         mixed ^ (mixed >> 31)
     }
 
-    /// One of 0 to `count - 1`.
+    /// Returns a number from 0 to `count - 1`.
     pub fn below(&mut self, count: usize) -> usize {
         usize::try_from(self.next() % count as u64).expect("below a size")
     }
@@ -95,21 +95,21 @@ impl Random {
     }
 }
 
-/// Every API with a shape, in each version that can be served.
+/// Returns each supported version of every API that has a shape.
 pub fn shaped() -> impl Iterator<Item = (Api, i16, &'static Shape)> {
     Api::all().filter_map(|api| raftline_kafka::messages::shape(api).map(|shape| (api, shape))).flat_map(
         |(api, shape)| (api.first_version()..=api.last_version()).map(move |version| (api, version, shape)),
     )
 }
 
-/// Writes bodies as a shape says, as an encoder would that leaves out nothing needless: the shortest varints, truth
-/// as 1, tags in order.
+/// A generator of random bodies for a shape, in canonical encoding: shortest varints, true as 1, and sorted tags.
 pub struct Sampler<'a> {
     pub rng: &'a mut Random,
     pub version: i16,
     pub encoding: Encoding,
     pub output: BytesMut,
-    /// The nullable-looking field, counted from 0, that is made null although it may not be; if there are so many.
+    /// The position, among the non-nullable variable-size fields, of the one to write as null. Becomes `None` once
+    /// written.
     pub null_at: Option<usize>,
 }
 
@@ -218,14 +218,14 @@ impl<'a> Sampler<'a> {
     }
 }
 
-/// A body of a shape.
+/// Generates a random valid body.
 pub fn sample(shape: &Shape, api: Api, version: i16, rng: &mut Random) -> Bytes {
     let mut sampler = Sampler::new(rng, api, version);
     sampler.structure(shape);
     sampler.output.freeze()
 }
 
-/// Changes a few bytes, preferring those values that are large counts.
+/// Corrupts a few bytes, preferring values that parse as large counts.
 pub fn mutate(body: &[u8], rng: &mut Random) -> Bytes {
     let mut body = body.to_vec();
     for _ in 0..=rng.below(3) {
@@ -251,7 +251,7 @@ fn splice(body: &mut Vec<u8>, at: usize, value: &[u8]) {
     body.splice(at..up_to, value.iter().copied());
 }
 
-/// A request without its size: header, then body.
+/// Builds a request from a header and `body`, without the size prefix.
 pub fn frame(api: Api, version: i16, body: &[u8]) -> Bytes {
     let mut frame = BytesMut::new();
     frame.put_i16(api.key());
